@@ -1,6 +1,7 @@
-# Starts three hosts at AWS for three replicas, with Ray's cluster launcher. Run the commands in this
-# directory, with boto3 and the version of `ray[default]` in constraints.txt. First replace IMAGE below by
-# the id that this prints (the first host, which starts the others, has no permission to look it up):
+# Starts three hosts at AWS for three replicas, with Ray's cluster launcher, and spot hosts while there is
+# more work. Run the commands in this directory, with boto3 and the version of `ray[default]` in
+# constraints.txt. First replace IMAGE below by the id that this prints (the first host, which starts the
+# others, has no permission to look it up):
 #
 #   aws ssm get-parameters --region us-west-2 --query 'Parameters[0].Value' --output text --names \
 #     /aws/service/canonical/ubuntu/server/24.04/stable/current/amd64/hvm/ebs-gp3/ami-id
@@ -30,9 +31,9 @@ auth:
   ssh_user: ubuntu
 
 head_node_type: head
-max_workers: 2
+max_workers: 10
+idle_timeout_minutes: 5
 
-# No spot instances: they cannot be stopped, and are deleted with their disks.
 available_node_types:
   head:
     resources: {}
@@ -43,10 +44,21 @@ available_node_types:
         - DeviceName: /dev/sda1
           Ebs: {VolumeType: gp3, VolumeSize: 100, DeleteOnTermination: false}
   worker:
-    min_workers: 2                    # equal to max_workers: Ray removes no host with a member
+    min_workers: 2                    # equal to max_workers: Ray ends neither, so they may hold replicas
     max_workers: 2
     resources: {}
     node_config: *machine
+  spot:                               # for maps and other work; they get no replica
+    min_workers: 0
+    max_workers: 8
+    resources: {}
+    labels: {ray.io/market-type: spot}
+    node_config:
+      <<: *machine
+      InstanceMarketOptions: {MarketType: spot}
+      BlockDeviceMappings:
+        - DeviceName: /dev/sda1
+          Ebs: {VolumeType: gp3, VolumeSize: 100, DeleteOnTermination: true}
 
 # The project, and the token that every process of the cluster must hold.
 file_mounts:

@@ -32,6 +32,7 @@ from raycons.api.lifecycle import restore_backup, start_cluster, stop_cluster
 from raycons.backups.saving import Progress
 from raycons.client.settings import ClientSettings
 from raycons.cluster import lifecycle
+from raycons.cluster.eligibility import Hosts
 from raycons.cluster.host_count import check_machines
 from raycons.cluster.listing import ClusterSummary, list_with_timeout, try_join_ray
 from raycons.cluster.naming import check_name
@@ -126,6 +127,7 @@ async def start(
     repair_grace: float | None = None,
     raft: RaftSettings | None = None,
     member: MemberSettings | None = None,
+    hosts: Hosts | None = None,
     etcd: int | EtcdSettings | None = None,
     client: ClientSettings | None = None,
     machines: int = 1,
@@ -148,6 +150,7 @@ async def start(
         repair_grace=repair_grace,
         raft=raft,
         member=member,
+        hosts=hosts,
     )
     wish = parse_etcd_argument(etcd, settings)
     timeout, client = check_start(timeout, client)

@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from raycons.client.settings import ClientSettings
+from raycons.cluster.eligibility import Hosts, selector_of
 from raycons.cluster.naming import check_name
 from raycons.cluster.settings import (
     ClusterSettings,
@@ -49,6 +50,7 @@ def settings_of_start(
     repair_grace: float | None,
     raft: RaftSettings | None,
     member: MemberSettings | None,
+    hosts: Hosts | None = None,
 ) -> tuple[ClusterSettings, frozenset[str]]:
     """The settings for the arguments of `start`, and the names of the arguments that were passed.
 
@@ -73,6 +75,8 @@ def settings_of_start(
     if quorums is not None and replicas is None:
         arguments["replicas"] = _quorum_members(quorums)
     asked = {name: value for name, value in arguments.items() if value is not None}
+    if hosts is not None:
+        asked["hosts"] = selector_of(hosts)
     settings = check_settings(ClusterSettings(**{"raft": _default_timing(transport)} | asked))
     if quorums is not None and quorums.acceptors != frozenset(range(1, settings.replicas + 1)):
         raise BadArgument(

@@ -32,6 +32,7 @@ from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.cluster import lifecycle
 from raycons.cluster.connection import reopen_client
+from raycons.cluster.eligibility import Hosts
 from raycons.cluster.host_count import check_machines
 from raycons.cluster.joining import Connection
 from raycons.cluster.listing import ClusterSummary, list_with_timeout, try_join_ray
@@ -164,6 +165,7 @@ def start(
     repair_grace: float | None = None,
     raft: RaftSettings | None = None,
     member: MemberSettings | None = None,
+    hosts: Hosts | None = None,
     etcd: int | EtcdSettings | None = None,
     client: ClientSettings | None = None,
     machines: int = 1,
@@ -202,11 +204,13 @@ def start(
         repair_grace: seconds that a member may be away before it is replaced; default: 30.
         raft: timing and limits of the protocol.
         member: limits of the members; part of the data's format, like `replicas` and `storage`.
+        hosts: the labels that a Ray node must have to hold replicas, as in Ray's `label_selector`.
+            "default": all but spot hosts and those that an autoscaler may end. {}: any host.
         etcd: every host with a member answers etcd's protocol: on this port of its loopback
             address, or as these settings say. False: none does. This also changes a running
             cluster, and replaces all earlier settings for the protocol.
         client: limits and timing of this handle.
-        machines: how many hosts Ray must have before a new cluster is created. If there are fewer
+        machines: how many such hosts Ray must have before a new cluster is created. With fewer
             than `replicas`, some members share a host, and move when others join Ray.
         timeout: seconds until the cluster must have a leader, from when this process has a Ray.
 
@@ -236,6 +240,7 @@ def start(
         repair_grace=repair_grace,
         raft=raft,
         member=member,
+        hosts=hosts,
     )
     wish = parse_etcd_argument(etcd, settings)
     timeout, client = check_start(timeout, client)

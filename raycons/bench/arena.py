@@ -15,8 +15,8 @@ from raycons.aio import AsyncCluster
 from raycons.bench.disks import warn_of_slow_disks
 from raycons.bench.scratch import scratch_directory
 from raycons.chaos.nodes import LocalNodes
-from raycons.cluster.hosts import ray_nodes
 from raycons.cluster.runtime.connecting import join_or_start_ray, start_local_ray
+from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.cluster.settings import Protocol, Storage, TransportKind
 from raycons.config import RaftSettings, Roles
 from raycons.errors import ClusterError, ClusterNotFound

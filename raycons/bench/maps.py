@@ -21,7 +21,7 @@ from raycons.batches.running.coordinator import PROGRAM
 from raycons.batches.storage.records import DATA
 from raycons.bench.placement import on_this_node
 from raycons.bench.runs import Progress, Spread, spread
-from raycons.cluster.hosts import ray_nodes
+from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.errors import ClusterError
 from raycons.system.own import peak_bytes, reset_peak
 

@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 from raycons.bench.suite.plan import NotMeasurable
-from raycons.cluster.hosts import ray_nodes
+from raycons.cluster.runtime.nodes import ray_nodes
 
 
 def on_this_node() -> dict[str, Any]:

@@ -54,6 +54,24 @@ def _port_range(
     return int(first), int(last)
 
 
+def _hosts(
+    context: click.Context, option: click.Parameter, values: tuple[str, ...]
+) -> dict[str, str] | str | None:
+    """The argument `hosts` of `start`."""
+    if values in ((), ("default",)):
+        return next(iter(values), None)
+    labels: dict[str, str] = {}
+    for value in () if values == ("any",) else values:
+        label, equals, condition = value.partition("=")
+        if not (label and equals) or label in labels or "=" in condition:
+            raise click.BadParameter(
+                f"{value!r}: expected LABEL=VALUE, with one --hosts for each label; or any, or "
+                "default"
+            )
+        labels[label] = condition
+    return labels
+
+
 class StopResult(msgspec.Struct, frozen=True):
     """The result of `down`."""
 
@@ -84,6 +102,14 @@ class StopResult(msgspec.Struct, frozen=True):
     metavar="FIRST-LAST",
     callback=_port_range,
     help="The ports for members; by default any free ones.",
+)
+@click.option(
+    "--hosts",
+    metavar="LABEL=VALUE",
+    multiple=True,
+    callback=_hosts,
+    help="Only Ray's nodes with this label hold replicas; may be repeated. Or: any, default.  "
+    "[new: default, all but spot hosts and those that an autoscaler may end]",
 )
 @click.option(
     "--repair-grace",
@@ -124,6 +150,7 @@ def up(
     reads: str | None,
     path: str | None,
     port_range: tuple[int, int] | None,
+    hosts: dict[str, str] | str | None,
     repair_grace: float | None,
     fault_injection: bool | None,
     etcd: EtcdSettings | None,
@@ -156,6 +183,7 @@ def up(
         "reads": reads,
         "path": path,
         "port_range": port_range,
+        "hosts": hosts,
         "repair_grace": repair_grace,
         "fault_injection": fault_injection,
     }

@@ -12,6 +12,7 @@ status          its status, from the members' answers
 survey          asks the members for them
 listing         the clusters that run, or have data
 hosts           the hosts of Ray, and the stores on them
+eligibility     which hosts may hold replicas
 host_count      waits for enough hosts
 markers         the files that say where a cluster's data is
 store_holders   the process that has a store open

@@ -15,11 +15,14 @@ import warnings
 from typing import Any
 
 from raycons.client.shell import AsyncClient
-from raycons.cluster.hosts import HostReport, inspect_hosts, ray_nodes
+from raycons.cluster.eligibility import exclusion_notes
+from raycons.cluster.hosts import HostReport, inspect_hosts, usable, why_unusable
+from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.naming import running_members
+from raycons.cluster.runtime.nodes import excluded_nodes, ray_nodes
 from raycons.cluster.runtime.ray_record import read_ray_record
 from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.status import configuration_of, shared_host_warning
+from raycons.cluster.status import configuration_of, machine_count, shared_host_warning
 from raycons.errors import BadArgument, MembersMissing, RayconsError
 from raycons.member.runtime.lookup import call_in_thread
 from raycons.numeric import whole_number
@@ -30,6 +33,10 @@ INSPECT_S = 1.0  # a start does not wait longer for a warning
 NO_PERSISTENCE_WARNING = (
     "Ray's head keeps its state in memory: when it restarts, Ray and all members end on every "
     "host. Start it with RAY_gcs_storage=rocksdb and RAY_gcs_storage_path, as in deploy/ray.env"
+)
+NO_ARCHIVE_WARNING = (
+    "The data ends with this host's disk, unless the cluster has an archive: "
+    'start(..., archive="s3://bucket/path"), or RAYCONS_ARCHIVE'
 )
 
 
@@ -52,7 +59,7 @@ async def wait_for_machines(
     deadline = clock() + timeout_s
     while not await call_in_thread(running_members, name):
         hosts = await inspect_hosts(name, settings)
-        there = {host.host for host in hosts if host.host}
+        there = usable(hosts)
         if len(there) >= machines or any(map(_has_cluster, hosts)):
             return
         if clock() + POLL_S >= deadline:
@@ -69,19 +76,22 @@ def _has_cluster(host: HostReport) -> bool:
 
 
 def _unusable_hosts_note(hosts: list[HostReport]) -> str:
-    problems = "; ".join(f"{host.hostname}: {host.problem}" for host in hosts if not host.host)
-    return f" ({problems})" if problems else ""
+    why = why_unusable(hosts)
+    remedy = "; hosts= chooses others" if any(host.excluded for host in hosts) else ""
+    return f" ({why}{remedy})" if why else ""
 
 
-async def warn_of_shared_hosts(name: str, client: AsyncClient) -> None:
+async def warn_of_shared_hosts(spec: ClusterSpec, client: AsyncClient) -> None:
     """Warn if the loss of one host would cost more than one member."""
     if _is_single_host_ray():
         return
     with contextlib.suppress(RayconsError):
-        said = await client.inspect(timeout_s=INSPECT_S)
-        warning = shared_host_warning(name, configuration_of(said))
-        if warning:
-            warnings.warn(warning, stacklevel=3)
+        configuration = configuration_of(await client.inspect(timeout_s=INSPECT_S))
+        if warning := shared_host_warning(spec.name, configuration):
+            parts = [warning, *exclusion_notes(await excluded_nodes(spec.settings.hosts))]
+            if machine_count(configuration) == 1:
+                parts.append(NO_ARCHIVE_WARNING)
+            warnings.warn(". ".join(parts), stacklevel=3)
 
 
 async def head_warnings() -> tuple[str, ...]:

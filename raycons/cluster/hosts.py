@@ -28,6 +28,7 @@ from raycons.cluster.markers import (
 )
 from raycons.cluster.runtime import shipping
 from raycons.cluster.runtime.connecting import in_worker, unwrap_ray_error
+from raycons.cluster.runtime.nodes import excluded_nodes, ray_nodes
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.store_holders import (
     LockHolder,
@@ -35,8 +36,9 @@ from raycons.cluster.store_holders import (
     lock_holder_of,
     remove_cluster_lock,
 )
+from raycons.compatibility.constructors import with_new_fields
 from raycons.errors import ClusterError, StoreError, StoreFormatMismatch, StoreLocked
-from raycons.member.runtime.lookup import actor_names, call_in_thread, ray_connection_id
+from raycons.member.runtime.lookup import call_in_thread, ray_connection_id
 from raycons.store import directory
 from raycons.store.clones import has_stores, host_id_location, renew_host_id
 
@@ -81,6 +83,10 @@ class HostReport(msgspec.Struct, frozen=True, kw_only=True):
     silent: bool = False  # it did not report its stores, and may have some
     place: str = ""  # identifies its data root: clones of a host share the host id, but not this
     occupied: bool = False  # whether any cluster has a store there
+    excluded: str = ""  # why it may get no replica, such as "is a spot host"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return with_new_fields(self, "excluded")
 
 
 def look_here(cluster: str, path: str | None, node: str) -> HostReport:
@@ -282,15 +288,6 @@ async def _wait_until_raylet_down(node: Mapping[str, Any]) -> None:
         await asyncio.sleep(CONNECT_S)
 
 
-def ray_nodes() -> list[dict[str, Any]]:
-    """Ray's nodes. Raises Unavailable if Ray does not answer."""
-    import ray
-
-    actor_names()  # `ray.nodes()` aborts a process that Ray's control plane no longer knows
-    nodes: list[dict[str, Any]] = ray.nodes()  # type: ignore[no-untyped-call]
-    return nodes
-
-
 async def _await_result(reference: Any) -> Any:
     return await reference
 
@@ -303,6 +300,9 @@ async def inspect_hosts(cluster: str, settings: ClusterSettings) -> list[HostRep
     """
     answers = await on_every_node(look_here, (cluster, settings.path))
     reports = [answer or _unresponsive_report(node) for node, answer in answers.items()]
+    if len(reports) > 1 or settings.hosts:
+        why = await excluded_nodes(settings.hosts)
+        reports = [msgspec.structs.replace(it, excluded=why.get(it.node, "")) for it in reports]
     if settings.storage == "memory":
         return [
             each if each.silent else msgspec.structs.replace(each, host=each.node, problem="")
@@ -310,10 +310,29 @@ async def inspect_hosts(cluster: str, settings: ClusterSettings) -> list[HostRep
         ]
     by_host: dict[str, HostReport] = {}
     for report in sorted(
-        await _with_unique_ids(reports, settings.path), key=lambda each: not each.stores
+        await _with_unique_ids(reports, settings.path),
+        key=lambda each: (not each.stores, each.excluded),
     ):
         by_host.setdefault(report.host or report.node, report)
     return list(by_host.values())
+
+
+def usable(hosts: Sequence[HostReport]) -> list[str]:
+    """The ids of the hosts that can and may get a replica, in order."""
+    return sorted(host.host for host in hosts if host.host and not host.excluded)
+
+
+def why_unusable(hosts: Sequence[HostReport]) -> str:
+    """The other hosts in words, each reason once; "" if there are none."""
+    names: dict[str, list[str]] = {}
+    for host in hosts:
+        if host.excluded or not host.host:
+            why = f" {host.excluded}" if host.excluded else f": {host.problem}"
+            names.setdefault(why, []).append(host.hostname)
+    return "; ".join(
+        f"{first}{f' (like {len(others)} more)' if others else ''}{why}"
+        for why, (first, *others) in names.items()
+    )
 
 
 async def _with_unique_ids(reports: Sequence[HostReport], path: str | None) -> list[HostReport]:

@@ -37,6 +37,7 @@ from raycons.cluster.member_actors import (
 )
 from raycons.cluster.naming import check_name, running_clusters
 from raycons.cluster.runtime.connecting import join_ray, shutdown_unused_ray, unwrap_ray_error
+from raycons.cluster.runtime.nodes import ON_HEAD
 from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
 from raycons.cluster.settings import COMPARED, ClusterSettings
 from raycons.cluster.supervision.initial_state import InitialState
@@ -60,7 +61,6 @@ T = TypeVar("T")
 
 NOTES_S = 1.0  # how long a start waits for the supervisor's warnings
 HALT_S = 30.0  # a supervisor finishes a change in progress first
-ON_HEAD = "node:__internal_head__"  # a resource that Ray gives only to the node of its head
 
 
 Configure = Callable[[Any, float], Awaitable[None]]  # gets the supervisor, and the seconds left
@@ -160,7 +160,7 @@ async def _start_and_open(
             await _warn_of_other_root(name, supervisor)
         connection = await Connection.open(charter, client)
         try:
-            await warn_of_shared_hosts(name, connection.client)
+            await warn_of_shared_hosts(connection.charter, connection.client)
         except BaseException:
             connection.client.drop()
             raise

@@ -9,6 +9,8 @@ from typing import Any, Literal, TypeVar
 
 import msgspec
 
+from raycons.cluster.eligibility import Selector
+from raycons.compatibility.constructors import with_new_fields
 from raycons.config import KIB, PROTOCOLS, MemberSettings, RaftSettings, Roles
 from raycons.consensus.configuration import duties
 from raycons.consensus.shapes import Majorities, Shape
@@ -46,6 +48,10 @@ class ClusterSettings(msgspec.Struct, frozen=True, kw_only=True):
     repair_grace_s: float = 30.0  # a replica that is away for longer is replaced
     raft: RaftSettings = RaftSettings()
     member: MemberSettings = MemberSettings()
+    hosts: Selector | None = None  # those that may hold replicas; None: see `eligibility`
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return with_new_fields(self, "hosts")
 
     @property
     def size(self) -> int:
@@ -73,6 +79,7 @@ COMPARED = (
     "fault_injection",
     "repair_grace_s",
     "raft",
+    "hosts",
 )
 # settings whose argument of `start` has another name
 _ARGUMENTS = {"repair_grace_s": "repair_grace"}
@@ -302,7 +309,8 @@ def settings_for_restore(before: ClusterSettings, chosen: Mapping[str, Any]) -> 
 
     Raises BadArgument.
     """
-    others: dict[str, Any] = {"path": None, "port_range": None, "fault_injection": False}
+    others: dict[str, Any] = dict.fromkeys(("path", "port_range", "hosts"))
+    others["fault_injection"] = False
     replicas = before.replicas if before.roles is None else before.roles.replicas
     if chosen.get("replicas", replicas) != replicas:
         others |= {"quorums": Majorities(), "roles": None}
@@ -323,6 +331,9 @@ def differences(running: ClusterSettings, asked: ClusterSettings, names: Sequenc
         has, wants = getattr(running, name), getattr(asked, name)
         if name == "quorums":
             pairs.append((name, str(has), str(wants)))
+        elif name == "hosts":
+            has, wants = ("default" if each is None else dict(each) for each in (has, wants))
+            pairs.append((name, has, wants))
         elif isinstance(has, msgspec.Struct) and isinstance(wants, msgspec.Struct):
             pairs += [
                 (f"{name}.{field}", getattr(has, field), getattr(wants, field))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 
@@ -34,3 +35,15 @@ def former_class(path: str) -> LateConstructor:
     import pkgutil  # slow to import, and rarely needed
 
     return LateConstructor(pkgutil.resolve_name, path)
+
+
+def with_new_fields(struct: Any, *new: str) -> tuple[Any, ...]:
+    """A `__reduce__` for a msgspec struct with `new` fields, which earlier releases then ignore."""
+    import msgspec
+
+    kind: Any = type(struct)
+    fields = msgspec.structs.asdict(struct)
+    defaults = {field.name: field.default for field in msgspec.structs.fields(struct)}
+    if any(fields[name] != defaults[name] for name in new):
+        return msgspec.convert, (fields, kind)  # it skips unknown names, but checks types
+    return partial(kind, **{name: fields[name] for name in fields if name not in new}), ()

@@ -10,8 +10,9 @@ from collections.abc import Callable
 from itertools import cycle
 from typing import Any, TypeVar
 
-from raycons.cluster.hosts import install_raycons, ray_nodes
+from raycons.cluster.hosts import install_raycons
 from raycons.cluster.runtime.connecting import unwrap_ray_error
+from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
 from raycons.decree.actors import AcceptorActor, LearnerActor, ProposerActor, actor_class
 from raycons.decree.arguments import SynodSettings

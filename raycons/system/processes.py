@@ -93,6 +93,11 @@ def session(leader: int) -> list[int]:
     return found
 
 
+def with_argument(argument: str) -> list[int]:
+    """The processes that have this argument on their command line."""
+    return [pid for pid in psutil.pids() if argument in arguments(pid)]
+
+
 def is_ours(pid: int) -> bool:
     """Whether the process has our user, and means the same processes by the same numbers."""
     if _ask(pid, lambda it: it.uids().effective, -1) != os.geteuid():

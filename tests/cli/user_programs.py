@@ -47,9 +47,9 @@ class Program:
         *lines, _ = self._stdout.read_text().split("\n")
         return [json.loads(line) for line in lines if line.startswith(("[", "{"))]
 
-    def wait_for(self, count: int) -> list[Any]:
+    def wait_for(self, count: int, within_s: float = TIMEOUT_S) -> list[Any]:
         """Wait until it has printed `count` lines."""
-        deadline = time.monotonic() + TIMEOUT_S
+        deadline = time.monotonic() + within_s
         while True:
             running = self.process.poll() is None
             if len(printed := self.printed()) >= count:

@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from raycons.cluster.eligibility import DRAINING, SPOT
 from raycons.cluster.hosts import HostReport
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.supervision import membership, supervising
@@ -236,24 +237,49 @@ def test_a_move_waits_for_the_grace_period_and_the_next_for_another() -> None:
     assert moves.due(move, 161.0, GRACE_S).steps == ()
 
 
-def test_nobody_moves_to_a_host_that_has_left(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("homes", "alive", "excluded", "expected"),
+    [
+        ("aaa", "ab", {}, "moves in 30 s"),
+        ("aaa", "a", {}, "stays"),  # b has left since the survey
+        ("aaa", "ab", {"b": SPOT}, "stays"),
+        ("abc", "abcd", {}, "stays"),
+        ("abc", "abcd", {"c": SPOT}, "moves in 30 s"),
+        ("abc", "abcd", {"c": DRAINING}, "moves now"),
+    ],
+)
+def test_a_member_moves_only_to_a_living_host_that_may_hold_it(
+    homes: str, alive: str, excluded: dict[str, str], expected: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    surveys = []
+
+    async def survey(settings: ClusterSettings) -> None:
+        surveys.append(settings)
+
+    async def excluded_nodes(selector: None) -> dict[str, str]:
+        return excluded
+
     keeper: Any = SupervisorLoop.__new__(SupervisorLoop)
-    keeper._hosts = [
-        HostReport(host=host, node=host, hostname=host, root="/") for host in ("a", "b")
-    ]
-    keeper._surveyed_at, keeper._leader = boottime(), 1
+    keeper._hosts = [HostReport(host=host, node=host, hostname=host, root="/") for host in "abcd"]
+    keeper._surveyed_at, keeper._leader, keeper._inspect_hosts = float("-inf"), 1, survey
+    keeper._moves = Rebalancer()
     fleet = SimpleNamespace(charter=SimpleNamespace(settings=ClusterSettings()))
-    for there in (True, False):
-        nodes = [{"NodeID": "a", "Alive": True}, {"NodeID": "b", "Alive": there}]
-        monkeypatch.setattr(supervising, "ray_nodes", lambda nodes=nodes: nodes)
-        keeper._moves = Rebalancer()
-        planned = asyncio.run(keeper._rebalance(fleet, configuration("a", "a", "a")))
-        assert bool(planned.notes) == there
+    nodes = [{"NodeID": node, "Alive": node in alive} for node in "abcd"]
+    monkeypatch.setattr(supervising, "ray_nodes", lambda: nodes)
+    monkeypatch.setattr(supervising, "excluded_nodes", excluded_nodes)
+    spreading = keeper._rebalance(fleet, configuration(*homes), dict(enumerate(homes, 1)))
+    planned, notes = asyncio.run(spreading)
+    assert (
+        "moves now" if planned.steps else "moves in 30 s" if planned.notes else "stays"
+    ) == expected
+    assert bool(surveys) == (expected != "stays")  # it would keep idle workers from being ended
+    assert all(why in " ".join(notes) for why in excluded.values())
 
 
 def test_a_host_that_joins_is_looked_at_without_delay(monkeypatch: pytest.MonkeyPatch) -> None:
     keeper: Any = SupervisorLoop.__new__(SupervisorLoop)
     keeper._name, keeper._surveyed_at, keeper._nodes = "prod", boottime(), frozenset("a")
+    keeper._hosts = []
     looks = []
 
     async def look(name: str, settings: ClusterSettings) -> list[HostReport]:

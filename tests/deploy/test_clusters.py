@@ -11,6 +11,7 @@ import pytest
 import yaml
 from ray.autoscaler._private.util import prepare_config, validate_config
 
+from raycons.cluster.eligibility import MARKET
 from raycons.errors import BadArgument
 from raycons.store.directory import replica_path
 from tests.deploy.commands import check, mentioned
@@ -24,16 +25,26 @@ def text(request: pytest.FixtureRequest) -> str:
     return (ROOT / request.param).read_text()
 
 
-def test_ray_accepts_the_file_and_starts_as_many_workers_as_there_may_be(text: str) -> None:
+def test_ray_accepts_the_file_and_keeps_two_workers_for_replicas(text: str) -> None:
     prepared: dict[str, Any] = prepare_config(yaml.safe_load(text))
     validate_config(prepared)
     workers = [
         (kind["min_workers"], kind["max_workers"])
         for kind in prepared["available_node_types"].values()
-        if kind["max_workers"]
+        if kind["min_workers"]
     ]
     assert workers == [(2, 2)]
-    assert prepared["max_workers"] == 2
+    kinds = prepared["available_node_types"].values()
+    assert prepared["max_workers"] == sum(kind["max_workers"] for kind in kinds)
+
+
+def test_spot_workers_scale_from_zero_and_leave_no_disks() -> None:
+    prepared = prepare_config(yaml.safe_load((ROOT / "cluster.yaml").read_text()))
+    spot = prepared["available_node_types"]["spot"]
+    assert spot["min_workers"] == 0 < spot["max_workers"]
+    assert spot["labels"][MARKET] == "spot"
+    assert spot["node_config"]["InstanceMarketOptions"] == {"MarketType": "spot"}
+    assert spot["node_config"]["BlockDeviceMappings"][0]["Ebs"]["DeleteOnTermination"]
 
 
 def test_the_commands_at_its_head_exist(text: str) -> None:

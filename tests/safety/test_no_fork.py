@@ -26,7 +26,11 @@ def survey(
     async def on_every_node(*asked: Any) -> dict[str, HostReport | None]:
         return answers
 
+    async def excluded_nodes(selector: None) -> dict[str, str]:
+        return {}
+
     patch.setattr(hosts, "on_every_node", on_every_node)
+    patch.setattr(hosts, "excluded_nodes", excluded_nodes)
     return asyncio.run(hosts.inspect_hosts("prod", settings))
 
 

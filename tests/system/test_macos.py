@@ -69,7 +69,7 @@ def test_up_and_down_and_a_member_that_outlives_its_ray(mac: Mac) -> None:
             os.kill(stopped, signal.SIGKILL)
     assert mac.run("kv", "get", "a").stdout.strip() == b"1"
     head = json.loads((mac.root / "data" / "local-ray.json").read_bytes())["pid"]
-    assert mac.run("down").returncode == 0
+    assert mac.run("down", "--name", "prod").returncode == 0
     assert processes.has_ended(head)
 
 

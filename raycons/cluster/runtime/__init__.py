@@ -3,6 +3,7 @@
 connecting    joins a running Ray, or starts one
 addresses     which Ray to join
 heads         what listens at an address
+nodes         Ray's nodes, and those that may end soon
 ray_record    the Ray that `raycons up` started
 private_ray   notices the end of another program's Ray
 tokens        Ray's token

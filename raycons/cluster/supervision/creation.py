@@ -8,14 +8,14 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, 
 from functools import partial
 from typing import Any
 
-from raycons.cluster.hosts import HostReport, destroy_everywhere
+from raycons.cluster.hosts import HostReport, destroy_everywhere, usable, why_unusable
 from raycons.cluster.member_actors import ClusterSpec, MemberActors, may_have_executed
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.status import has_quorum
 from raycons.cluster.supervision.initial_state import InitialState, load_backup
 from raycons.cluster.supervision.placement import spread_replicas
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role, duties
-from raycons.errors import ClusterError
+from raycons.errors import ClusterError, MembersMissing
 from raycons.machines.contract import VERSION
 from raycons.member.spec import MemberInfo, MemberState
 from raycons.member.storage.layout import LogBase
@@ -39,27 +39,27 @@ async def create_cluster(
     First every member creates its store, and with it its nonce. Then all living hosts record that
     the cluster exists. Then they get the state of a backup, if there is a `seed`. Then all members
     get the configuration that lists them. Nothing can be acknowledged before quorums have this
-    configuration. Raises ClusterError.
+    configuration. Raises ClusterError; MembersMissing if no host may hold a replica.
     """
-    usable = sorted((host for host in hosts if host.host), key=lambda host: host.host)
-    if not usable:
-        problems = "; ".join(f"{host.hostname}: {host.problem}" for host in hosts)
-        raise ClusterError(f"no host can hold a replica: {problems or 'Ray has no living node'}")
-    nodes = {host.host: host.node for host in usable}
+    allowed = usable(hosts)
+    if not allowed:
+        why = f"no host can hold a replica: {why_unusable(hosts) or 'Ray has no living node'}"
+        if any(host.excluded for host in hosts):  # a host that may hold one can still join
+            raise MembersMissing(f"{why}; add a host, or change hosts=; nothing was created")
+        raise ClusterError(why)
+    nodes = {host.host: host.node for host in hosts}
     fleet = MemberActors(charter)
     founders = dict(enumerate(duties(charter.settings.roles, charter.settings.replicas), 1))
     ids = [*founders]
     homes: dict[int, str] = {}
     for duty in Duty:
         alike = [id for id in ids if founders[id] == duty]
-        homes.update(
-            zip(alike, spread_replicas(len(alike), [host.host for host in usable]), strict=True)
-        )
+        homes.update(zip(alike, spread_replicas(len(alike), allowed), strict=True))
     try:
         await _gather_members(fleet.spawn(id, nodes[homes[id]], founders[id]) for id in ids)
         made = await _gather_members(fleet.create_store(id) for id in ids)
         untold = await fleet.write_markers(homes.values())
-        _check_markers_written(untold, [host for host in usable if host.host in homes.values()])
+        _check_markers_written(untold, [host for host in hosts if host.host in homes.values()])
         base: tuple[LogBase, ...] = ()
         if seed is not None:
             await load_backup(fleet, [id for id in ids if founders[id].applies], seed)

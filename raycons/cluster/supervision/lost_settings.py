@@ -31,6 +31,7 @@ UNSTORED = {
     "repair_grace_s": "repair_grace",
     "raft": "raft",
     "member": "member",
+    "hosts": "hosts",
 }
 
 

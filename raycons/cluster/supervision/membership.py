@@ -11,8 +11,9 @@ from typing import Any
 
 from raycons.client.shell import AsyncClient
 from raycons.cluster.connection import open_client
-from raycons.cluster.hosts import HostReport, inspect_hosts, ray_nodes
+from raycons.cluster.hosts import HostReport, inspect_hosts
 from raycons.cluster.member_actors import MemberActors, find_member_actors
+from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.cluster.settings import COMPARED, ClusterSettings
 from raycons.cluster.status import is_lost_in_memory
 from raycons.cluster.store_holders import lock_cluster
@@ -206,7 +207,10 @@ class MemberManager:
         """Check the hosts again: at once if Ray has gained or lost one, else after some seconds."""
         nodes = await asyncio.to_thread(ray_nodes)
         alive = frozenset(node["NodeID"] for node in nodes if node["Alive"])
-        if alive != self._nodes or boottime() - self._surveyed_at >= SURVEY_S:
+        # A check is a task on each node, so an autoscaler would never find its workers idle.
+        needless = any(it.excluded for it in self._hosts) and all(it.host for it in self._hosts)
+        is_old = boottime() - self._surveyed_at >= SURVEY_S
+        if alive != self._nodes or (is_old and not needless):
             self._nodes = alive
             await self._inspect_hosts(settings)
 

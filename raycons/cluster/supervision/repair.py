@@ -14,14 +14,18 @@ Rules:
   host, wait and report it.
 - If members share a host and another host is free, one moves there after the grace period, as if it
   were replaced. It serves until its successor does. No member moves while another is away.
+- A replica goes only to a host that may hold one (`cluster.eligibility`), and moves away from any
+  other once such a host is free. A group that lives on other hosts already, as one of an earlier
+  release may, still uses them to replace a lost replica.
 - Without a leader nothing is replaced, because the group cannot decide it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Set
+from collections.abc import Collection, Mapping, Sequence, Set
 from typing import NamedTuple
 
+from raycons.cluster.eligibility import DRAINING
 from raycons.cluster.status import tolerated_in
 from raycons.cluster.supervision.placement import host_for_rebalancing, host_for_replacement
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role
@@ -103,12 +107,15 @@ def plan_repair(
     alive: Collection[str],
     now: float,
     grace_s: float,
+    excluded: Collection[str] = (),
+    last_resort: Collection[str] = (),
 ) -> RepairPlan:
     """The next steps.
 
     `states` has the state of each member's actor ("gone" or absent: it has none), `lost_since` the
     time at which each stopped serving, and `alive` the ids of the hosts that could hold a replica
-    now.
+    now. The `excluded` among them get no new one, but those in `last_resort` do if the group lives
+    on excluded hosts already and no other host fits.
     """
     notes: list[str] = []
     steps: list[RepairStep] = [
@@ -123,7 +130,10 @@ def plan_repair(
         # listed belongs to an addition that failed half way, because none is in progress now.
         if id not in configuration.ids and id < configuration.next_id
     ]
-    change = _membership_step(configuration, states, lost_since, alive, now, grace_s, notes)
+    choices = [[host for host in alive if host not in excluded]]
+    if any(peer.host in excluded for peer in configuration.peers):
+        choices.append([*last_resort])
+    change = _membership_step(configuration, states, lost_since, choices, now, grace_s, notes)
     if change is not None:
         steps.append(change)
     return RepairPlan(tuple(steps), tuple(notes))
@@ -133,7 +143,7 @@ def _membership_step(
     configuration: Configuration,
     states: Mapping[PeerId, str],
     lost_since: Mapping[PeerId, float],
-    alive: Collection[str],
+    choices: Sequence[Collection[str]],
     now: float,
     grace_s: float,
     notes: list[str],
@@ -168,12 +178,39 @@ def _membership_step(
             notes.append(f"{why}; it is replaced in {max(0.0, left):.0f} s if it stays away")
             continue
         alike = [other.host for other in kept if other.duty == peer.duty]
-        host = host_for_replacement(sorted(alive), alike, peer.host)
+        homes = (host_for_replacement(hosts, alike, peer.host) for hosts in choices)
+        host = next(filter(None, homes), None)
         if host is None:
             others = "others like it" if configuration.has_separate_roles else "other voters"
             notes.append(f"{why}; no host is free of {others}: waiting for one")
             continue
         return ReplaceReplica(peer.id, host, why)
+    return None
+
+
+def next_evacuation_step(
+    configuration: Configuration,
+    misplaced: Mapping[PeerId, str],
+    allowed: Collection[str],
+    leader: PeerId,
+) -> ReplaceReplica | None:
+    """The next move of a healthy group off hosts that may hold no replica; None if no host is free.
+
+    `misplaced` has the members on such hosts, with the reasons. Those on draining hosts move first,
+    and otherwise the leader moves last.
+    """
+    peers = [
+        peer
+        for peer in configuration.peers
+        if configuration.has_separate_roles or peer.role == Role.VOTER
+    ]
+    movers = (peer for peer in peers if peer.id in misplaced)
+    for peer in sorted(movers, key=lambda it: (misplaced[it.id] != DRAINING, it.id == leader)):
+        alike = [other.host for other in peers if other.duty == peer.duty]
+        host = host_for_replacement(allowed, alike, peer.host)
+        if host is not None:
+            why = f"the host of replica {peer.id} {misplaced[peer.id]}, and {host} is free"
+            return ReplaceReplica(peer.id, host, why)
     return None
 
 
@@ -203,7 +240,9 @@ class Rebalancer:
         self._possible_since: float | None = None
 
     def due(self, move: ReplaceReplica | None, now: float, grace_s: float) -> RepairPlan:
-        """Carry out `move`, a result of `next_rebalancing_step`, or wait and report it."""
+        """Carry out `move`, the next step of evacuation or rebalancing, or wait and report
+        it.
+        """
         if move is None:
             self._possible_since = None
             return RepairPlan((), ())

@@ -9,12 +9,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any, TypeVar, cast
 
+from raycons.cluster.eligibility import DRAINING, exclusion_notes
 from raycons.cluster.host_count import head_warnings
-from raycons.cluster.hosts import ray_nodes
+from raycons.cluster.hosts import usable
 from raycons.cluster.member_actors import ClusterSpec, MemberActors, find_member_actors
+from raycons.cluster.runtime.nodes import excluded_nodes, ray_nodes
 from raycons.cluster.settings import COMPARED, ClusterSettings
 from raycons.cluster.status import configuration_of, leader_status, machine_count
 from raycons.cluster.supervision.creation import resume_members
@@ -29,6 +31,7 @@ from raycons.cluster.supervision.repair import (
     RepairStep,
     ReplaceReplica,
     RestartReplica,
+    next_evacuation_step,
     next_rebalancing_step,
     plan_repair,
 )
@@ -189,9 +192,10 @@ class SupervisorLoop(MemberManager):
         healthy = not lost_since and all(id in configuration.ids for id in statuses)
         if healthy and not _is_reconfiguring(configuration):
             slow = slow_disk_warning(self._name, fleet.charter.settings, statuses)
-            spread = await self._rebalance(fleet, configuration)
+            nodes = {id: str(status.get("node")) for id, status in statuses.items()}
+            spread, placement = await self._rebalance(fleet, configuration, nodes)
             strays = self._stray_stores(fleet, configuration)
-            self._notes = spread.notes + strays + slow + await head_warnings()
+            self._notes = spread.notes + placement + strays + slow + await head_warnings()
             for step in spread.steps:
                 await self._execute_step(
                     step, fleet, configuration, int(view["configuration_index"])
@@ -199,6 +203,7 @@ class SupervisorLoop(MemberManager):
             return not spread.notes
         if lost_since:
             await self._inspect_hosts_if_due(fleet.charter.settings)
+        excluded = [host.host for host in self._hosts if host.host and host.excluded]
         decided = plan_repair(
             configuration=configuration,
             states=states,
@@ -206,24 +211,39 @@ class SupervisorLoop(MemberManager):
             alive=[host.host for host in self._hosts if host.host],
             now=now,
             grace_s=fleet.charter.settings.repair_grace_s,
+            excluded=excluded,
+            last_resort=excluded if fleet.charter.settings.hosts is None else (),
         )
         self._notes = decided.notes + self._stray_stores(fleet, configuration)
         for step in decided.steps:
             await self._execute_step(step, fleet, configuration, int(view["configuration_index"]))
         return False
 
-    async def _rebalance(self, fleet: MemberActors, configuration: Configuration) -> RepairPlan:
-        """Whether a member that shares its host moves to a free one, now or soon."""
+    async def _rebalance(
+        self, fleet: MemberActors, configuration: Configuration, homes: Mapping[PeerId, str]
+    ) -> tuple[RepairPlan, tuple[str, ...]]:
+        """Whether a member moves to a free host, now or soon; and notes on those that cannot.
+
+        `homes` has the node of each member. One moves if it shares its host, or may not stay there.
+        """
         settings = fleet.charter.settings
-        used = machine_count(configuration)
-        alive: list[str] = []
-        if used < len(configuration.ids):
+        excluded = await excluded_nodes(settings.hosts)
+        misplaced = {id: excluded[node] for id, node in homes.items() if node in excluded}
+        notes = tuple(f"the host of replica {id} {why}" for id, why in misplaced.items())
+        allowed: list[str] = []
+        if machine_count(configuration) < len(configuration.ids):
+            notes += exclusion_notes(excluded)
+        if misplaced or machine_count(configuration) < len(configuration.ids):
             nodes = {node["NodeID"] for node in await asyncio.to_thread(ray_nodes) if node["Alive"]}
-            if len(nodes) > used and boottime() - self._surveyed_at >= SURVEY_S:
+            nodes -= excluded.keys()
+            # A survey is a task on each node, which would keep an autoscaler from ending idle ones.
+            if nodes - {*homes.values()} and boottime() - self._surveyed_at >= SURVEY_S:
                 await self._inspect_hosts(settings)
-            alive = [host.host for host in self._hosts if host.host and host.node in nodes]
-        move = next_rebalancing_step(configuration, alive, self._leader)
-        return self._moves.due(move, boottime(), settings.repair_grace_s)
+            allowed = [host.host for host in self._hosts if host.host and host.node in nodes]
+        move = next_evacuation_step(configuration, misplaced, allowed, self._leader)
+        grace_s = 0.0 if move and misplaced[move.lost] == DRAINING else settings.repair_grace_s
+        move = move or next_rebalancing_step(configuration, allowed, self._leader)
+        return self._moves.due(move, boottime(), grace_s), notes
 
     def _stray_stores(self, fleet: MemberActors, configuration: Configuration) -> tuple[str, ...]:
         """Stores of this cluster that belong to no listed replica: kept, and reported."""
@@ -274,8 +294,7 @@ class SupervisorLoop(MemberManager):
             _check_growth(configuration)
             await self._inspect_hosts(fleet.charter.settings)
             voters = [peer.host for peer in configuration.peers if peer.role == Role.VOTER]
-            alive = sorted(host.host for host in self._hosts if host.host)
-            host = host_for_addition(alive, voters)
+            host = host_for_addition(usable(self._hosts), voters)
             if host is None:
                 raise Unavailable("no living host can hold one more replica")
             id = await self._add(fleet, host, configuration, based_on, replaces=0)

@@ -1,0 +1,85 @@
+"""What Ray knows about its nodes: their labels, which are draining, and which it may end.
+
+Ray has no call that returns the limits of its autoscaler. So they are read on the head, from the
+file that the autoscaler's process was started with. KubeRay's autoscaler runs in another container
+and has no file: it counts as one that may end any worker.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from pathlib import Path
+from typing import Any
+
+from raycons.cluster.eligibility import Autoscaler, Node, Selector, autoscaler_of, exclusions
+from raycons.cluster.runtime import shipping
+from raycons.cluster.runtime.connecting import in_worker
+from raycons.member.runtime.lookup import actor_names, call_in_thread
+from raycons.system import processes
+
+ON_HEAD = "node:__internal_head__"  # a resource that Ray gives only to the node of its head
+HEAD_S = 30.0  # for a task on the head
+
+_FILE = "--autoscaling-config="
+_ANY_AUTOSCALER = b"AutoscalerMetricsAddress"  # each one stores this key when it starts
+
+
+def ray_nodes() -> list[dict[str, Any]]:
+    """Ray's nodes. Raises Unavailable if Ray does not answer."""
+    import ray
+
+    actor_names()  # `ray.nodes()` aborts a process that Ray's control plane no longer knows
+    nodes: list[dict[str, Any]] = ray.nodes()  # type: ignore[no-untyped-call]
+    return nodes
+
+
+async def excluded_nodes(selector: Selector | None) -> dict[str, str]:
+    """The living nodes that may hold no replica, each with the reason. Raises Unavailable."""
+    import ray
+
+    nodes = [
+        Node(each["NodeID"], each.get("Labels", {}), ON_HEAD in each["Resources"])
+        for each in await call_in_thread(ray_nodes)
+        if each["Alive"]
+    ]
+    if len(nodes) < 2:
+        return exclusions(nodes, selector)
+    here = ray.get_runtime_context().get_node_id() if in_worker() else None
+    if any(node.is_head and node.id == here for node in nodes):  # as every supervisor is
+        return exclusions(nodes, selector, *await call_in_thread(_ending))
+    environment = shipping.worker_runtime_env() or {}
+    head = ray.remote(
+        num_cpus=0, max_retries=0, resources={ON_HEAD: 0.001}, runtime_env=environment
+    )
+    # Workers of an earlier release fail. Nothing is placed by this answer, only waited for.
+    with contextlib.suppress(ray.exceptions.RayError, TimeoutError):
+        async with asyncio.timeout(HEAD_S):
+            task: Any = head(_ending)
+            return exclusions(nodes, selector, *await task.remote())
+    return exclusions(nodes, selector)
+
+
+def _ending() -> tuple[list[str], Autoscaler | None]:
+    """On the head: the nodes that are draining, and the autoscaler if it may end a worker."""
+    from ray._private.state import state
+
+    return [*state.get_draining_nodes()], _autoscaler()
+
+
+def _autoscaler() -> Autoscaler | None:
+    import ray
+    import yaml
+
+    worker: Any = ray._private.worker.global_worker
+    monitors = processes.with_argument(f"--logs-dir={worker.node.get_logs_dir_path()}")
+    for arguments in map(processes.arguments, monitors):
+        if not any(each.endswith("/monitor.py") for each in arguments):
+            continue
+        file = next((each.removeprefix(_FILE) for each in arguments if each.startswith(_FILE)), "")
+        if not file:
+            return None  # it only reports the load
+        with contextlib.suppress(OSError, LookupError, TypeError, yaml.YAMLError):
+            return autoscaler_of(yaml.safe_load(Path(file).expanduser().read_text()))
+        return Autoscaler()
+    return Autoscaler() if worker.gcs_client.internal_kv_get(_ANY_AUTOSCALER, None) else None
