@@ -15,6 +15,7 @@ ledger, registers          writes that are all verified afterwards
 etcd_ledger, etcd_client   the same through etcd's protocol
 recorded_clients           clients whose history must be linearizable
 coordination               clients of locks and a watch
+workloads/                 clients of a queue, a limiter and maps
 
 proofs, timeline           claims about a run; the times of acknowledged writes
 report, picture            the result

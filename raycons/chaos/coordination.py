@@ -12,11 +12,11 @@ import asyncio
 import itertools
 import random
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
-from raycons.aio import AsyncCluster
 from raycons.chaos.proofs import Proof
+from raycons.chaos.workloads.contract import PAUSE_S, Handle, Stopped
 from raycons.errors import Compacted, LockLost, RayconsError
 from raycons.verify import Operation, check
 from raycons.verify.explanation import explain
@@ -26,12 +26,8 @@ HOLDERS = 6
 SEMAPHORE_CAPACITY = 2  # the capacity of the semaphore
 TIMEOUT_S = 10.0  # how long a client waits for a lock
 HELD_S = 0.02
-PAUSE_S = 0.1  # after an operation that was not acknowledged
 CHECK_TIMEOUT_S = 60.0  # the timeout of the check
 CATCH_UP_S = 30.0  # how long the watch may need for the last changes
-
-Handle = Callable[[], AsyncCluster]
-IsStopped = Callable[[], bool]
 
 
 class WatchEvent(NamedTuple):
@@ -72,7 +68,7 @@ class LockWorkload:
 
     # --- clients ----------------------------------------------------------------------------------
 
-    async def hold(self, client: int, stopped: IsStopped) -> None:
+    async def hold(self, client: int, stopped: Stopped) -> None:
         """Repeatedly acquire the lock or the semaphore, until `stopped`."""
         rng = random.Random(self._seed + client)
         while not stopped():
@@ -104,7 +100,7 @@ class LockWorkload:
         finally:
             history.append(Operation(turn, "release", "held", released, returned, turn))
 
-    async def write(self, stopped: IsStopped) -> None:
+    async def write(self, stopped: Stopped) -> None:
         """Repeatedly set both keys to the next number, in one transaction, until `stopped`."""
         await self._watching.wait()
         for number in itertools.count(1):

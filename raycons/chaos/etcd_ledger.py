@@ -11,11 +11,12 @@ import contextlib
 from collections.abc import AsyncIterator, Sequence
 
 from raycons.aio import AsyncCluster
-from raycons.chaos.coordination import CATCH_UP_S, PAUSE_S, WatchEvent, check_watch
+from raycons.chaos.coordination import CATCH_UP_S, WatchEvent, check_watch
 from raycons.chaos.etcd_client import EtcdClient
 from raycons.chaos.ledger import LEDGER, TALLY, UNKNOWN, Ledger
 from raycons.chaos.proofs import Proof
 from raycons.chaos.target import ClusterUnderTest
+from raycons.chaos.workloads.contract import PAUSE_S
 from raycons.errors import BadArgument, ClusterError, Unavailable
 from raycons.etcd.schema import Message
 

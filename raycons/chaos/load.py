@@ -1,17 +1,18 @@
-"""The clients of a run: writers with a ledger, recorded clients, and holders of locks."""
+"""The clients of a run: writers with a ledger, recorded clients, holders of locks, workloads."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 
 from raycons.chaos.coordination import HOLDERS, LockWorkload
 from raycons.chaos.ledger import Ledger
 from raycons.chaos.recorded_clients import RECORDED_CLIENTS, RecordedClients
 from raycons.chaos.target import ClusterUnderTest
 from raycons.chaos.timeline import Timeline
+from raycons.chaos.workloads.contract import FeatureWorkload
 from raycons.errors import RayconsError
 
 WRITERS = 16
@@ -27,6 +28,7 @@ class Workload:
         ledger: the writers' record.
         recorded clients: the recorded clients.
         coordination: the clients with locks and a watch, if the protocol has a log.
+        workloads: the clients of other features.
     """
 
     def __init__(
@@ -35,12 +37,14 @@ class Workload:
         ledger: Ledger,
         recorded_clients: RecordedClients,
         coordination: LockWorkload | None = None,
+        workloads: Sequence[FeatureWorkload] = (),
     ) -> None:
         self.timeline = Timeline()
         self._target = target
         self._ledger = ledger
         self._recorded_clients = recorded_clients
         self._coordination = coordination
+        self._workloads = workloads
         self._stopping = False
 
     @contextlib.asynccontextmanager
@@ -58,6 +62,8 @@ class Workload:
                     group.create_task(self._coordination.hold(client, self._is_over))
                 group.create_task(self._coordination.write(self._is_over))
                 group.create_task(self._coordination.watch())
+            for workload in self._workloads:
+                group.create_task(workload.run(self._is_over))
             try:
                 yield
             finally:

@@ -27,6 +27,10 @@ from raycons.chaos.report import ChaosReport, FaultRound, availability, by_kind,
 from raycons.chaos.rounds import Nemesis
 from raycons.chaos.schedule import rounds
 from raycons.chaos.target import ClusterUnderTest
+from raycons.chaos.workloads.contract import FeatureWorkload
+from raycons.chaos.workloads.limiters import LimiterWorkload
+from raycons.chaos.workloads.maps import MapWorkload
+from raycons.chaos.workloads.queues import QueueWorkload
 from raycons.cluster.status import ClusterStatus
 from raycons.config import WITH_A_LOG
 from raycons.errors import RayconsError
@@ -95,10 +99,12 @@ async def run_chaos(
             coordination = None
             if logged:
                 coordination = LockWorkload(lambda: target.cluster, prefix, plan.seed)
-            load = Workload(target, ledger, recorded_clients, coordination)
+            workloads = _workloads(target, prefix) if logged else []
+            load = Workload(target, ledger, recorded_clients, coordination, workloads)
             course = await _run_rounds_under_load(target, load, plan, kinds, progress)
             proofs = [recovered(course.incidents)]
             try:
+                proofs += [await workload.proof() for workload in workloads]
                 proofs += await _run_checks(target, ledger, plan, progress)
                 await recorded_clients.final_reads(target.kv())
             except RayconsError as error:
@@ -109,6 +115,8 @@ async def run_chaos(
                 proofs += await asyncio.to_thread(coordination.proofs)
         report = _report(plan, before, ledger, [*proofs, evidence.proof], evidence, load, course)
         if report.verdict:
+            for workload in workloads:
+                await workload.clear()
             await ledger.clear(target.cluster, recorded_clients.keys)
         return report
 
@@ -131,6 +139,11 @@ def _ledger(
         return gateway_ledger(target, WRITERS, prefix)
     logged = target.charter.settings.protocol in WITH_A_LOG
     return contextlib.nullcontext((Ledger if logged else RegisterLedger)(WRITERS, prefix))
+
+
+def _workloads(target: ClusterUnderTest, prefix: str) -> list[FeatureWorkload]:
+    kinds = QueueWorkload, LimiterWorkload, MapWorkload
+    return [kind(lambda: target.cluster, prefix) for kind in kinds]
 
 
 class _RunRecord(NamedTuple):

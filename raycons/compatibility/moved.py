@@ -242,7 +242,6 @@ MOVED: dict[str, str] = {
     "chaos.coordination:PATIENCE_S": "chaos.coordination:TIMEOUT_S",
     "chaos.coordination:SEATS": "chaos.coordination:SEMAPHORE_CAPACITY",
     "chaos.coordination:Seen": "chaos.coordination:WatchEvent",
-    "chaos.coordination:Stopped": "chaos.coordination:IsStopped",
     "chaos.coordination:watched": "chaos.coordination:check_watch",
     "chaos.disk:BadDisk": "chaos.disk:FailingDisk",
     "chaos.etcd_client:ANSWER_S": "chaos.etcd_client:ANSWER_TIMEOUT_S",

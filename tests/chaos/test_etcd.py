@@ -150,5 +150,5 @@ def test_the_command_opens_gateways_of_its_own() -> None:
         done = sandbox.run("chaos", *told, timeout_s=300)
     assert done.returncode == 0, done.stderr.decode()
     report = json.loads(done.stdout)
-    assert (report["etcd"], len(report["proofs"])) == (True, 11)
+    assert (report["etcd"], len(report["proofs"])) == (True, 14)
     assert report["faults"][0]["kind"] == "gateway"

@@ -206,7 +206,7 @@ def test_a_cluster_on_three_hosts_survives_cuts_of_its_leaders_host(sandbox: San
     assert done.returncode == 0, (done.stdout + done.stderr).decode()
     report = json.loads(done.stdout)
     assert [proof for proof in report["proofs"] if not proof["holds"]] == []
-    assert len(report["proofs"]) == 10
+    assert len(report["proofs"]) == 13
     # A cut that dropped no packet would be noted.
     assert [one["note"] for one in report["incidents"] if one["note"]] == []
     assert {one["kind"] for one in report["faults"]} == set(KINDS)

@@ -124,7 +124,7 @@ def test_three_nodes_survive_many_faults(sandbox: Sandbox) -> None:
     assert done.returncode == 0, (done.stdout + done.stderr).decode()
     report = json.loads(done.stdout)
     assert [proof for proof in report["proofs"] if not proof["holds"]] == []
-    assert len(report["proofs"]) == 10
+    assert len(report["proofs"]) == 13
     assert [one["note"] for one in report["incidents"] if one["note"]] == []
     assert {one["kind"] for one in report["faults"]} == set(KINDS)
     assert sum(one["count"] for one in report["faults"]) >= 10

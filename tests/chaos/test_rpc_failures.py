@@ -25,7 +25,7 @@ def test_a_cluster_by_actor_calls_survives_bad_disks_and_lost_calls(sandbox: San
     assert done.returncode == 0, (done.stdout + done.stderr).decode()
     report = json.loads(done.stdout)
     assert [proof for proof in report["proofs"] if not proof["holds"]] == []
-    assert len(report["proofs"]) == 10
+    assert len(report["proofs"]) == 13
     assert report["ray_failures_percent"] == 1
     # Each comes before any comes again, so one at least is of a disk; slow rounds leave some out.
     assert len({one["kind"] for one in report["faults"]}) >= 2

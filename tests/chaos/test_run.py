@@ -16,6 +16,9 @@ from raycons.chaos.proofs import Proof
 from raycons.chaos.report import ChaosReport
 from raycons.chaos.run import ChaosPlan, run_chaos
 from raycons.chaos.target import ClusterUnderTest
+from raycons.chaos.workloads.limiters import LimiterWorkload, within_limit
+from raycons.chaos.workloads.maps import MapWorkload
+from raycons.chaos.workloads.queues import QueueWorkload
 from raycons.errors import Unavailable
 from raycons.verify import read_history
 from raycons.verify.history import KEY_VALUE_OPERATIONS
@@ -38,6 +41,7 @@ def unleashed(cluster_factory: ClusterFactory, plan: ChaosPlan) -> ChaosReport:
             )
         async with await aio.connect(cluster_factory.name) as cluster:
             left = await cluster.kv().range(prefix="chaos/")
+            assert bool(await cluster.batches()) is not report.verdict
         assert bool(left) is not report.verdict
         return report
 
@@ -78,6 +82,21 @@ def test_each_proof_fails_where_its_claim_is_not_true(
         index, state = await digest(cluster, member)
         return index, state if member != 2 else "other"
 
+    async def receipt_twice(workload: QueueWorkload) -> Proof:
+        await workload._handle().kv().put(f"{workload._receipts}again", b"0")
+        return await queue_proof(workload)
+
+    async def permits_twice(workload: LimiterWorkload) -> Proof:
+        return within_limit(workload._permits * 2)
+
+    async def other_result(workload: MapWorkload) -> Proof:
+        next(iter(workload._readings.values())).append([(0, "read before")])
+        return await map_proof(workload)
+
+    queue_proof, map_proof = QueueWorkload.proof, MapWorkload.proof
+    monkeypatch.setattr(QueueWorkload, "proof", receipt_twice)
+    monkeypatch.setattr(LimiterWorkload, "proof", permits_twice)
+    monkeypatch.setattr(MapWorkload, "proof", other_result)
     monkeypatch.setattr(run, "_run_checks", sabotage)
     monkeypatch.setattr(AsyncCluster, "digest", another)
     report = unleashed(cluster_factory, ChaosPlan(0.0, ("transfer",)))
@@ -88,7 +107,7 @@ def test_each_proof_fails_where_its_claim_is_not_true(
         "a semaphore never had more than 2 holders",
         "a watch gave every change once, in order",
     }
-    assert len(report.proofs) == 10
+    assert len(report.proofs) == 13
     assert report.history is not None
     assert Path(report.history).parent == cluster_factory.root
 
