@@ -110,7 +110,14 @@ async def start_program(client: AsyncClient, name: str, run: partial[None], what
         await call_in_thread(run)
 
 
-def run_actor(name: str, kind: type, cluster: str, env_vars: dict[str, str] | None = None) -> Any:
+def run_actor(
+    name: str,
+    kind: type,
+    cluster: str,
+    env_vars: dict[str, str] | None = None,
+    version: int = 0,
+    arguments: tuple[Any, ...] = (),
+) -> Any:
     """The actor of a program of raycons itself, which is started unless it runs. May block."""
     import ray
 
@@ -118,7 +125,7 @@ def run_actor(name: str, kind: type, cluster: str, env_vars: dict[str, str] | No
     return (
         ray.remote(kind)
         .options(
-            name=ray_name(cluster, name, 0),
+            name=ray_name(cluster, name, version),
             namespace=NAMESPACE,
             get_if_exists=True,
             lifetime="detached",
@@ -126,7 +133,7 @@ def run_actor(name: str, kind: type, cluster: str, env_vars: dict[str, str] | No
             num_cpus=0,
             runtime_env=runtime_env,
         )
-        .remote(cluster)
+        .remote(cluster, *arguments)
     )
 
 

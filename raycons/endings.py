@@ -21,6 +21,7 @@ from raycons.system.own import skip_destructors
 _work: list[Callable[[], None]] = []
 _waits = False  # for the end of the program
 _is_hooked = False
+_got_sigterm = False
 
 
 def before_ray_ends(work: Callable[[], None]) -> None:
@@ -50,7 +51,14 @@ def others_run() -> bool:
 
 def exit_on_sigterm(number: int, frame: FrameType | None) -> None:
     """The handler for a program without one: its `finally` blocks and exit handlers run."""
+    global _got_sigterm
+    _got_sigterm = True
     sys.exit(number)
+
+
+def was_stopped() -> bool:
+    """Whether Ctrl-C, or SIGTERM with raycons' handler, has ended this program."""
+    return _got_sigterm or isinstance(getattr(sys, "last_value", None), KeyboardInterrupt)
 
 
 def has_sigterm_handler() -> bool:

@@ -155,6 +155,8 @@ class Coordination:
         *,
         key: Callable[[Any], object] | None = None,
         if_changed: IfChanged = "keep",
+        max_inputs: int | None = None,
+        detached: bool = True,
         parallel: int | None = None,
         batch_size: int | None = None,
         concurrency: int | None = None,
@@ -169,11 +171,12 @@ class Coordination:
     ) -> Batch[Any]:
         from raycons.batches.arguments import build_batch_spec, check_inputs
         from raycons.batches.blocking import Batch, start_batch
-        from raycons.batches.handle import ResultOptions
+        from raycons.batches.handle import ResultOptions, StartOptions
 
         self._cluster.check_open()
         reader = ResultOptions(ordered, errors, bar, timeout).checked()
         check_inputs(inputs)
+        start = StartOptions(key, if_changed, max_inputs, detached, bar)
         wanted, code = build_batch_spec(
             name,
             function,
@@ -185,7 +188,7 @@ class Coordination:
             at_most=at_most,
             max_failed=max_failed,
         )
-        found = start_batch(self._client, self._cluster.name, wanted, code, inputs, key, if_changed)
+        found = start_batch(self._client, self._cluster.name, wanted, code, inputs, start)
         return Batch(self._client, self._cluster.name, *found, reader)
 
     def batch(

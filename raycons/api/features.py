@@ -199,6 +199,8 @@ class AsyncCoordination:
         *,
         key: Callable[[Any], object] | None = None,
         if_changed: IfChanged = "keep",
+        max_inputs: int | None = None,
+        detached: bool = True,
         parallel: int | None = None,
         batch_size: int | None = None,
         concurrency: int | None = None,
@@ -222,12 +224,16 @@ class AsyncCoordination:
             function: a function, a Ray task with its options, or a class with `__call__`, also a
                 Ray actor class. Each worker makes one instance of a class, and calls it for each
                 input; `functools.partial` gives the class arguments.
-            inputs: one for each call; they are stored, so give the names of large files.
+            inputs: one for each call; they are stored, so give the names of large files. Calls
+                begin while later inputs are read, which may be the results of another batch.
             key: returns the key of an input, such as its path. The inputs may then change between
                 two runs: new and changed ones run, and the results are those of the present ones.
             if_changed: what to do with stored results of other code, such as the function before an
                 edit or with other arguments. "keep" returns them and warns, "redo" runs their
                 inputs again, and "raise" refuses.
+            max_inputs: stops endless inputs after so many; 0: never. None: inputs without a length,
+                such as a generator, may be 5 million with 2 GiB in all.
+            detached: False pauses the batch while no program waits for it.
             parallel: the number of workers; None: as many as the Ray cluster has room for, and one
                 for a class.
             batch_size: the function gets a list of up to so many inputs, and returns a list or an
@@ -245,21 +251,23 @@ class AsyncCoordination:
             ordered: whether the results come in the order of the inputs, or as soon as they exist.
             errors: "raise" raises what a call raised at its place, and the next result follows.
                 "return" returns the exception as the result.
-            bar: whether a terminal or notebook shows the progress while a loop waits for results.
+            bar: whether a terminal or notebook shows the progress while the program waits.
             timeout: a loop raises TimeoutError if the next result takes more seconds; the batch
                 goes on. None: no limit.
 
         Raises:
             BadArgument: without `key`, the name belongs to a batch with other inputs. The error
                 names the first difference. Or, with `if_changed="raise"`, it has results of other
-                code.
+                code. Or there are too many inputs.
+            BatchCancelled, BatchPaused: this happened to the batch while its inputs were read.
         """
         from raycons.batches.arguments import build_batch_spec, check_inputs
-        from raycons.batches.handle import AsyncBatch, ResultOptions, start_batch
+        from raycons.batches.handle import AsyncBatch, ResultOptions, StartOptions, start_batch
 
         self.check_open()
         reader = ResultOptions(ordered, errors, bar, timeout).checked()
         check_inputs(inputs)
+        start = StartOptions(key, if_changed, max_inputs, detached, bar)
         wanted, code = build_batch_spec(
             name,
             function,
@@ -271,9 +279,7 @@ class AsyncCoordination:
             at_most=at_most,
             max_failed=max_failed,
         )
-        found = await start_batch(
-            self.client, self.charter.name, wanted, code, inputs, key, if_changed
-        )
+        found = await start_batch(self.client, self.charter.name, wanted, code, inputs, start)
         batch: AsyncBatch[Any] = AsyncBatch(self.client, self.charter.name, *found, reader)
         batch.holder = self
         return batch

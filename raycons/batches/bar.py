@@ -56,6 +56,11 @@ class ProgressBar:
         if self._screen is not None:
             self._screen.hide()
 
+    @property
+    def is_due(self) -> bool:
+        """Whether it is time for `show`."""
+        return self.due_at is not None and time.monotonic() >= self.due_at
+
     def show(self, progress: Progress) -> None:
         """Show this progress."""
         if self._screen is not None:
@@ -169,7 +174,8 @@ class LogDisplay:
 
     def draw(self, name: str, progress: Progress) -> None:
         """See Screen."""
-        news = progress.done, progress.failed, progress.trouble, bool(progress.straggler)
+        counts = progress.done, progress.failed
+        news = counts, progress.trouble, progress.reading, bool(progress.straggler)
         if news != self._last:
             print(f"{name}: {format_progress(progress)}", file=self._stream, flush=True)
         self._last = news
@@ -191,6 +197,8 @@ def format_progress(progress: Progress) -> str:
     '1,200 of 5,000, 3 failed, 42 a second, 1:31 left'
     """
     parts = [f"{progress.done:,} of {progress.total:,}"]
+    if progress.reading:
+        parts.append("reading inputs")
     if progress.failed:
         parts.append(f"{progress.failed:,} failed")
     if progress.per_second:

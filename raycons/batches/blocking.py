@@ -6,21 +6,24 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any, Generic, TypeVar
 
+from raycons.batches.bar import ProgressBar, find_display
 from raycons.batches.core.durations import Durations  # noqa: F401 - see `forward`
 from raycons.batches.errors import UnitError  # noqa: F401 - see `forward`
+from raycons.batches.exit_notice import print_at_prompt
 from raycons.batches.handle import (
     SEND_INSTEAD,
     AsyncBatch,
     FailedUnit,  # noqa: F401 - see `forward`
     ProgressPoller,
     ResultOptions,
+    StartOptions,
     begin_storing_inputs,
     warn_of_code_change,
 )
 from raycons.batches.progress import Progress
-from raycons.batches.provenance import IfChanged
 from raycons.batches.results import Results
 from raycons.batches.running_units import RunningUnit  # noqa: F401 - see `forward`
 from raycons.batches.storage.spec import BatchSpec
@@ -55,6 +58,7 @@ class Batch(NotPicklable, Generic[R]):
         self.name = description.name
         self.total = description.total
         self._client = client
+        self._id = id
         self._parts = cluster, id, description, reader
         self._batch: AsyncBatch[R] | None = None
 
@@ -75,14 +79,17 @@ class Batch(NotPicklable, Generic[R]):
             [(now.done, now.failed, now.total, f"{now.per_second:,.1f}", left)],
         )
 
+    def __length_hint__(self) -> int:
+        return self.total
+
     def __iter__(self) -> Iterator[R]:
-        return BlockingResults(self._client, self._wait(_results))
+        return BlockingResults(self._client, self._wait(_results), self._id)
 
     progress = forward(AsyncBatch[R].progress)
 
     def watch(self, *, timeout: float | None = None) -> Progress:
         watching = self._wait(lambda batch: _progress_poller(batch, timeout))
-        with watching.bar as bar:
+        with _noticed(self._id), watching.bar as bar:
             while not (progress := self._client.run(lambda _: watching.poll())).finished:
                 bar.show(progress)
             bar.end(progress)
@@ -110,6 +117,16 @@ class Batch(NotPicklable, Generic[R]):
         return SEND_INSTEAD
 
 
+@contextmanager
+def _noticed(id: str) -> Iterator[None]:
+    """Say what becomes of the batch if Ctrl-C ends this wait for it."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        print_at_prompt(id)
+        raise
+
+
 async def _results(batch: AsyncBatch[R]) -> Results[R]:
     return aiter(batch)
 
@@ -121,14 +138,15 @@ async def _progress_poller(batch: AsyncBatch[Any], timeout_s: float | None) -> P
 class BlockingResults(Iterator[R]):
     """See `Results`. The caller's thread draws the bar: notebooks assign output by its thread."""
 
-    def __init__(self, client: BlockingClient, results: Results[R]) -> None:
+    def __init__(self, client: BlockingClient, results: Results[R], id: str = "") -> None:
         self._client = client
+        self._id = id
         self._results = results
 
     def __next__(self) -> R:
         results, bar = self._results, self._results.bar
         if not results.is_ready:
-            with bar:
+            with _noticed(self._id), bar:
                 since = time.monotonic()
                 while progress := self._client.run(lambda _: results.wait(since)):
                     bar.show(progress)
@@ -145,18 +163,24 @@ def start_batch(
     wanted: BatchSpec,
     code: bytes,
     inputs: Iterable[Any],
-    key: Callable[[Any], object] | None,
-    if_changed: IfChanged,
+    options: StartOptions,
 ) -> tuple[str, BatchSpec]:
-    """See `batches.start_batch`."""
+    """See `handle.start_batch`."""
     starting = client.run(
-        lambda client: begin_storing_inputs(client, cluster, wanted, code, key, if_changed)
+        lambda client: begin_storing_inputs(client, cluster, wanted, code, inputs, options)
     )
+    has_bar = options.bar and not isinstance(inputs, Batch)  # which has its own
     try:
-        for each in inputs:
-            if starting.add(each):
-                client.run(lambda _: starting.flush())
+        with ProgressBar(wanted.name, find_display() if has_bar else None) as bar:
+            for each in inputs:
+                if starting.add(each):
+                    client.run(lambda _: starting.flush())
+                if bar.is_due:
+                    bar.show(client.run(lambda _: starting.progress()))
         found = client.run(lambda _: starting.end())
+    except KeyboardInterrupt:
+        print_at_prompt(starting.id)
+        raise
     finally:
         client.run(lambda _: starting.close())
     warn_of_code_change(starting, wanted.name)

@@ -14,7 +14,7 @@ import asyncio
 import sys
 import time
 import warnings
-from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Sized
 from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar, get_args
 
@@ -24,12 +24,19 @@ from raycons.batches.bar import LogDisplay, ProgressBar, find_display
 from raycons.batches.core.durations import Durations
 from raycons.batches.errors import UnitError, first_errors
 from raycons.batches.failures import list_failures, retry_failures
+from raycons.batches.inputs.limit import InputLimit
 from raycons.batches.liveness import LivenessCheck
 from raycons.batches.progress import Progress, progress_of
 from raycons.batches.provenance import IfChanged
+from raycons.batches.publishing import runs_elsewhere
 from raycons.batches.reading import AsCompletedReader, OrderedReader
 from raycons.batches.results import Errors, Results, retry_until_leader, time_limit
-from raycons.batches.running.coordinator import ensure_coordinator, start_coordinator
+from raycons.batches.running.coordinator import (
+    ensure_coordinator,
+    ensure_job_coordinator,
+    start_coordinator,
+)
+from raycons.batches.running.jobs import this_job
 from raycons.batches.running_units import RunningUnit, running_units
 from raycons.batches.starting import BatchStarter
 from raycons.batches.storage.catalogue import BatchCatalog
@@ -37,6 +44,7 @@ from raycons.batches.storage.outcomes import decode_failure
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
+from raycons.batches.waiting import Waiter
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.paging import page_limit
 from raycons.client.retrying import retry_until_served
@@ -51,6 +59,9 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 SEND_INSTEAD = "the cluster and the batch's name, and call cluster.batch(name) there"
+# Units begin after this time if the inputs have not ended. Most lists have by then, so one with a
+# bad input leaves no batch behind.
+FIRST_OF_LIST_S, FIRST_OF_ITERATOR_S = 1.0, 0.1
 
 
 class ResultOptions(NamedTuple):
@@ -68,6 +79,16 @@ class ResultOptions(NamedTuple):
         if self.timeout_s is None:
             return self
         return self._replace(timeout_s=check_seconds("timeout", self.timeout_s))
+
+
+class StartOptions(NamedTuple):
+    """How a program starts a batch; see `cluster.map`."""
+
+    key: Callable[[Any], object] | None = None
+    if_changed: IfChanged = "keep"
+    max_inputs: int | None = None
+    detached: bool = True
+    bar: bool = True
 
 
 class FailedUnit(NamedTuple):
@@ -104,9 +125,13 @@ class AsyncBatch(NotPicklable, Generic[R]):
         self._description = description
         self._reader = reader
         self._selected: UnitSelection | None = None
+        self._waiter = Waiter(client, cluster, id, description)
 
     def __repr__(self) -> str:
         return f"<AsyncBatch {self.name!r} of {self.total:,} units>"
+
+    def __length_hint__(self) -> int:
+        return self.total
 
     def __aiter__(self) -> Results[R]:
         ordered, errors, has_bar, timeout_s = self._reader
@@ -114,7 +139,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
             self._records, self._description
         )
         bar = ProgressBar(self.name, find_display() if has_bar else None)
-        return Results(reading, self._records, errors, bar, self.progress, timeout_s)
+        return Results(reading, self._records, errors, bar, self.progress, timeout_s, self._waiter)
 
     async def progress(self, *, timeout: float | None = None) -> Progress:
         """How many units have a result or have failed, and how fast the others follow.
@@ -177,13 +202,16 @@ class AsyncBatch(NotPicklable, Generic[R]):
     async def delete(self, *, timeout: float | None = None) -> bool:
         """Delete the batch with its results; returns whether it existed."""
         delete = partial(BatchCatalog(self._client).delete, self.name, self._records.id)
-        return await retry_until_timeout(delete, timeout, OutcomeUnknown)
+        existed = await retry_until_timeout(delete, timeout, OutcomeUnknown)
+        self._waiter.end()
+        return existed
 
     forget = delete
     """@private The former name."""
 
     async def _progress(self) -> Progress:
-        return await progress_of(self._records, await self._selection())
+        selection = await self._selection()
+        return await progress_of(self._records, selection, is_reading=self._description.is_open)
 
     async def _failed(self) -> list[FailedUnit]:
         found = []
@@ -198,11 +226,20 @@ class AsyncBatch(NotPicklable, Generic[R]):
         return await running_units(self._records, await self._selection(), decode_or_unreadable)
 
     async def _retry(self) -> int:
+        await self._move_to_this_job()
+        await self._waiter.begin()
         count = await retry_failures(
             BatchCatalog(self._client), self._records, await self._selection()
         )
         await self._change(is_cancelled=False, paused="")
         return count
+
+    async def _move_to_this_job(self) -> None:
+        """Have the next units run in this program's Ray job, if their own has no coordinator."""
+        _, spec = await self._records.read_spec()
+        if "ray" in sys.modules and not await runs_elsewhere(self._records, spec, this_job()):
+            if job := await ensure_job_coordinator(self._client, self._cluster, spec.job):
+                await self._change(job=job)
 
     async def _change(self, **fields: Any) -> None:
         await BatchCatalog(self._client).update(
@@ -210,6 +247,9 @@ class AsyncBatch(NotPicklable, Generic[R]):
         )
 
     async def _selection(self) -> UnitSelection:
+        if self._description.is_open:  # another program reads the inputs
+            self._description, self._selected = await self._records.read_full_spec(), None
+            self.total = self._description.total
         if self._selected is None:
             self._selected = await self._records.selection(self._description)
         return self._selected
@@ -233,13 +273,17 @@ class ProgressPoller:
 
     async def poll(self) -> Progress:
         """The next progress; raises BadArgument if the batch will not come to its end."""
-        async with time_limit(self._timeout_s, self._since, "its end"):
+        async with time_limit(self._timeout_s, self._since, "its end", self._batch._waiter):
             if self._outlook is None:
                 self._outlook = LivenessCheck(self._batch._records, await self._batch._selection())
             else:
+                self._outlook.selection = await retry_until_leader(self._batch._selection)
                 await retry_until_leader(self._outlook.check)
                 await asyncio.sleep(self._every_s)
-            return await retry_until_leader(self._batch.progress)
+            progress = await retry_until_leader(self._batch.progress)
+        if progress.finished:
+            self._batch._waiter.end()
+        return progress
 
 
 async def retry_until_timeout(
@@ -267,15 +311,21 @@ async def begin_storing_inputs(
     cluster: str,
     wanted: BatchSpec,
     code: bytes,
-    key: Callable[[Any], object] | None,
-    if_changed: IfChanged,
+    inputs: object,
+    options: StartOptions,
 ) -> BatchStarter:
     """Begin to store the inputs of a batch."""
+    key, if_changed, max_inputs, detached, _ = options
     if if_changed not in get_args(IfChanged):
         raise BadArgument(f'if_changed is {if_changed!r}; give "keep", "redo" or "raise"')
-    starting = BatchStarter(client, wanted, code, key, if_changed)
+    if detached not in (True, False):
+        raise BadArgument(f"detached is {detached!r}; give True or False")
+    limit = InputLimit(inputs, max_inputs)
     await start_coordinator(client, cluster)  # which deletes them if this program dies meanwhile
+    wanted = msgspec.structs.replace(wanted, job=this_job(), is_detached=bool(detached))
+    starting = BatchStarter(client, wanted, code, key, if_changed, limit=limit, cluster=cluster)
     await starting.begin()
+    starting.publish_from(FIRST_OF_LIST_S if isinstance(inputs, Sized) else FIRST_OF_ITERATOR_S)
     return starting
 
 
@@ -300,20 +350,27 @@ async def start_batch(
     wanted: BatchSpec,
     code: bytes,
     inputs: Iterable[Any] | AsyncIterable[Any],
-    key: Callable[[Any], object] | None,
-    if_changed: IfChanged,
+    options: StartOptions,
 ) -> tuple[str, BatchSpec]:
     """Store a batch unless it exists, and have it run; returns its identity and description."""
-    starting = await begin_storing_inputs(client, cluster, wanted, code, key, if_changed)
+    starting = await begin_storing_inputs(client, cluster, wanted, code, inputs, options)
+    has_bar = options.bar and not isinstance(inputs, AsyncBatch)  # which has its own
+
+    async def catch_up() -> None:
+        await starting.flush()
+        if bar.is_due:
+            bar.show(await starting.progress())
+
     try:
-        if isinstance(inputs, AsyncIterable):
-            async for each in inputs:
-                if starting.add(each):
-                    await starting.flush()
-        else:
-            for each in inputs:
-                if starting.add(each):
-                    await starting.flush()
+        with ProgressBar(wanted.name, find_display() if has_bar else None) as bar:
+            if isinstance(inputs, AsyncIterable):
+                async for each in inputs:
+                    if starting.add(each) or bar.is_due:
+                        await catch_up()
+            else:
+                for each in inputs:
+                    if starting.add(each) or bar.is_due:
+                        await catch_up()
         found = await starting.end()
     finally:
         await starting.close()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 
 from raycons.batches.pauses import paused_error
+from raycons.batches.progress import progress_of
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, inputs_replaced_error
@@ -19,7 +20,7 @@ class LivenessCheck:
 
     def __init__(self, records: BatchRecords, selection: UnitSelection) -> None:
         self._records = records
-        self._selection = selection
+        self.selection = selection  # which grows while the batch is open
         self._known = b""  # a selection that has all inputs without an answer
         self._trouble = ""  # that was logged
 
@@ -31,13 +32,10 @@ class LivenessCheck:
         _, description = await self._records.read_spec()
         if description.selection != self._known:
             await self._check_spec(description)
-        if description.is_cancelled and await self._missing():
-            raise BatchCancelled(
-                f"batch {description.name!r} was cancelled: retry(), or the same map, goes on"
-            )
-        if description.paused and await self._missing():
-            raise await paused_error(self._records, description)
-        trouble = (await self._records.throughput()).trouble
+        if description.is_stopped and (description.is_open or await self._missing()):
+            await check_not_stopped(self._records, description)
+        progress = await progress_of(self._records, self.selection, is_reading=description.is_open)
+        trouble = progress.trouble
         if trouble and trouble != self._trouble:
             log.warning(
                 "event=batch-waits batch=%s reason=%s", printable(description.name), trouble
@@ -52,5 +50,14 @@ class LivenessCheck:
 
     async def _missing(self) -> dict[int, int]:
         """The sets of the inputs' units without an answer, by page."""
-        pages = await self._records.pages()
-        return self._selection.without({page: each.recorded for page, each in pages.items()})
+        return await self._records.missing(self.selection)
+
+
+async def check_not_stopped(records: BatchRecords, spec: BatchSpec) -> None:
+    """Raise BatchCancelled or BatchPaused if no unit may run."""
+    if spec.is_cancelled:
+        raise BatchCancelled(
+            f"batch {spec.name!r} was cancelled: retry(), or the same map, goes on"
+        )
+    if spec.paused:
+        raise await paused_error(records, spec)

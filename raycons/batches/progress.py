@@ -14,6 +14,9 @@ from raycons.batches.storage.selection import UnitSelection
 RECENT_S = 20.0
 RECENT_RUNS = 32
 
+NO_WAITER = "it has detached=False, and no program waits for it: the same map goes on"
+NO_READER = "its program has ended before it had read all inputs: the same map goes on"
+
 
 class _ProgressFields(NamedTuple):
     """The fields of `Progress` as a tuple, whose length programs and pickles rely on."""
@@ -39,8 +42,28 @@ class Progress(_ProgressFields):
         return self.done + self.failed == self.total and not self.reading
 
 
-async def progress_of(records: BatchRecords, selection: UnitSelection) -> Progress:
-    """The progress of the selected units; raises BatchDeleted."""
+def while_reading(progress: Progress) -> Progress:
+    """The progress of the first inputs, after which others follow."""
+    found = progress._replace(left_s=None)
+    found.reading, found.straggler = True, progress.straggler
+    return found
+
+
+async def progress_of(
+    records: BatchRecords, selection: UnitSelection, *, is_reading: bool = False
+) -> Progress:
+    """The progress of the selected units, which may be only the first ones; raises BatchDeleted."""
+    progress = await _progress_of(records, selection)
+    if not is_reading:
+        return progress
+    if progress.finished and not await records.has_reader():
+        _, description = await records.read_spec()  # last: a reader seals it, and then leaves
+        if description.is_open:
+            progress = progress._replace(trouble=NO_READER, cancelled=description.is_cancelled)
+    return while_reading(progress)
+
+
+async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progress:
     pages, pace = await asyncio.gather(records.pages(), records.throughput())
     _, description = await records.read_spec()  # last: the pages of a deleted batch look empty
     wanted = [(each, selection.pages.get(page, 0)) for page, each in pages.items()]
@@ -52,6 +75,8 @@ async def progress_of(records: BatchRecords, selection: UnitSelection) -> Progre
     if description.is_cancelled:
         return counts._replace(cancelled=True)
     trouble = description.paused or pace.trouble
+    if not (description.is_detached or description.paused or await records.has_waiter()):
+        trouble = NO_WAITER
     if trouble or not pace.units_per_s:
         return counts._replace(trouble=trouble)
     left_s = (counts.total - recorded) / pace.units_per_s

@@ -31,7 +31,20 @@ class _PendingResults:
     def __init__(self, records: BatchRecords, selection: UnitSelection) -> None:
         self.units = selection.units
         self.outlook = LivenessCheck(records, selection)
+        self.count_left = selection.total
         self._left = {**selection.pages}
+
+    def extend(self, selection: UnitSelection) -> bool:
+        """Want these units, too, after the others; returns whether some are new."""
+        before = self.outlook.selection
+        added = selection.without(before.pages)
+        for page, units in added.items():
+            self._left[page] = self._left.get(page, 0) | units
+            self.count_left += units.bit_count()
+        self.outlook.selection = before.joined(selection)
+        self.units = self.outlook.selection.units
+        vars(self).pop("numbers", None)
+        return bool(added)
 
     @cached_property
     def positions(self) -> dict[int, int]:
@@ -51,6 +64,7 @@ class _PendingResults:
         """Note that these were taken."""
         for unit, _ in answers:
             self._left[unit // PAGE] ^= 1 << unit % PAGE
+            self.count_left -= 1
 
 
 class ResultReader(ABC):
@@ -69,7 +83,14 @@ class ResultReader(ABC):
         if self._wanted is None:
             selection = await self._records.selection(self._description)
             self._wanted = _PendingResults(self._records, selection)
-        return await self._next(self._wanted)
+        while not (answers := await self._next(self._wanted)) and self._description.is_open:
+            await self._follow_inputs(self._wanted)
+        return answers
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether `next` has returned all answers."""
+        return not (self._wanted is None or self._wanted.count_left or self._description.is_open)
 
     @property
     def name(self) -> str:
@@ -88,6 +109,16 @@ class ResultReader(ABC):
             if not await self._records.wait_for_result(unit):
                 await self._wanted.outlook.check()
         return record.answers[unit - record.first]
+
+    async def _follow_inputs(self, wanted: _PendingResults) -> None:
+        """Wait for a while for more inputs, which another program reads."""
+        revision = await self._records.revision()
+        description = await self._records.read_full_spec()
+        has_more = wanted.extend(await self._records.selection(description))
+        self._description = description
+        if description.is_open and not has_more:
+            if not await self._records.wait_for_spec(revision):
+                await wanted.outlook.check()
 
     @abstractmethod
     async def _next(self, wanted: _PendingResults) -> ResultList: ...
@@ -149,16 +180,18 @@ class AsCompletedReader(ResultReader):
 
     def __init__(self, records: BatchRecords, description: BatchSpec) -> None:
         super().__init__(records, description)
-        self._count = 0  # of the answers that were read
         self._news = records.result_feed()
 
+    async def _follow_inputs(self, wanted: _PendingResults) -> None:
+        self._news = self._records.result_feed()  # it has passed over the answers of later inputs
+        await super()._follow_inputs(wanted)
+
     async def _next(self, wanted: _PendingResults) -> ResultList:
-        while self._count < len(wanted.units):
+        while wanted.count_left:
             record = await self._news.next()
             if record is None:
                 await wanted.outlook.check()
             elif answers := wanted.pending_in(record):  # failed units that ran again come once more
                 wanted.mark_delivered(answers)
-                self._count += len(answers)
                 return answers
         return []

@@ -16,6 +16,7 @@ from raycons.batches.progress import Progress
 from raycons.batches.reading import ResultReader
 from raycons.batches.storage.outcomes import decode_failure, decode_result, unreadable_result
 from raycons.batches.storage.records import BatchRecords, inline_value, inlined_value
+from raycons.batches.waiting import Waiter
 from raycons.errors import BatchDeleted, Overloaded, Unavailable, Unreachable
 
 R = TypeVar("R")
@@ -37,8 +38,10 @@ class Results(AsyncIterator[R]):
         bar: ProgressBar,
         progress: Callable[[], Awaitable[Progress]],
         timeout_s: float | None = None,
+        waiter: Waiter | None = None,
     ) -> None:
         """`timeout_s` limits each wait for a result."""
+        self._waiter = waiter
         self._timeout_s = timeout_s
         self.bar = bar
         self._reading = reading
@@ -70,7 +73,7 @@ class Results(AsyncIterator[R]):
 
         Raises TimeoutError if the caller, who has waited `since` then, has no more time.
         """
-        async with time_limit(self._timeout_s, since, "its next result"):
+        async with time_limit(self._timeout_s, since, "its next result", self._waiter):
             return await self._wait()
 
     async def _wait(self) -> Progress | None:
@@ -121,6 +124,9 @@ class Results(AsyncIterator[R]):
     async def _fetch(self) -> None:
         if not self._answers:
             self._answers.extend(await retry_until_leader(self._reading.next))
+            if self._waiter is not None and self._reading.is_finished:
+                self._waiter.end()
+                self._waiter = None
         while self._answers and not self.is_ready:
             unit, answer = self._answers[0]
             try:
@@ -134,11 +140,22 @@ class Results(AsyncIterator[R]):
 
 
 @asynccontextmanager
-async def time_limit(timeout_s: float | None, since: float, what: str) -> AsyncIterator[None]:
-    """Raise TimeoutError, as `concurrent.futures` does, if a batch keeps a program waiting."""
+async def time_limit(
+    timeout_s: float | None, since: float, what: str, waiter: Waiter | None = None
+) -> AsyncIterator[None]:
+    """Raise TimeoutError, as `concurrent.futures` does, if a batch keeps a program waiting.
+
+    The `waiter` hears of the wait, and of its interruption.
+    """
     try:
         async with asyncio.timeout(timeout_s and since + timeout_s - time.monotonic()) as limit:
+            if waiter is not None:
+                await waiter.begin()
             yield
+    except asyncio.CancelledError:
+        if waiter is not None:
+            waiter.interrupted()
+        raise
     except TimeoutError:
         if not limit.expired():
             raise

@@ -1,7 +1,8 @@
 """Starts a batch, or finds the one of this name and takes its inputs as the present ones.
 
-    starting = Starting(client, description, function, key)
+    starting = BatchStarter(client, spec, function, key)
     await starting.begin()
+    starting.publish_from(0.1)
     for each in inputs:
         if starting.add(each): await starting.flush()
     id, description = await starting.end()
@@ -12,41 +13,45 @@ with another content run, and the results are those of the present ones, in thei
 has run keeps its result until the batch is deleted: a shorter list only leaves results out, and the
 next longer one has them again.
 
-The function may change, too; `provenance` records which answers are of which version.
-
-A new batch whose inputs were stored without coming to the end is dropped by `close`, or with the
-program.
+Units run while later inputs are read; `publishing` has the rules. Until the first one may run, a
+new batch is a draft, which is dropped by `close`, or with the program.
 """
 
 from __future__ import annotations
 
+import asyncio
+import math
+import time
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from hashlib import blake2b
 from typing import Any
 
-import msgspec
+from msgspec.structs import replace
 
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.inputs.digests import DigestedInput, InputHasher
 from raycons.batches.inputs.intake import MAX_BUFFERED_BYTES, InputMatcher, stored_inputs
-from raycons.batches.provenance import (
-    CodeVersion,
-    IfChanged,
-    Provenance,
-    StaleResultCount,
-    has_other_python,
-    store_first_version,
-)
+from raycons.batches.inputs.keying import add_keys
+from raycons.batches.inputs.limit import InputLimit
+from raycons.batches.progress import Progress, progress_of, while_reading
+from raycons.batches.provenance import IfChanged, StaleResultCount, has_other_python
+from raycons.batches.publishing import Publisher
+from raycons.batches.running.coordinator import start_job_coordinator
 from raycons.batches.storage.catalogue import BatchCatalog
-from raycons.batches.storage.records import BatchRecords, Throughput, inline_value
-from raycons.batches.storage.selection import UnitSelection, encode
+from raycons.batches.storage.leased_keys import LeasedKey
+from raycons.batches.storage.records import READERS, BatchRecords, inline_value
+from raycons.batches.storage.selection import UnitSelection, encode, encode_first
 from raycons.batches.storage.spec import BatchSpec
+from raycons.batches.waiting import Waiter
 from raycons.client.shell import AsyncClient
-from raycons.errors import BadArgument, BatchDeleted, LeaseEnded
+from raycons.errors import BatchDeleted, LeaseEnded, RayconsError
 from raycons.locks.lease import AsyncLease
 
 LEASE_S = 60.0  # a program that is silent for longer has to start again
+# The time for which an input waits in the program grows from the first to the second.
+MIN_PUBLISH_S, MAX_PUBLISH_S = 0.1, 1.0
 
 
 class BatchStarter:
@@ -59,27 +64,49 @@ class BatchStarter:
         function: bytes,
         key: Callable[[Any], object] | None = None,
         if_changed: IfChanged = "keep",
+        *,
+        limit: InputLimit | None = None,
+        cluster: str = "",
     ) -> None:
-        """`description` lacks the number of inputs; see `cluster.map` for the last two."""
-        self.stale = (
-            StaleResultCount()
-        )  # the answers of other code that the batch keeps for these inputs
-        self._if_changed = if_changed
-        self._batches = BatchCatalog(client)
+        """`description` lacks the number of inputs; see `cluster.map` for `key` and `if_changed`.
+
+        `cluster` is its name in Ray; "": it runs without Ray.
+        """
+        code = int.from_bytes(blake2b(function, digest_size=7).digest())
+        self._wanted = replace(description, is_keyed=key is not None, code=code)
         self._client = client
-        self._wanted = msgspec.structs.replace(
-            description,
-            is_keyed=key is not None,
-            code=int.from_bytes(blake2b(function, digest_size=7).digest()),
+        self._cluster = cluster
+        self._batches = BatchCatalog(client)
+        self._publisher = Publisher(
+            client, self._wanted, function, if_changed, self._start_coordinator
         )
-        self._function = function
+        self._key = key
         self._recognition = InputHasher(key)
-        self._added: list[DigestedInput] = []
+        self._limit = limit or InputLimit()
+        self._added: deque[DigestedInput] = deque()  # by the program's thread
         self._added_bytes = 0
         self._intake: InputMatcher
         self._found: BatchRecords | None = None
         self._lease: AsyncLease | None = None  # of the draft
         self._draft: BatchRecords | None = None
+        self._reader: LeasedKey | None = None
+        self._published = (0, 0)  # see `InputMatcher.added`
+        self._began_at = time.monotonic()
+        self._due_at = math.inf  # the next `publish`
+        self._timer: asyncio.Task[None] | None = None
+        self._storing = asyncio.Lock()
+        self._error: Exception | None = None  # of the timer
+        self._has_ended = False
+
+    @property
+    def id(self) -> str:
+        """The identity of the batch; "": it is still a draft."""
+        return "" if self._found is None else self._found.id
+
+    @property
+    def stale(self) -> StaleResultCount:
+        """The results of other code that the batch keeps for these inputs, after `end`."""
+        return self._publisher.stale
 
     async def begin(self) -> None:
         """Look for a batch of this name."""
@@ -88,7 +115,14 @@ class BatchStarter:
         self._lease = AsyncLease(self._client.coordinator.leases, LEASE_S, None)
         await self._lease.begin()
         self._draft = await self._batches.begin_draft(self._lease)
-        self._intake = InputMatcher(self._draft, is_keyed=self._wanted.is_keyed)
+        self._intake = InputMatcher(
+            self._draft, is_keyed=self._wanted.is_keyed, name=self._wanted.name
+        )
+
+    def publish_from(self, first_s: float) -> None:
+        """Publish the inputs after this time and then regularly, also while none is added."""
+        self._due_at = time.monotonic() + first_s
+        self._timer = asyncio.create_task(self._keep_publishing())
 
     def add(self, value: Any) -> bool:
         """Add the next input as it is now; returns whether it is time for `flush`.
@@ -96,14 +130,35 @@ class BatchStarter:
         This runs code of the user, so blocking programs call it in their own thread.
         """
         added = self._recognition.digest_input(value)
+        self._limit.count(len(added.pickled))
         self._added.append(added)
         self._added_bytes += len(added.pickled)
-        return len(self._added) >= PAGE or self._added_bytes >= MAX_BUFFERED_BYTES
+        is_full = len(self._added) >= PAGE or self._added_bytes >= MAX_BUFFERED_BYTES
+        return is_full or time.monotonic() >= self._due_at  # the inputs may block the timer's loop
 
     async def flush(self) -> None:
-        """Store the inputs that were added, or find them."""
-        added, self._added, self._added_bytes = self._added, [], 0
-        await self._intake.add_inputs(added)
+        """Store the inputs that were added, or find them; publish them if that is due."""
+        async with self._storing:
+            await self._take()
+            if time.monotonic() >= self._due_at:
+                await self._publish()
+
+    async def publish(self) -> None:
+        """Let the units of the inputs so far run."""
+        async with self._storing:
+            await self._take()
+            await self._publish()
+
+    async def progress(self) -> Progress:
+        """The progress of the inputs so far."""
+        async with self._storing:
+            await self._take()
+            await self._intake.end()
+            units = self._intake.units
+            if self._found is None:
+                return while_reading(Progress(0, 0, len(units)))
+            chains = encode(units) if self._wanted.is_keyed else encode_first(len(units))
+            return while_reading(await progress_of(self._found, UnitSelection.decode(chains)))
 
     async def end(self) -> tuple[str, BatchSpec]:
         """All inputs were added. Returns the identity and the description of the batch.
@@ -111,26 +166,26 @@ class BatchStarter:
         Raises BadArgument if there is a batch of this name with other inputs and no `key`, or with
         answers of other code and `if_changed="raise"`.
         """
-        await self.flush()
-        await self._intake.end()
-        while self._found is None:
-            assert self._draft is not None
-            await self._draft.put_throughput(Throughput())
-            await store_first_version(self._draft, self._wanted)
-            made = await self._spec_with_inputs(self._draft)
-            if await self._batches.commit_draft(self._draft, made):
-                self._found = self._draft
-                return self._draft.id, self._full_spec(made)
-            if await self._find():  # another program was faster
-                async for each in stored_inputs(self._draft, is_keyed=made.is_keyed):
-                    await self._intake.add_inputs([each])
-                await self._intake.end()
-        if not self._wanted.is_keyed and (difference := await self._intake.first_missing()):
-            raise self._changed_error(difference)
-        return self._found.id, self._full_spec(await self._update_batch(self._found))
+        async with self._storing:
+            await self._stop_timer()
+            await self._take()
+            await self._intake.end()
+            spec = await self._make(is_open=False)
+            assert self._found is not None
+            spec = spec or await self._publisher.seal(self._found, self._intake)
+            await self._wait_for(self._found)
+        self._has_ended = True
+        if spec.is_keyed:  # see `BatchRecords.read_full_spec`
+            spec = replace(spec, selection=inline_value(encode(self._intake.units)))
+        return self._found.id, spec
 
     async def close(self) -> None:
         """Delete what was stored without becoming a batch."""
+        await self._stop_timer()
+        if self._found is not None and self._publisher.has_begun and not self._has_ended:
+            await self._abandon(self._found)
+        if self._reader is not None:
+            await self._reader.end()
         lease, self._lease = self._lease, None
         if lease is None:
             return
@@ -139,100 +194,92 @@ class BatchStarter:
         if self._found is not self._draft:
             await self._batches.delete_abandoned_drafts()
 
+    async def _abandon(self, records: BatchRecords) -> None:
+        """Units run, and `map` raises an error."""
+        waiter = Waiter(self._client, self._cluster, records.id, self._wanted)
+        if not self._limit.is_exceeded:
+            waiter.interrupted()
+            return
+        waiter.end()
+        with suppress(RayconsError):  # the error of the limit says more
+            await self._batches.update(records.id, lambda now: replace(now, is_cancelled=True))
+
+    async def _take(self) -> None:
+        if self._error is not None:
+            raise self._error
+        self._added_bytes = 0
+        await self._intake.add_inputs([self._added.popleft() for _ in range(len(self._added))])
+
+    async def _publish(self) -> None:
+        await self._intake.end()
+        if self._intake.added != self._published:
+            is_new = await self._make(is_open=True) is not None
+            assert self._found is not None
+            if self._reader is None:
+                self._reader = LeasedKey(self._client, READERS, self._found.id)
+                await self._reader.begin()
+            if not is_new and any(self._intake.added):
+                await self._publisher.grow(self._found, self._intake)
+            if self._publisher.has_begun:
+                await self._wait_for(self._found)
+            self._published = self._intake.added
+        if self._timer is not None:
+            now = time.monotonic()
+            self._due_at = now + min(max((now - self._began_at) / 20, MIN_PUBLISH_S), MAX_PUBLISH_S)
+
+    async def _keep_publishing(self) -> None:
+        while True:
+            await asyncio.sleep(self._due_at - time.monotonic())
+            try:
+                await self.flush()
+            except Exception as error:  # noqa: BLE001  the program gets it with its next input
+                self._error, self._due_at = error, 0.0
+                return
+
+    async def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            await asyncio.wait([self._timer])
+
+    async def _make(self, *, is_open: bool) -> BatchSpec | None:
+        """Make a batch of the draft; returns None if there is one of this name."""
+        while self._found is None:
+            draft = self._draft
+            assert draft is not None
+            if made := await self._publisher.make(draft, self._intake, is_open=is_open):
+                self._found = draft
+                return made
+            if await self._find():  # another program was faster
+                async for each in stored_inputs(draft, is_keyed=self._wanted.is_keyed):
+                    await self._intake.add_inputs([each])
+                await self._intake.end()
+        return None
+
     async def _find(self) -> bool:
         """Whether there is a batch of this name, whose units are those of the inputs then."""
-        found = await self._batches.find(self._wanted.name)
-        if found is None:
-            return False
-        id, description = found
-        is_keyed = description.is_keyed
-        if is_keyed != self._wanted.is_keyed:
-            has = "has" if is_keyed else "has no"
-            raise self._refusal_error(f"{has} keys; start it as before, with or without key=")
-        self._found = BatchRecords(self._client, id)
-        refuse = None if is_keyed else self._changed_error
-        is_mixed = await has_other_python(self._found)
-        self._intake = InputMatcher(
-            self._found, is_keyed=is_keyed, refuse=refuse, has_other_python=is_mixed
-        )
-        await self._intake.begin()
-        with suppress(BatchDeleted):
-            await self._found.read_spec()  # otherwise some units may have been missing
-            return True
-        self._found = None
-        return await self._find()
-
-    async def _update_batch(self, records: BatchRecords) -> BatchSpec:
-        """Use the present inputs, function and options."""
-        version, selection = (
-            CodeVersion.of(self._wanted),
-            UnitSelection.decode(encode(self._intake.units)),
-        )
-        renewed, is_stored = self._wanted, False
-        # Count again after the change: workers of the previous function store answers until then.
-        while True:
-            provenance = await Provenance.read(records)
-            self.stale, before = (
-                await provenance.count_stale(version, selection),
-                provenance.description,
-            )
-            if any(self.stale) and self._if_changed == "raise":
-                raise self._has_stale()
-            redo = any(self.stale) and self._if_changed == "redo"
-            if is_stored and not redo:
-                return renewed
-            renewed = await self._spec_with_inputs(records, before)
-            is_stored = await provenance.replace(renewed, redo=redo)
-            for old, new in (
-                (before.selection, renewed.selection),
-                (before.function, renewed.function),
-            ):
-                if old != new:
-                    await records.delete_large(old if is_stored else new)
-
-    async def _spec_with_inputs(
-        self, records: BatchRecords, before: BatchSpec | None = None
-    ) -> BatchSpec:
-        """The description with the present inputs."""
-        wanted = msgspec.structs.replace(self._wanted, total=len(self._intake.units))
-        if before is not None:
-            wanted = msgspec.structs.replace(wanted, retried=before.retried, redone=before.redone)
-        if before is not None and before.code == wanted.code:
-            wanted = msgspec.structs.replace(
-                wanted, function=before.function, program=before.program
-            )
-        else:
-            function = await records.pack_separately(self._function)
-            wanted = msgspec.structs.replace(wanted, function=function)
-        if not wanted.is_keyed:
-            return wanted
-        units = encode(self._intake.units)
-        with suppress(
-            BatchDeleted
-        ):  # another program has replaced the selection, or the batch is gone
-            if before is not None and await records.unpack(before.selection) == units:
-                return msgspec.structs.replace(wanted, selection=before.selection)
-        return msgspec.structs.replace(wanted, selection=await records.pack_separately(units))
-
-    def _full_spec(self, description: BatchSpec) -> BatchSpec:
-        """See `BatchRecords.read_full_spec`."""
-        if not description.is_keyed:
-            return description
-        selection = inline_value(encode(self._intake.units))
-        return msgspec.structs.replace(description, selection=selection)
-
-    def _has_stale(self) -> BadArgument:
-        return BadArgument(
-            f"{self.stale.describe(self._wanted.name)}. Choose another name, or pass "
-            'if_changed="redo" to run these inputs again, or "keep" to accept them'
-        )
-
-    def _changed_error(self, difference: str) -> BadArgument:
-        return self._refusal_error(f"began with other inputs: {difference}")
-
-    def _refusal_error(self, reason: str) -> BadArgument:
         name = self._wanted.name
-        return BadArgument(
-            f"batch {name!r} {reason}. Choose another name, or delete it with its results: "
-            f"cluster.batch({name!r}).delete(). Inputs that change need a key="
-        )
+        while found := await self._batches.find(name):
+            records = BatchRecords(self._client, found[0])
+            with suppress(BatchDeleted):
+                if self._key is not None:
+                    await add_keys(records, self._key)
+                intake = InputMatcher(
+                    records,
+                    is_keyed=self._wanted.is_keyed,
+                    name=name,
+                    has_other_python=await has_other_python(records),
+                )
+                await intake.begin()
+                _, spec = await records.read_spec()  # otherwise some units may have been missing
+                intake.follow(spec)
+                self._found, self._intake = records, intake
+                return True
+        return False
+
+    async def _start_coordinator(self) -> None:
+        if self._cluster:
+            await start_job_coordinator(self._cluster, self._wanted.job)
+
+    async def _wait_for(self, records: BatchRecords) -> None:
+        if self._cluster:
+            await Waiter(self._client, self._cluster, records.id, self._wanted).started()

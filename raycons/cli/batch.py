@@ -26,7 +26,7 @@ class BatchJson(msgspec.Struct, frozen=True):
     """A batch and its progress, for JSON."""
 
     name: str
-    state: str  # running, waiting, cancelled or finished
+    state: str  # running, reading (its inputs, while it runs), waiting, cancelled or finished
     done: int
     failed: int
     total: int
@@ -132,7 +132,7 @@ def _list_batches(cluster: Cluster) -> list[BatchJson]:
 
 def _to_json(batch: Batch[Any]) -> BatchJson:
     progress = batch.progress()
-    state = "waiting" if progress.trouble else "running"
+    state = "waiting" if progress.trouble else "reading" if progress.reading else "running"
     return BatchJson(
         batch.name,
         "finished" if progress.finished else "cancelled" if progress.cancelled else state,

@@ -116,9 +116,11 @@ def test_a_start_writes_what_has_changed(monkeypatch: pytest.MonkeyPatch) -> Non
     stored: list[int] = []
     original = BatchRecords.add_inputs
 
-    async def add_inputs(self: BatchRecords, first: int, inputs: list[bytes], marks: bytes) -> bool:
+    async def add_inputs(
+        self: BatchRecords, first: int, inputs: list[bytes], *rest: Any, **named: Any
+    ) -> bool:
         stored.append(len(inputs))
-        return await original(self, first, inputs, marks)
+        return await original(self, first, inputs, *rest, **named)
 
     monkeypatch.setattr(BatchRecords, "add_inputs", add_inputs)
     pages = [(f"page {n}", n) for n in range(2500)]
@@ -216,7 +218,7 @@ def test_keys_are_unique_and_stable() -> None:
             [*map(same.digest_input, [one, other])]
 
 
-def test_a_batch_keeps_or_lacks_its_keys() -> None:
+def test_a_batch_keeps_its_keys() -> None:
     async def start_without(client: AsyncClient) -> None:
         await BatchStarter(client, BatchSpec("a", 0), serialized_function(read)).begin()
 

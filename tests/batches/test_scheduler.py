@@ -174,6 +174,28 @@ def test_a_cancelled_or_paused_batch_stops_until_it_goes_on(stopped: dict[str, A
     assert len(conducted(story)) == TOTAL
 
 
+def test_a_pause_leaves_no_runs_that_the_next_coordinator_would_count_as_lost() -> None:
+    class Hanging(Threads):
+        async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+            return await asyncio.Future()
+
+    async def scenario(client: AsyncClient) -> None:
+        records, scheduler = BatchRecords(client, id), BatchScheduler(client, id, SQUARES, hanging)
+        task = asyncio.create_task(scheduler.run())
+        async with asyncio.timeout(20):
+            while not await records.plans():  # noqa: ASYNC110
+                await asyncio.sleep(0.005)
+            scheduler.update(msgspec.structs.replace(SQUARES, paused="no program waits"))
+            while await records.plans():  # noqa: ASYNC110
+                await asyncio.sleep(0.005)
+        task.cancel()
+
+    with in_memory_client() as client:
+        id = create_batch(client, "squares", square, range(TOTAL))
+        hanging = Hanging(client, id, lambda: None)
+        client.run(scenario)
+
+
 def test_a_cancelled_batch_begins_no_run_that_waited() -> None:
     """As if there were one instance of a class, for which the second run waits."""
 

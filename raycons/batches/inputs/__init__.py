@@ -2,5 +2,7 @@
 
 intake     finds the unit of each input, and adds new ones
 digests    digests of inputs and of their keys
+keying     gives keys to a batch that began without
+limit      stops inputs that have no end
 equality   whether two inputs are the same, and where they differ
 """

@@ -109,7 +109,7 @@ class InputHasher:
         if self._key is None:
             return b""
         key = self._key(value)
-        digest = _digest(repr(_normalize_key(key)).encode("utf-8", "surrogateescape"))
+        digest = key_digest(key)
         before = self._places.setdefault(digest, self._count)
         if before != self._count:
             shown = reprlib.repr(key)
@@ -126,6 +126,11 @@ class _RowClass:
     def __reduce__(self) -> tuple[Any, ...]:
         make = partial(namedtuple, rename=True, module=_ROWS)
         return make, (self._kind.__name__, self._kind._fields)
+
+
+def key_digest(key: object) -> bytes:
+    """The digest of what `key=` has returned; raises BadArgument."""
+    return _digest(repr(_normalize_key(key)).encode("utf-8", "surrogateescape"))
 
 
 def _normalize_key(key: object) -> object:

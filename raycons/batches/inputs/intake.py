@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -16,7 +16,9 @@ from raycons.batches.inputs.digests import (
     split_digests,
 )
 from raycons.batches.inputs.equality import first_difference, is_same
-from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.records import BatchRecords, KeysAdded
+from raycons.batches.storage.spec import BatchSpec, refusal
+from raycons.errors import BadArgument
 from raycons.legible import brief
 from raycons.serialization.bytecode import with_python_version
 from raycons.serialization.pickles import loads
@@ -57,10 +59,10 @@ class InputMatcher:
         records: BatchRecords,
         *,
         is_keyed: bool,
-        refuse: Callable[[str], Exception] | None = None,
+        name: str = "",
         has_other_python: bool = False,
     ) -> None:
-        """`refuse` makes an error of the first new input; None: new inputs are stored.
+        """`name` is that of the batch, for errors.
 
         With `has_other_python`, stored inputs may hold bytecode that the workers cannot load.
         """
@@ -68,12 +70,27 @@ class InputMatcher:
         self._renewed: dict[int, bytes] = {}  # packed inputs with this Python's bytecode, by unit
         self.units = array("Q")  # of the inputs so far
         self._records = records
-        self._refuse = refuse
+        self.added = (0, 0)  # the first unit that it has stored, and the one after the last
+        self._name = name
+        self._is_keyed = is_keyed
+        self._length: int | None = None  # of a list without keys that is whole
         self._marks = InputDigests(is_keyed=is_keyed)
         self._new: list[_NewInput] = []
         self._new_bytes = 0  # in their record
         self._held_bytes = 0  # in memory, with those that are stored apart
         self._read: tuple[int, list[bytes]] = 0, []  # the last inputs that were compared
+
+    @property
+    def total(self) -> int:
+        """The number of stored units, as far as it has seen them."""
+        return self._marks.total
+
+    def follow(self, description: BatchSpec) -> None:
+        """The batch has this description now."""
+        if description.is_keyed and not self._is_keyed:
+            raise self._has_keys()
+        if not (description.is_keyed or description.is_open):
+            self._length = description.total
 
     async def begin(self) -> None:
         """Learn which units the batch has; repeat this for those that other programs add."""
@@ -81,14 +98,14 @@ class InputMatcher:
             self._marks.add(digests)
 
     async def add_inputs(self, inputs: Iterable[DigestedInput]) -> None:
-        """Take the next inputs."""
+        """Take the next inputs; without keys, raises BadArgument if the batch has others."""
         for each in inputs:
             place = len(self.units)
+            if self._length is not None and place >= self._length:
+                raise self._too_many(each.pickled)
             unit = await self._find(each, place)
             self.units.append(0 if unit is None else unit)
             if unit is None:
-                if self._refuse is not None:
-                    raise self._refuse(await self._difference(each, place))
                 await self._add(each, place)
             elif self._has_other_python:
                 await self._restore_pickle(unit, each.pickled)
@@ -96,27 +113,41 @@ class InputMatcher:
         self._renewed = {}
 
     async def end(self) -> None:
-        """All inputs were taken."""
+        """Store the new inputs that were taken."""
         while self._new:
-            first = self._marks.total
-            digests = digests_of([each.input for each in self._new])
-            packed = [each.packed for each in self._new]
-            if await self._records.add_inputs(first, packed, digests):
-                for unit, each in enumerate(self._new, first):
-                    self.units[each.place] = unit
-                self._marks.add(digests)
-                self._new = []
-            else:
+            if not await self._store_new():
                 await self._rematch()
         self._new_bytes = self._held_bytes = 0
 
-    async def first_missing(self) -> str:
-        """The first input of the batch that is missing at the end of the list; "": none is."""
-        place = len(self.units)
-        if place == self._marks.total:
-            return ""
-        was = _display(await self._stored_input(place))
-        return f"it has {self._marks.total} inputs, and {was} is missing now"
+    async def check_whole(self, description: BatchSpec) -> None:
+        """Raise BadArgument unless the inputs so far can be the whole list of this batch."""
+        self.follow(description)
+        count, total = len(self.units), description.total
+        if self._length is not None and count > total:
+            raise self._too_many(await self._stored_input(total))
+        if not self._is_keyed and count < total:
+            was = _display(await self._stored_input(count))
+            so_far = " so far" if description.is_open else ""
+            raise self._differs(f"it has {total} inputs{so_far}, and {was} is missing now")
+
+    async def _store_new(self) -> bool:
+        """Returns False if another program has stored units that this one must compare first."""
+        first = self._marks.total
+        if not self._is_keyed and self._new[0].place != first:
+            return False
+        digests = digests_of([each.input for each in self._new])
+        packed = [each.packed for each in self._new]
+        try:
+            if not await self._records.add_inputs(first, packed, digests, is_keyed=self._is_keyed):
+                return False
+        except KeysAdded:
+            raise self._has_keys() from None
+        for unit, each in enumerate(self._new, first):
+            self.units[each.place] = unit
+        self._marks.add(digests)
+        self.added = self.added[0] if any(self.added) else first, self._marks.total
+        self._new = []
+        return True
 
     async def _add(self, new: DigestedInput, place: int) -> None:
         packed = await self._records.pack(new.pickled)
@@ -146,7 +177,7 @@ class InputMatcher:
         self._new = left
 
     async def _find(self, wanted: DigestedInput, place: int) -> int | None:
-        """The unit with this input."""
+        """The unit with this input; raises BadArgument if another one has its place."""
         candidates = self._marks.candidates(wanted.key, place)
         for unit in candidates:
             if self._marks.has(unit, wanted.content):
@@ -154,6 +185,9 @@ class InputMatcher:
         for unit in reversed(candidates):  # the same content may have other bytes in another run
             if _is_same(await self._stored_input(unit), wanted.pickled):
                 return unit
+        if candidates and not self._is_keyed:
+            change = _describe_change(await self._stored_input(place), wanted.pickled)
+            raise self._differs(f"its input {place} {change}")
         return None
 
     async def _stored_input(self, unit: int) -> bytes:
@@ -163,12 +197,16 @@ class InputMatcher:
             self._read = first, inputs = await self._records.inputs_with(unit)
         return await self._records.unpack(inputs[unit - first])
 
-    async def _difference(self, new: DigestedInput, place: int) -> str:
-        if place >= self._marks.total:
-            return (
-                f"it has {self._marks.total} inputs, and {_display(new.pickled)} comes after them"
-            )
-        return f"its input {place} {_describe_change(await self._stored_input(place), new.pickled)}"
+    def _too_many(self, pickled: bytes) -> BadArgument:
+        return self._differs(
+            f"it has {self._length} inputs, and {_display(pickled)} comes after them"
+        )
+
+    def _differs(self, difference: str) -> BadArgument:
+        return refusal(self._name, f"began with other inputs: {difference}")
+
+    def _has_keys(self) -> BadArgument:
+        return refusal(self._name, "has keys; start it as before, with key=")
 
 
 def _is_same(old: bytes, new: bytes) -> bool:

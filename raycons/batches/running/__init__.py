@@ -1,6 +1,9 @@
 """The parts of batches that run on Ray.
 
-coordinator       the actor that runs a scheduler for each batch
+coordinator       the actors that run the schedulers
+jobs              why each Ray job has such an actor
+dispatcher        which batches one of them schedules
+prints            shows the output of another job's workers
 scheduler         hands out the units of one batch
 tasks             runs them in Ray tasks or actors
 instances         the actors for a class, or for `concurrency`

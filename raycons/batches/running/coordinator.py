@@ -1,7 +1,10 @@
-"""The coordinator of batches: a Ray actor in the cluster that conducts all of them.
+"""The coordinators of batches: Ray actors without state of their own, which run the schedulers.
 
-The first `map` of a cluster starts it. Ray restarts it when its process or its node dies, and the
-cluster's supervisor starts it again after the whole of Ray has ended (`cluster.revival`).
+The first `map` of a cluster starts the cluster's coordinator. Ray restarts it when its process or
+its node dies, and the supervisor starts it again after the whole of Ray has ended (`autostart`).
+
+A program in another Ray job starts one more for its batches; `jobs` says why. That one ends when it
+has had no work for a while.
 """
 
 from __future__ import annotations
@@ -10,29 +13,32 @@ import asyncio
 import logging
 import os
 import sys
+import time
 from contextlib import suppress
 from functools import cache, partial
+from typing import Any
 
-import msgspec
-
-from raycons.autostart import run_actor, start_program
+from raycons.autostart import run_actor, running_programs, start_program
+from raycons.batches.running.dispatcher import Dispatcher
+from raycons.batches.running.jobs import coordinator_number, has_started, in_same_ray, this_job
 from raycons.batches.running.ray_options import OOM_RETRIES_VARIABLE
 from raycons.batches.running.scheduler import BatchScheduler
 from raycons.batches.running.tasks import RayExecutor
 from raycons.batches.storage.catalogue import BatchCatalog
-from raycons.batches.storage.records import MADE
 from raycons.batches.storage.spec import BatchSpec
+from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
 from raycons.cluster.joining import open_connection
 from raycons.cluster.runtime.shipping import lacks_raycons
-from raycons.errors import Compacted, RayconsError
-from raycons.kv.handle import AsyncKv
+from raycons.errors import RayconsError
+from raycons.transport.asking import call_in_thread
 
 log = logging.getLogger(__name__)
 
 PROGRAM = "raycons/batches"
 RETRY_S = 0.5
 SWEEP_RETRY_S = 5.0
+IDLE_S = 30.0  # after which the coordinator of a job ends
 START_S = 10.0  # how long a program waits for the coordinator, which also starts without it
 ENSURE_S = 3.0  # how long a call waits for Ray that can do without a coordinator
 
@@ -40,62 +46,69 @@ ENSURE_S = 3.0  # how long a call waits for Ray that can do without a coordinato
 class CoordinatorLoop:
     """What the coordinator's actor runs on its event loop."""
 
-    def __init__(self, cluster: str) -> None:
+    def __init__(self, cluster: str, job: str) -> None:
+        """`job` is "" for the cluster's coordinator."""
         self._cluster = cluster
-        self._conductors: dict[str, tuple[BatchScheduler, asyncio.Task[None]]] = {}
+        self._job = job
+        self._dispatcher: Dispatcher | None = None
+        self._needed_at = time.monotonic()
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def _run(self) -> None:
         while True:
             try:
                 async with await open_connection(self._cluster) as connection:
-                    sweeping = asyncio.create_task(_delete_abandoned_inputs(connection.client))
-                    try:
-                        await self._watch_catalog(connection.client)
-                    finally:
-                        sweeping.cancel()
+                    await self._serve(connection.client)
+                    _end_this_actor()
             except RayconsError as error:
                 log.warning("event=batches-postponed cluster=%s error=%s", self._cluster, error)
             except Exception:
                 log.exception("event=batches-failed cluster=%s", self._cluster)
-            finally:
-                for id in [*self._conductors]:
-                    self._end(id)
             await asyncio.sleep(RETRY_S)
 
-    async def _watch_catalog(self, client: AsyncClient) -> None:
-        """Conduct the batches that there are, and those that programs add."""
-        kv: AsyncKv[bytes] = AsyncKv(client, "bytes")
+    async def _serve(self, client: AsyncClient) -> None:
+        """Schedule batches; returns if this is the coordinator of a job, and it is not needed."""
+
+        def make_scheduler(id: str, spec: BatchSpec) -> BatchScheduler:
+            return BatchScheduler(client, id, spec, RayExecutor(self._cluster, id))
+
+        if self._job:
+            self._dispatcher = Dispatcher(client, self._job, make_scheduler, None)
+            beside = self._until_idle(self._dispatcher)
+        else:
+            numbers = partial(_coordinator_numbers, self._cluster)
+            self._dispatcher = Dispatcher(client, this_job(), make_scheduler, numbers)
+            beside = _delete_abandoned_inputs(client)
+        tasks = [*map(asyncio.create_task, (self._dispatcher.run(), beside))]
+        try:
+            await next(asyncio.as_completed(tasks))
+        finally:
+            for task in tasks:
+                task.cancel()
+
+    async def _until_idle(self, dispatcher: Dispatcher) -> None:
         while True:
-            found = await kv.range(prefix=MADE)
-            present = {entry.key: entry.value for entry in found}
-            for key in {MADE + id.encode() for id in self._conductors} - present.keys():
-                self._apply_spec(client, key, None)
-            for key, value in present.items():
-                self._apply_spec(client, key, value)
-            try:
-                async for change in kv.watch(MADE, after=found.revision):
-                    self._apply_spec(client, change.key, change.value)
-            except Compacted:
-                continue
+            await asyncio.sleep(IDLE_S / 3)
+            if await retry_until_served(dispatcher.has_work):
+                self._needed_at = time.monotonic()
+            elif time.monotonic() > self._needed_at + IDLE_S:
+                return
 
-    def _apply_spec(self, client: AsyncClient, key: bytes, value: bytes | None) -> None:
-        """A batch has this description now; None: it was deleted."""
-        id = key.removeprefix(MADE).decode()
-        if value is None:
-            self._end(id)
-            return
-        description = msgspec.msgpack.decode(value, type=BatchSpec)
-        if id in self._conductors:
-            self._conductors[id][0].update(description)
-            return
-        hands = RayExecutor(self._cluster, id)
-        conductor = BatchScheduler(client, id, description, hands)
-        self._conductors[id] = conductor, asyncio.create_task(conductor.run())
+    def expect_work(self) -> None:
+        """A program has started the coordinator of its job, or has found it."""
+        self._needed_at = time.monotonic()
+        if self._dispatcher is not None:
+            self._dispatcher.look_again()
 
-    def _end(self, id: str) -> None:
-        if id in self._conductors:
-            self._conductors.pop(id)[1].cancel()
+
+def _coordinator_numbers(cluster: str) -> list[int]:
+    return running_programs(cluster).get(PROGRAM, [])
+
+
+def _end_this_actor() -> None:
+    import ray
+
+    ray.kill(ray.get_runtime_context().current_actor)
 
 
 async def _delete_abandoned_inputs(client: AsyncClient) -> None:
@@ -111,14 +124,14 @@ async def _delete_abandoned_inputs(client: AsyncClient) -> None:
 class Coordinator:
     """The Ray actor; it only forwards, because Ray pickles an actor's class by value."""
 
-    def __init__(self, cluster: str) -> None:
+    def __init__(self, cluster: str, job: str = "") -> None:
         from raycons.batches.running.coordinator import CoordinatorLoop
         from raycons.member.monitoring.logs import log_to_file
         from raycons.member.runtime.raylet import exit_with_raylet
 
         log_to_file(f"{cluster}-batches")
         exit_with_raylet()
-        self._conducting = CoordinatorLoop(cluster)
+        self._conducting = CoordinatorLoop(cluster, job)
 
     async def pid(self) -> int:
         """The actor's process."""
@@ -137,6 +150,10 @@ def coordinator_class() -> type:
         async def stores_deaths(self) -> None:
             """Marks the actor's handle."""
 
+        async def expect_work(self) -> None:
+            """See `CoordinatorLoop.expect_work`."""
+            self._conducting.expect_work()
+
     return MarkedCoordinator
 
 
@@ -154,18 +171,63 @@ async def ensure_coordinator(client: AsyncClient, cluster: str) -> None:
                 await start_coordinator(client, cluster)
 
 
+async def start_job_coordinator(cluster: str, job: str) -> None:
+    """Start the coordinator of this program's job, unless it runs or the cluster's is of this job.
+
+    If Ray does not start it, the cluster's coordinator runs its batches.
+    """
+
+    def start() -> None:
+        first = _coordinator(cluster)
+        if not has_started(job, first):
+            for actor in (_coordinator(cluster, job), first):
+                actor.expect_work.remote()
+
+    if job:
+        try:
+            await asyncio.wait_for(call_in_thread(start), START_S)
+        except Exception as error:  # noqa: BLE001  Ray has no common class for them
+            log.warning("event=job-coordinator-not-started cluster=%s error=%r", cluster, error)
+
+
+async def ensure_job_coordinator(client: AsyncClient, cluster: str, wanted: str) -> str:
+    """The job that is `wanted` if it has a coordinator, and else this program's; "": none."""
+
+    def has_coordinator() -> bool:
+        if coordinator_number(wanted) in _coordinator_numbers(cluster):
+            _coordinator(cluster, wanted).expect_work.remote()
+            return True
+        return has_started(wanted, _coordinator(cluster))
+
+    if job := this_job():
+        with suppress(Exception):  # Ray has no common class for them, and the call works without it
+            async with asyncio.timeout(ENSURE_S):
+                await start_coordinator(client, cluster)
+                if wanted and in_same_ray(wanted, job) and await call_in_thread(has_coordinator):
+                    return wanted
+                await start_job_coordinator(cluster, job)
+                return job
+    return ""
+
+
+def _coordinator(cluster: str, job: str = "") -> Any:
+    """The actor, which is started unless it runs. May block."""
+    variables, number = {OOM_RETRIES_VARIABLE: "0"}, coordinator_number(job)
+    arguments = (job,) if job else ()
+    return run_actor(PROGRAM, coordinator_class(), cluster, variables, number, arguments)
+
+
 def run_coordinator(cluster: str) -> None:
     """Start the coordinator's actor unless it runs, also in place of an earlier release's.
 
     Raises an error if its host lacks raycons.
     """
-    start = partial(run_actor, PROGRAM, coordinator_class(), cluster, {OOM_RETRIES_VARIABLE: "0"})
-    actor = start()
-    if not hasattr(actor, "stores_deaths"):  # it would ignore options that this release stores
+    actor = _coordinator(cluster)
+    if not hasattr(actor, "expect_work"):  # it would ignore options that this release stores
         import ray
 
         ray.kill(actor)
-        actor = start()
+        actor = _coordinator(cluster)
     try:
         # In the supervisor, `ray.get` would print a warning on the user's screen, from any thread.
         actor.pid.remote().future().result(START_S)

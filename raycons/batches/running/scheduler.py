@@ -111,6 +111,7 @@ class BatchScheduler:
         self._hands = hands
         self._plans = StoredPlans(self._records)
         self._planner: RunPlanner | None = None  # while there is work
+        self._interrupted: RunPlanner | None = None  # by a pause or a cancel, and not yet stored
         self._has_planned = False  # then the stored runs are this conductor's, which it has ended
         self._live = LiveRuns()
         self._failed: dict[int, int] = {}  # the number of failed units, by page
@@ -131,6 +132,8 @@ class BatchScheduler:
         before, self._description = self._description, description
         # The reason for other options or another function may be runs that never end.
         is_mended = description.has_other_workers(before) or description.has_other_code(before)
+        if description.is_stopped:
+            self._interrupted = self._planner or self._interrupted
         if description.is_stopped or is_mended:
             self._stop()
         if description.code != before.code or before.paused:  # the runs may have waited for this
@@ -143,6 +146,7 @@ class BatchScheduler:
             while not self._is_deleted:
                 description = self._description
                 try:
+                    await self._store_interrupted(description)
                     if not description.is_stopped:
                         await self._run_until_done(description)
                 except BatchDeleted:
@@ -150,7 +154,8 @@ class BatchScheduler:
                 except Exception as error:  # noqa: BLE001  the disks are full, for example
                     await self._wait_before_retry(error)
                 else:
-                    if self._description is description:
+                    # Workers keep their models for the next inputs.
+                    if self._description is description and not description.is_growing:
                         self._stop()
                     while self._is_current(description):
                         await self._next_event(None)
@@ -165,6 +170,14 @@ class BatchScheduler:
             task.cancel()
         self._planner, self._live = None, LiveRuns()
 
+    async def _store_interrupted(self, description: BatchSpec) -> None:
+        """The batch may go on in another coordinator, which must not count these runs as lost."""
+        planner, self._interrupted = self._interrupted, None
+        if planner is not None and description.is_stopped:
+            if self._running:
+                await asyncio.wait(self._running)
+            await self._plans.store(planner, description)
+
     async def _run_until_done(self, description: BatchSpec) -> None:
         """Run until all units have an answer, or the description changes."""
         records = self._records
@@ -173,7 +186,7 @@ class BatchScheduler:
         )  # its program may have died in it
         if description.retried:
             await retry_until_served(partial(clear_failures, records, description.retried))
-        selection = await retry_until_served(partial(records.selection, description))
+        selection = await retry_until_served(partial(records.scheduled, description))
         self.trouble = ""
         self._selected = selection.pages
         # Look again at the end: an older run may have reported a failure that was released since.

@@ -1,8 +1,8 @@
 """The batches of a cluster, by their names.
 
 raycons/batches/names/NAME    the identity of the batch with this name
-raycons/batches/made/ID       its description, written with the name after all inputs
-raycons/batches/drafts/ID     a program stores the inputs; ends with the program
+raycons/batches/made/ID       its description, written with the name; see `publishing`
+raycons/batches/drafts/ID     a program stores the first inputs; ends with the program
 
 `records` has the data of each.
 """
@@ -61,6 +61,8 @@ class BatchCatalog:
             raise BatchDeleted(
                 "the program was away for so long that its batch was dropped: try again"
             )
+        if done.succeeded:
+            draft.end_draft()
         return done.succeeded
 
     async def all(self) -> dict[str, BatchSpec]:

@@ -3,6 +3,7 @@
 raycons/batches/made/ID              the description; see `catalogue`
 raycons/batches/data/ID/in/UNIT      the inputs from this unit on
 raycons/batches/data/ID/marks/UNIT   their digests; see `keys`
+raycons/batches/data/ID/keyed        it got keys later; whether all digests have them; see `keying`
 raycons/batches/data/ID/pages/PAGE   the units of a page with an answer; see `coverage`
 raycons/batches/data/ID/out/UNIT     the answers from this unit on
 raycons/batches/data/ID/code         the versions of the function; see `provenance`
@@ -13,6 +14,8 @@ raycons/batches/data/ID/plans/PAGE   the attempts, deaths and runs of a page; se
 raycons/batches/data/ID/runs/NUMBER  the status of a run that is not over quickly; see `runs`
 raycons/batches/data/ID/saved/UNIT   the checkpoint of a unit; see `checkpoints`
 raycons/batches/data/ID/long/TOKEN/N a part of a value that exceeds the limit
+raycons/batches/readers/ID/LEASE     a program reads more inputs; see `leased_keys`
+raycons/batches/waiters/ID/LEASE     a program waits for it, and it is not detached
 
 Each write of data requires the draft or the description in the same transaction. So nothing arrives
 late for a batch that was deleted, and another one of the same name has another identity.
@@ -52,6 +55,8 @@ ROOT = b"raycons/batches/"
 MADE = ROOT + b"made/"
 DRAFTS = ROOT + b"drafts/"
 DATA = ROOT + b"data/"
+READERS = ROOT + b"readers/"
+WAITERS = ROOT + b"waiters/"
 
 RECORDS_PER_BATCH = 8  # that a reader fetches, each with some hundred KB
 SEPARATE_BYTES = 1000  # a longer selection or function is stored outside the description
@@ -69,6 +74,10 @@ class Throughput(msgspec.Struct, frozen=True):
 
 
 FULL_DISKS = Throughput(trouble="the disks of the cluster are full: enlarge them, or delete data")
+
+
+class KeysAdded(Exception):
+    """The batch has got keys, and takes no more inputs without."""
 
 
 class PageState(NamedTuple):
@@ -90,6 +99,10 @@ class BatchRecords:
         # Inputs and answers are stored together as soon as they have so many bytes. A longer one is
         # stored in parts, so that the record stays within the limit.
         self.record_bytes = min(RECORD_BYTES, self._part_bytes // 4)
+
+    def end_draft(self) -> None:
+        """The draft has become a batch."""
+        self._owner = MADE + self.id.encode()
 
     # --- values of any length ---------------------------------------------------------------------
 
@@ -142,22 +155,52 @@ class BatchRecords:
         description, function = await self._spec_and_value(lambda each: each.function)
         return description.program, function
 
-    async def add_inputs(self, first: int, inputs: Sequence[bytes], digests: bytes) -> bool:
+    async def add_inputs(
+        self, first: int, inputs: Sequence[bytes], digests: bytes, *, is_keyed: bool = False
+    ) -> bool:
         """Store the inputs of the units from `first` on; each was `packed`.
 
         Returns False if another program has stored inputs there. So units are numbered without
-        gaps, and a program that adds one has seen all before it.
+        gaps, and a program that adds one has seen all before it. Raises KeysAdded.
         """
         kv, key = self._kv, self._unit_key("in", first)
         txn = kv.txn().when(kv.key(self._owner).version > 0, kv.key(key).version == 0)
+        if not is_keyed:
+            txn.when(kv.key(self._data + b"keyed").version == 0)
         txn.then(
             kv.op.put(key, encode_list(inputs)),
             kv.op.put(self._unit_key("marks", first), digests),
         )
-        done = await txn.otherwise(kv.op.get(self._owner)).commit()
-        if not done.succeeded and done.results[0] is None:
+        done = await txn.otherwise(
+            kv.op.get(self._owner), kv.op.get(self._data + b"keyed")
+        ).commit()
+        if done.succeeded:
+            return True
+        owner, keyed = done.results
+        if owner is None:
             raise self._deleted_error()
-        return done.succeeded
+        if keyed is not None and not is_keyed:
+            raise KeysAdded
+        return False
+
+    async def begin_keys(self, description: BatchSpec, described_at: int) -> bool:
+        """Store a description with keys, if `described_at` has stored the present one."""
+        kv = self._kv
+        txn = kv.txn().when(kv.key(self._owner).mod_revision == described_at)
+        txn.then(kv.op.put(self._owner, msgspec.msgpack.encode(description)))
+        return (await txn.then(kv.op.put(self._data + b"keyed", b"some")).commit()).succeeded
+
+    async def lacks_keys(self) -> bool:
+        """Whether `begin_keys` was called, and `end_keys` was not."""
+        return await self._kv.get(self._data + b"keyed") == b"some"
+
+    async def put_input_digests(self, first: int, digests: bytes) -> None:
+        """Replace the digests of an `add_inputs`."""
+        await self._write([self._kv.op.put(self._unit_key("marks", first), digests)])
+
+    async def end_keys(self) -> None:
+        """All digests have keys."""
+        await self._write([self._kv.op.put(self._data + b"keyed", b"all")])
 
     async def replace_inputs(self, inputs: Mapping[int, bytes]) -> None:
         """Store other bytes of the same inputs, by unit; each was `packed`."""
@@ -243,6 +286,31 @@ class BatchRecords:
             _, present = await self.read_spec()
             raise inputs_replaced_error(present) from None
 
+    async def scheduled(self, description: BatchSpec) -> UnitSelection:
+        """The units that run: as `selection`, with those `ahead` of it."""
+        first, end = description.ahead
+        selection = await self.selection(description)
+        return selection.joined(UnitSelection([(first, end - first)])) if end else selection
+
+    async def wait_for_spec(self, revision: int) -> bool:
+        """Wait until it is stored after this revision; False: some seconds have passed without."""
+        with suppress(Compacted):
+            async for _ in self._kv.watch(key=self._owner, after=revision, timeout=CHECK_S):
+                return True
+        return False
+
+    async def has_reader(self) -> bool:
+        """Whether a program reads more inputs."""
+        return await self._has_program(READERS)
+
+    async def has_waiter(self) -> bool:
+        """Whether a program waits for this batch, which is not detached."""
+        return await self._has_program(WAITERS)
+
+    async def _has_program(self, kind: bytes) -> bool:
+        prefix = kind + self.id.encode() + b"/"
+        return bool(await self._kv.range(prefix=prefix, limit=1, counted=False))
+
     # --- the versions of the function -------------------------------------------------------------
 
     async def code_record(self) -> tuple[int, bytes | None]:
@@ -285,6 +353,12 @@ class BatchRecords:
         """The coverage of all pages with an answer."""
         found = await self._kv.range(prefix=self._data + b"pages/")
         return {unit_of_key(entry.key): _state(entry).coverage for entry in found}
+
+    async def missing(self, selection: UnitSelection) -> dict[int, int]:
+        """The sets of the selected units without an answer, by page."""
+        return selection.without(
+            {page: each.recorded for page, each in (await self.pages()).items()}
+        )
 
     async def store(
         self,

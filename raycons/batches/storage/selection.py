@@ -14,7 +14,7 @@ from functools import cached_property
 
 import msgspec
 
-from raycons.batches.core.bitmaps import PAGE, range_bitmap
+from raycons.batches.core.bitmaps import PAGE, bitmap_ranges, range_bitmap
 
 
 class UnitSelection:
@@ -60,6 +60,15 @@ class UnitSelection:
             before += length
         return before + unit - first
 
+    def joined(self, other: UnitSelection) -> UnitSelection:
+        """These units, and after them those that only the other selection has."""
+        added = [
+            (page * PAGE + first, end - first)
+            for page, units in sorted(other.without(self.pages).items())
+            for first, end in bitmap_ranges(units)
+        ]
+        return UnitSelection([*self._chains, *added]) if added else self
+
     def without(self, recorded: Mapping[int, int]) -> dict[int, int]:
         """The sets of the selected units that are not in these sets."""
         found = {page: units & ~recorded.get(page, 0) for page, units in self.pages.items()}
@@ -69,6 +78,15 @@ class UnitSelection:
 def encode(units: Iterable[int]) -> bytes:
     """The stored form of a selection."""
     return msgspec.msgpack.encode([*_consecutive_ranges(units)])
+
+
+def encode_first(count: int) -> bytes:
+    """The stored form of the first units.
+
+    >>> [encode_first(count) == encode(range(count)) for count in (0, 3)]
+    [True, True]
+    """
+    return msgspec.msgpack.encode([(0, count)] if count else [])
 
 
 def _consecutive_ranges(units: Iterable[int]) -> Iterator[tuple[int, int]]:

@@ -38,6 +38,10 @@ class BatchSpec(msgspec.Struct, frozen=True):
     at_most_s: float = 0.0  # for one attempt; 0: no limit
     max_failed: int = 0  # units, at which the batch pauses; 0: no limit
     function_name: str = ""  # for Ray's dashboard
+    is_open: bool = False  # more inputs follow the `total` so far; see `publishing`
+    ahead: tuple[int, int] = (0, 0)  # from, and before: units that run without being selected
+    job: str = ""  # the Ray job of its units; see `jobs`
+    is_detached: bool = True  # whether it runs while no program waits for it
 
     def has_other_code(self, before: BatchSpec) -> bool:
         """Whether the function has changed since that description."""
@@ -61,6 +65,11 @@ class BatchSpec(msgspec.Struct, frozen=True):
         return RunOptions(*(getattr(self, name) for name in RunOptions._fields))
 
     @property
+    def is_growing(self) -> bool:
+        """Whether a program has stored some of its inputs, and not yet the last one."""
+        return self.is_open or any(self.ahead)
+
+    @property
     def is_stopped(self) -> bool:
         """Whether no unit may run."""
         return self.is_cancelled or bool(self.paused)
@@ -69,6 +78,14 @@ class BatchSpec(msgspec.Struct, frozen=True):
 # The former names, which pickles use.
 Deleted = BatchDeleted
 Cancelled = BatchCancelled
+
+
+def refusal(name: str, reason: str) -> BadArgument:
+    """The error for a `map` whose inputs are not those of the batch with its name."""
+    return BadArgument(
+        f"batch {name!r} {reason}. Choose another name, or delete it with its results: "
+        f"cluster.batch({name!r}).delete(). Inputs that change need a key=, which keeps the results"
+    )
 
 
 class InputsReplaced(BadArgument):

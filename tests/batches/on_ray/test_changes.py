@@ -14,6 +14,7 @@ from typing import Any
 
 import numpy
 import pandas
+import psutil
 import pytest
 import ray
 
@@ -148,7 +149,7 @@ def test_a_class_that_cannot_begin_pauses_its_batch_until_a_helper_is_mended(
     assert 'weights.py", line 2, in load' in "".join(traceback.format_exception(raised.value))
     workers = tries.read_text().split()
     assert (len(workers), batch.progress().failed) == (3, 0)
-    eventually(lambda: not any(Path("/proc", pid).exists() for pid in workers))
+    eventually(lambda: not any(psutil.pid_exists(int(pid)) for pid in workers))
 
     helper.write_text("def load():\n    return 2\n")
     assert list(cluster.map("mended", Model, range(4))) == [0, 2, 4, 6]

@@ -1,0 +1,119 @@
+"""Says what becomes of the batches that a program leaves unfinished.
+
+Ctrl-C and `ray job stop` end only the program, and people expect them to free the GPUs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+import sys
+import time
+import weakref
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass
+
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.spec import BatchSpec
+from raycons.client.shell import AsyncClient
+from raycons.cluster.runtime.connecting import in_worker
+from raycons.endings import before_ray_ends, was_stopped
+from raycons.errors import BatchDeleted, RayconsError
+from raycons.legible import printable
+from raycons.member.runtime.lookup import started_ray_here
+
+MAX_BATCHES = 20  # the latest ones
+ANSWER_S = 1.0  # `ray job stop` kills a program after three seconds
+
+
+@dataclass
+class _Started:
+    """A batch that this program has started, and whose end it has not seen."""
+
+    client: weakref.ref[AsyncClient]
+    loop: asyncio.AbstractEventLoop
+    line: str
+    is_interrupted: bool = False  # its last wait
+
+
+_started: dict[str, _Started] = {}  # by identity
+os.register_at_fork(after_in_child=_started.clear)
+
+
+def notice(cluster: str, spec: BatchSpec) -> str:
+    """The line for an unfinished batch.
+
+    >>> notice("prod", BatchSpec("two words", 9)).split(": ")[1:]
+    ["batch 'two words' goes on. To stop it", "raycons batch 'two words' --cancel --name prod"]
+    """
+    if not spec.is_detached:
+        return f"raycons: batch {spec.name!r} pauses unless a program waits. The same map goes on"
+    words = ["--cancel", "--name", cluster]
+    words = [*words, "--", spec.name] if spec.name.startswith("-") else [spec.name, *words]
+    command = printable(shlex.join(["raycons", "batch", *words]))
+    return f"raycons: batch {spec.name!r} goes on. To stop it: {command}"
+
+
+def add(client: AsyncClient, cluster: str, id: str, spec: BatchSpec) -> None:
+    """This program has started a batch."""
+    _started[id] = _Started(weakref.ref(client), asyncio.get_running_loop(), notice(cluster, spec))
+    for earlier in [*_started][:-MAX_BATCHES]:
+        remove(earlier)
+    before_ray_ends(_print_all)
+
+
+def remove(id: str) -> None:
+    """This program has seen the end of a batch."""
+    _started.pop(id, None)
+
+
+def set_interrupted(id: str, *, is_interrupted: bool) -> None:
+    """Note how the last wait for a batch has ended."""
+    if started := _started.get(id):
+        started.is_interrupted = is_interrupted
+
+
+def print_at_prompt(id: str) -> None:
+    """Ctrl-C has ended a wait. Print the line now in a notebook or at a prompt, which go on."""
+    if (hasattr(sys, "ps1") or "ipykernel" in sys.modules) and (started := _started.get(id)):
+        _print(started.line)
+
+
+def _print_all() -> None:
+    if (
+        not _started or in_worker() or started_ray_here()
+    ):  # then the work ends with this program's Ray
+        return
+    asked = [(started, _ask(id, started)) for id, started in [*_started.items()]]
+    deadline = time.monotonic() + ANSWER_S
+    for started, answer in asked:
+        is_unfinished = started.is_interrupted or was_stopped()  # unless the cluster knows better
+        if answer is not None:
+            with suppress(RayconsError, TimeoutError):
+                is_unfinished = answer.result(max(deadline - time.monotonic(), 0.0))
+        if is_unfinished:
+            _print(started.line)
+
+
+def _ask(id: str, started: _Started) -> Future[bool] | None:
+    client = started.client()
+    if client is None or client.closed or not started.loop.is_running():
+        return None
+    return asyncio.run_coroutine_threadsafe(_is_unfinished(client, id), started.loop)
+
+
+async def _is_unfinished(client: AsyncClient, id: str) -> bool:
+    records = BatchRecords(client, id)
+    try:
+        _, spec = await records.read_spec()
+        return not spec.is_stopped and bool(await records.missing(await records.scheduled(spec)))
+    except BatchDeleted:
+        return False
+
+
+def _print(line: str) -> None:
+    with suppress(OSError, ValueError):  # the stream was closed
+        sys.stderr.write(line + "\n")
+        sys.stderr.flush()

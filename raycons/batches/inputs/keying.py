@@ -1,0 +1,77 @@
+"""Gives keys to the units of a batch that began without.
+
+The keys are computed from the stored inputs, and added to their digests in three steps:
+
+1. One transaction makes the batch a keyed one, and marks its digests as incomplete. From then on
+   the batch refuses inputs without keys.
+2. Each record of digests is written again, with the keys.
+3. The mark is cleared.
+
+A program that finds the mark repeats the last two steps. Units and results stay as they are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import msgspec
+
+from raycons.batches.inputs.digests import DIGEST_BYTES, key_digest, split_digests
+from raycons.batches.storage.records import BatchRecords, inline_value
+from raycons.batches.storage.selection import encode_first
+from raycons.errors import BadArgument
+from raycons.serialization.pickles import loads
+
+
+async def add_keys(records: BatchRecords, key: Callable[[Any], object]) -> None:
+    """Give each unit the key of its input, unless it has one. Raises BatchDeleted.
+
+    If `key` fails on a stored input, it raises BadArgument before it has changed anything.
+    """
+    while True:
+        revision, spec = await records.read_spec()
+        if spec.is_keyed and not await records.lacks_keys():
+            return
+        keyed = await _keyed_digests(records, key)
+        if spec.is_keyed:
+            break
+        selection = inline_value(encode_first(spec.total))
+        spec = msgspec.structs.replace(spec, is_keyed=True, selection=selection)
+        if await records.begin_keys(spec, revision):
+            # Until then, another program may have added inputs.
+            keyed |= await _keyed_digests(records, key, max(keyed, default=0))
+            break
+    for first, digests in keyed.items():
+        await records.put_input_digests(first, digests)
+    await records.end_keys()
+
+
+async def _keyed_digests(
+    records: BatchRecords, key: Callable[[Any], object], first: int = 0
+) -> dict[int, bytes]:
+    """The records of digests from unit `first` on that lack keys, with them; by first unit."""
+    keyed = {}
+    async for digests in records.input_digests(first):
+        _, inputs = await records.inputs_with(first)
+        if len(digests) == len(inputs) * DIGEST_BYTES:
+            pickles = [await records.unpack(each) for each in inputs]
+            keys = await asyncio.to_thread(_keys_of, pickles, first, key)  # the user's may block
+            contents = (content for content, _ in split_digests(digests, is_keyed=False))
+            keyed[first] = b"".join(map(bytes.__add__, contents, keys))
+        first += len(inputs)
+    return keyed
+
+
+def _keys_of(pickles: Sequence[bytes], first: int, key: Callable[[Any], object]) -> list[bytes]:
+    keys = []
+    for unit, pickled in enumerate(pickles, first):
+        try:
+            keys.append(key_digest(key(loads(pickled))))
+        except Exception as error:  # the user's code may raise anything
+            raise BadArgument(
+                f"the batch began without key=, which fails on its stored input {unit}: "
+                f"{error!r}. Give a key that works on the earlier inputs, too"
+            ) from error
+    return keys

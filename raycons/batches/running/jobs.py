@@ -1,0 +1,42 @@
+"""The Ray jobs of programs, each of which has a coordinator for its batches.
+
+Ray gives a task the namespace, the runtime environment, the hooks and the logging of the job that
+submits it, and sends its output to that job's driver. No option changes the job. So the units of a
+program are submitted by an actor that this program has started.
+"""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from typing import Any
+
+from raycons.forks import without_ray
+
+
+def this_job() -> str:
+    """The Ray of this process and its job there, for `BatchSpec.job`; "": it has none."""
+    import ray
+
+    if without_ray() or not ray.is_initialized():
+        return ""
+    node: Any = ray._private.worker._global_node  # None with Ray Client
+    return f"{node.cluster_id.hex() if node else ''}/{ray.get_runtime_context().get_job_id()}"
+
+
+def in_same_ray(job: str, other: str) -> bool:
+    """Whether two jobs may be of one Ray. Each Ray numbers its jobs from the start.
+
+    >>> in_same_ray("a/01", "a/02"), in_same_ray("a/01", "b/01"), in_same_ray("", "b/01")
+    (True, False, True)
+    """
+    return len({each.partition("/")[0] for each in (job, other)} - {""}) < 2
+
+
+def has_started(job: str, actor: Any) -> bool:
+    """Whether an actor of this Ray belongs to a job: its id ends with the job's."""
+    return bool(actor._actor_id.hex().endswith(job.partition("/")[2]))
+
+
+def coordinator_number(job: str) -> int:
+    """The last part of the name of a job's coordinator; 0 is that of the cluster's."""
+    return 1 + int.from_bytes(blake2b(job.encode(), digest_size=6).digest()) if job else 0
