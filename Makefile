@@ -7,12 +7,13 @@ NEWEST := .venv-newest-ray
 OLDEST := .venv-lower-bounds
 INSTALL := -m pip install --quiet --disable-pip-version-check
 PINNED := $(BIN)/python $(INSTALL) -c constraints.txt --no-build-isolation -e
-# The tests start PostgreSQL, etcd and etcdctl, and the long ones Kubernetes' API server. A host that
-# lacks one gets that of conda-forge: $(call conda,FOLDER,PACKAGE).
+# The tests start PostgreSQL, etcd, etcdctl and MinIO, and the long ones Kubernetes' API server. A host
+# that lacks one gets that of conda-forge: $(call conda,FOLDER,PACKAGE).
 POSTGRES := $(VENV)/postgres
 ETCD := $(VENV)/etcd
+MINIO := $(VENV)/minio
 KUBERNETES := $(VENV)/kubernetes
-export PATH := $(PATH):$(CURDIR)/$(POSTGRES)/bin:$(CURDIR)/$(ETCD)/bin:$(CURDIR)/$(KUBERNETES)/bin
+export PATH := $(PATH):$(CURDIR)/$(POSTGRES)/bin:$(CURDIR)/$(ETCD)/bin:$(CURDIR)/$(MINIO)/bin:$(CURDIR)/$(KUBERNETES)/bin
 conda = { $(PINNED) '.[dev-conda]' && $(BIN)/python tools/conda_forge.py $(1) $(2) || \
 	{ rm -rf $(1); false; }; }
 # Two at a time; what may not run beside what is in tests/lanes.py, and what runs alone is marked.
@@ -29,7 +30,7 @@ PYTHON ?= $(shell for python in python3 python3.14 python3.13 python3.12 python3
 # containers often ask for: no bytecode, so that every process compiles raycons anew.
 unexport PYTHONPATH PYTHONHOME PYTHONSTARTUP VIRTUAL_ENV CONDA_PREFIX PYTHONDONTWRITEBYTECODE
 unexport PIP_USER PIP_TARGET PIP_PREFIX PIP_REQUIRE_VIRTUALENV PIP_CONSTRAINT
-unexport RAY_ADDRESS
+unexport RAY_ADDRESS RAYCONS_ARCHIVE
 export RAY_USAGE_STATS_ENABLED := 0
 
 .DEFAULT_GOAL := help
@@ -39,12 +40,14 @@ export RAY_USAGE_STATS_ENABLED := 0
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: $(STAMP) ## make .venv with the pinned versions, and get PostgreSQL and etcd if this host lacks them
+setup: $(STAMP) ## make .venv with the pinned versions, and get PostgreSQL, etcd and MinIO if this host lacks them
 	@$(BIN)/python -c 'from raycons.bench.postgres import find_binaries; find_binaries()' 2>/dev/null || \
 	$(call conda,$(POSTGRES),postgresql) || \
 	echo "Some tests will fail without PostgreSQL: apt-get install postgresql" >&2
 	@{ command -v etcd && command -v etcdctl; } >/dev/null || $(call conda,$(ETCD),etcd) || \
 	echo "Some tests will fail without etcd: apt-get install etcd-server etcd-client" >&2
+	@command -v minio >/dev/null || $(call conda,$(MINIO),minio-server) || \
+	echo "Some tests will fail without MinIO: put its program minio on the PATH" >&2
 
 $(STAMP): pyproject.toml constraints.txt
 	@test -n "$(PYTHON)" && $(PYTHON) -c '$(SUPPORTED)' || { echo "raycons needs Python 3.11 to 3.14, \
@@ -104,7 +107,7 @@ lower-bounds: setup ## each feature once, with the oldest dependencies that pypr
 	@$(BIN)/python tools/lower_bounds.py > $(OLDEST)/constraints.txt
 	@$(OLDEST)/bin/python $(INSTALL) -c constraints.txt pip setuptools
 	@$(OLDEST)/bin/python $(INSTALL) -c $(OLDEST)/constraints.txt --no-build-isolation \
-	-e '.[metrics,notebooks,peers,postgres,dev-pytest]'
+	-e '.[archive,metrics,notebooks,peers,postgres,dev-pytest]'
 	$(OLDEST)/bin/pytest -n 2 -m '' $(FEATURES)
 
 kubernetes: $(STAMP) ## install kube-apiserver for the long tests, unless this host has it

@@ -95,6 +95,7 @@ if TYPE_CHECKING:
     from raycons.actors.listing import restart_actor
     from raycons.actors.maps import Map
     from raycons.api.blocking import Cluster, clusters, connect, restore, start, stop
+    from raycons.archive.settings import ArchiveSettings
     from raycons.backups.saving import Backup
     from raycons.batches.blocking import Batch
     from raycons.batches.core.durations import Durations
@@ -104,7 +105,7 @@ if TYPE_CHECKING:
     from raycons.batches.running_units import RunningUnit
     from raycons.client.settings import ClientSettings
     from raycons.cluster.listing import ClusterSummary
-    from raycons.cluster.status import ClusterStatus, ReplicaStatus
+    from raycons.cluster.status import ArchiveStatus, ClusterStatus, ReplicaStatus
     from raycons.config import MemberSettings, RaftSettings, Roles
     from raycons.consensus.commitment.recovery import Prepared
     from raycons.consensus.quorum import Flexible, Grid, Majority, QuorumSystem, Weighted
@@ -136,6 +137,8 @@ __all__ = [
     "ArchiveCorrupt",
     "ArchiveError",
     "ArchiveHeld",
+    "ArchiveSettings",
+    "ArchiveStatus",
     "Away",
     "Backup",
     "BadArgument",
@@ -272,6 +275,7 @@ __all__ = [
 # simulator do not wait for the import of Ray, which takes most of a second, and a job without
 # raycons's dependencies can import this package.
 _LATE = {
+    "raycons.archive.settings": ("ArchiveSettings",),
     "raycons.batches.progress": ("Progress",),
     "raycons.kv.blocking": ("Kv", "Txn", "Watch"),
     "raycons.locks.blocking": ("Election", "Lease", "Lock", "RwLock"),
@@ -295,7 +299,7 @@ _LATE = {
     "raycons.steps.blocking": ("Once",),
     "raycons.limiters.handles": ("Limiter", "Reservation"),
     "raycons.cluster.listing": ("ClusterSummary",),
-    "raycons.cluster.status": ("ClusterStatus", "ReplicaStatus"),
+    "raycons.cluster.status": ("ArchiveStatus", "ClusterStatus", "ReplicaStatus"),
     "raycons.config": ("MemberSettings", "RaftSettings", "Roles"),
     "raycons.consensus.commitment.recovery": ("Prepared",),
     "raycons.consensus.quorum": ("Flexible", "Grid", "Majority", "QuorumSystem", "Weighted"),

@@ -17,8 +17,7 @@ import asyncio
 import importlib
 import os
 from collections.abc import Awaitable, Callable
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from raycons.api.arguments import (
     absolute_root,
@@ -28,10 +27,10 @@ from raycons.api.arguments import (
     settings_of_start,
 )
 from raycons.api.handle import AsyncCluster, connect_cluster
-from raycons.api.lifecycle import restore_backup, start_cluster, stop_cluster
+from raycons.api.lifecycle import restore_backup, start_cluster, stop_cluster, stop_without_ray
+from raycons.archive.settings import ArchiveSettings, archive_to_destroy, check_archive
 from raycons.backups.saving import Progress
 from raycons.client.settings import ClientSettings
-from raycons.cluster import lifecycle
 from raycons.cluster.eligibility import Hosts
 from raycons.cluster.host_count import check_machines
 from raycons.cluster.listing import ClusterSummary, list_with_timeout, try_join_ray
@@ -129,6 +128,7 @@ async def start(
     member: MemberSettings | None = None,
     hosts: Hosts | None = None,
     etcd: int | EtcdSettings | None = None,
+    archive: str | os.PathLike[str] | ArchiveSettings | Literal[False] | None = None,
     client: ClientSettings | None = None,
     machines: int = 1,
     timeout: float = 60.0,
@@ -153,13 +153,21 @@ async def start(
         hosts=hosts,
     )
     wish = parse_etcd_argument(etcd, settings)
+    kept_in = check_archive(archive, settings.protocol)
     timeout, client = check_start(timeout, client)
     machines = check_machines(machines)
     check_name(name)
     loop = asyncio.get_running_loop()
     await loop.run_in_executor(None, join_or_start_ray, name, settings.path)
     return await start_cluster(
-        name, settings, timeout_s=timeout, asked=asked, client=client, machines=machines, etcd=wish
+        name,
+        settings,
+        timeout_s=timeout,
+        asked=asked,
+        client=client,
+        machines=machines,
+        etcd=wish,
+        archive=kept_in,
     )
 
 
@@ -182,7 +190,7 @@ async def restore(
     machines = check_machines(machines)
     await asyncio.get_running_loop().run_in_executor(None, join_or_start_ray)
     restoring = restore_backup(
-        Path(file), name, chosen, machines=machines, timeout_s=timeout, progress=progress
+        file, name, chosen, machines=machines, timeout_s=timeout, progress=progress
     )
     return await restoring
 
@@ -203,6 +211,7 @@ async def stop(
     *,
     destroy: bool = False,
     path: str | os.PathLike[str] | None = None,
+    archive: str | os.PathLike[str] | ArchiveSettings | None = None,
     timeout: float = 600.0,
 ) -> None:
     """Stop the cluster `name`; see `raycons.stop`."""
@@ -210,9 +219,10 @@ async def stop(
     check_not_in_worker("raycons.aio.stop")
     check_name(name)
     root, timeout = absolute_root(path), check_seconds("timeout", timeout)
-    if await asyncio.to_thread(lifecycle.stop_without_ray, name, destroy=destroy, path=root):
+    url = archive_to_destroy(archive, destroy=destroy)
+    if await asyncio.to_thread(stop_without_ray, name, destroy=destroy, path=root, archive=url):
         return
-    await stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout)
+    await stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout, archive=url)
 
 
 async def clusters(*, timeout: float = 600.0) -> tuple[ClusterSummary, ...]:

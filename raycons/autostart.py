@@ -176,8 +176,9 @@ class Autostart(Service):
         self._client = self._task = None
 
     async def halt(self) -> None:
-        """See Service."""
+        """See Service. The programs end with the members, so the next ones start all again."""
         self.stop()
+        self._started, self._is_done = set(), False
 
     async def _run(self, client: AsyncClient) -> None:
         pause_s = FIRST_RETRY_S

@@ -19,6 +19,7 @@ from typing import Any
 from raycons.system.own import skip_destructors
 
 _work: list[Callable[[], None]] = []
+_last_work: list[Callable[[], None]] = []
 _waits = False  # for the end of the program
 _is_hooked = False
 _got_sigterm = False
@@ -28,6 +29,13 @@ def before_ray_ends(work: Callable[[], None]) -> None:
     """Call `work` at the end of this program; Ray must have been imported."""
     if work not in _work:
         _work.append(work)
+    _wait_for_the_end()
+
+
+def after_all_other_work(work: Callable[[], None]) -> None:
+    """As `before_ray_ends`, but after all the work that this was given."""
+    if work not in _last_work:
+        _last_work.append(work)
     _wait_for_the_end()
 
 
@@ -114,7 +122,7 @@ def _wait_for_the_end() -> None:
 
 
 def _end() -> None:
-    for work in _work:
+    for work in (*_work, *_last_work):
         work()
 
 

@@ -17,6 +17,8 @@ JOBS = max(1, (os.cpu_count() or 1) // int(os.environ.get("PYTEST_XDIST_WORKER_C
 LANES = {
     **dict.fromkeys(
         (
+            "tests/archive/test_programs.py",
+            "tests/archive/test_stores.py",
             "tests/chaos/test_hosts.py",
             "tests/chaos/test_nodes.py",
             "tests/cli",

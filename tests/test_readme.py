@@ -52,6 +52,7 @@ ONE_PROGRAM = (
 )
 OTHER_PAGES = {
     "docs/tutorial.md": "tests/docs/test_tutorial.py",
+    "docs/guides/archive.md": "tests/archive/test_programs.py",
     "docs/guides/histories.md": "tests/verify/test_docs.py",
     "docs/guides/transactions.md": "tests/databases/test_docs.py",
     "docs/internals/protocols.md": "tests/test_protocols.py",

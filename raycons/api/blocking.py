@@ -9,9 +9,8 @@ import contextlib
 import os
 from collections.abc import Callable, Coroutine
 from functools import partial
-from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar, overload
+from typing import Any, Literal, Self, TypeVar, overload
 
 from raycons.api.arguments import (
     absolute_root,
@@ -22,15 +21,16 @@ from raycons.api.arguments import (
 )
 from raycons.api.blocking_features import Coordination
 from raycons.api.handle import AsyncCluster, connect_cluster, open_handles
-from raycons.api.lifecycle import restore_backup, start_cluster, stop_cluster
+from raycons.api.lifecycle import restore_backup, start_cluster, stop_cluster, stop_without_ray
 from raycons.api.references import unpickler_for
+from raycons.archive.settings import ArchiveSettings, archive_to_destroy, check_archive
 from raycons.backups.saving import Backup, Progress  # noqa: F401 - see `forward`
 from raycons.client.background import background
 from raycons.client.blocking import BlockingClient
 from raycons.client.forwarding import forward
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
-from raycons.cluster import lifecycle
+from raycons.client.syncing import sync
 from raycons.cluster.connection import reopen_client
 from raycons.cluster.eligibility import Hosts
 from raycons.cluster.host_count import check_machines
@@ -107,6 +107,18 @@ class Cluster(Coordination, Limiters):
     remove_member = forward(AsyncCluster.remove_member)
     fault = forward(AsyncCluster.fault)
 
+    def sync(self, *, timeout: float | None = 60.0) -> None:
+        """Wait until the cluster's archive has all writes that were answered before this call.
+
+        They then survive the loss of all disks. Without an archive, this returns at once.
+
+        Raises ArchiveError after `timeout` seconds (None: no limit), with the cause; the writes
+        stay on the disks. Raises ClusterLost if the cluster has continued without those disks.
+        """
+        self._cluster.check_open()
+        timeout_s = None if timeout is None else check_seconds("timeout", timeout)
+        self._client.run(lambda client: sync(client, timeout_s))  # also in a forked child
+
     def close(self) -> None:
         """Release the handle; the cluster continues. Operations in progress end with an error."""
         self._client.count_pages()
@@ -139,7 +151,7 @@ async def _client_of_this_process(cluster: AsyncCluster, process: int) -> AsyncC
     # A handle that was sent, as to the processes of a pool, lacks the secret, but the child has
     # inherited the handles of its parent.
     inherited: list[AsyncCluster | Connection] = [*open_handles(cluster.name), *task_connections()]
-    same = (each for each in (cluster, *inherited) if each.charter.uuid == cluster.uuid)
+    same = (each for each in (cluster, *inherited) if each.charter.cluster_uuid == cluster.uuid)
     known = next((each for each in same if each.charter.secret), None)
     if known is None:
         raise forked("a handle that came from another process")
@@ -167,6 +179,7 @@ def start(
     member: MemberSettings | None = None,
     hosts: Hosts | None = None,
     etcd: int | EtcdSettings | None = None,
+    archive: str | os.PathLike[str] | ArchiveSettings | Literal[False] | None = None,
     client: ClientSettings | None = None,
     machines: int = 1,
     timeout: float = 60.0,
@@ -209,18 +222,24 @@ def start(
         etcd: every host with a member answers etcd's protocol: on this port of its loopback
             address, or as these settings say. False: none does. This also changes a running
             cluster, and replaces all earlier settings for the protocol.
+        archive: keep a copy of everything at this address (`s3://bucket/path`, `gs://`, `az://`, or
+            a shared folder), and continue from it if a majority of the disks is gone. Default:
+            RAYCONS_ARCHIVE; False ignores that variable. A cluster keeps an archive that it has.
         client: limits and timing of this handle.
         machines: how many such hosts Ray must have before a new cluster is created. With fewer
             than `replicas`, some members share a host, and move when others join Ray.
         timeout: seconds until the cluster must have a leader, from when this process has a Ray.
+            The time for reading and writing an archive does not count.
 
     Raises:
         BadArgument: an argument is invalid.
         ClusterExists: the name belongs to a cluster with other settings, or in another place.
         MembersMissing: the cluster exists, but too few of its members started in time. Nothing was
             created. Its subclass ClusterHeld: the cluster runs in another Ray.
+        ArchiveError: the archive cannot be used. Its subclass ArchiveHeld: another cluster lives,
+            and owns it.
         InsideRayWorker: called in a task or actor.
-        Unsupported: `etcd` for a cluster with CASPaxos, or with members of an earlier release.
+        Unsupported: `etcd` or `archive` with CASPaxos, or with members of an earlier release.
         ClusterError: Ray or the hosts refuse; or the cluster runs, but a host cannot answer etcd's
             protocol.
     """
@@ -243,12 +262,20 @@ def start(
         hosts=hosts,
     )
     wish = parse_etcd_argument(etcd, settings)
+    kept_in = check_archive(archive, settings.protocol)
     timeout, client = check_start(timeout, client)
     machines = check_machines(machines)
     check_name(name)
     join_or_start_ray(name, settings.path)
     opening = start_cluster(
-        name, settings, timeout_s=timeout, asked=asked, client=client, machines=machines, etcd=wish
+        name,
+        settings,
+        timeout_s=timeout,
+        asked=asked,
+        client=client,
+        machines=machines,
+        etcd=wish,
+        archive=kept_in,
     )
     return Cluster(background().run(opening))
 
@@ -264,7 +291,7 @@ def restore(
     timeout: float = 60.0,
     progress: Progress | None = None,
 ) -> Cluster:
-    """Create a cluster with everything that is in a backup.
+    """Create a cluster with everything that is in a backup, or a copy of an archived one.
 
     Revisions, fencing tokens and ids continue above those of the old cluster. Its locks end, and
     the items that its workers had taken return to their queues. Under another name, batches and
@@ -272,7 +299,8 @@ def restore(
     restored.
 
     Args:
-        file: what `Cluster.backup` or `raycons backup` wrote, also with an earlier version.
+        file: what `Cluster.backup` or `raycons backup` wrote, also with an earlier version; or the
+            address of an archive, whose owner is not disturbed. That copy needs another `name`.
         name: the new cluster's name, which must not exist; default: that of the old one.
         replicas: default: as many as before.
         storage: default: as before.
@@ -293,7 +321,7 @@ def restore(
     machines = check_machines(machines)
     join_or_start_ray()
     restoring = restore_backup(
-        Path(file), name, chosen, machines=machines, timeout_s=timeout, progress=progress
+        file, name, chosen, machines=machines, timeout_s=timeout, progress=progress
     )
     return Cluster(background().run(restoring))
 
@@ -316,30 +344,34 @@ def stop(
     *,
     destroy: bool = False,
     path: str | os.PathLike[str] | None = None,
+    archive: str | os.PathLike[str] | ArchiveSettings | None = None,
     timeout: float = 600.0,
 ) -> None:
     """Stop the cluster's members; their data stays, and `start` resumes it.
 
     Args:
         name: the cluster's name.
-        destroy: also delete the data on all living hosts.
+        destroy: also delete the data on all living hosts, and its archive, unless another cluster
+            has continued from that.
         path: the data root of a cluster that is not running. Default: the one that the hosts have
             recorded, or else the default root.
+        archive: with `destroy`, the address of the archive, for a cluster without disks here.
         timeout: seconds, after which ClusterError says that the cluster may still be running.
             Deleting data on hosts that have only Ray may take minutes.
 
     Without a running Ray it works on this host, if no other host has data of the cluster.
 
     Raises ClusterNotFound if there is no such cluster, ClusterHeld if another Ray runs it,
-    InsideRayWorker.
+    InsideRayWorker; ArchiveError if it has stopped, but its archive lacks the last writes.
     """
     refuse_fork("raycons.stop")
     check_not_in_worker("raycons.stop")
     check_name(name)
     root, timeout = absolute_root(path), check_seconds("timeout", timeout)
-    if lifecycle.stop_without_ray(name, destroy=destroy, path=root):
+    url = archive_to_destroy(archive, destroy=destroy)
+    if stop_without_ray(name, destroy=destroy, path=root, archive=url):
         return
-    background().run(stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout))
+    background().run(stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout, archive=url))
 
 
 def clusters(*, timeout: float = 600.0) -> tuple[ClusterSummary, ...]:

@@ -128,7 +128,7 @@ class Coordination:
             at_most=at_most,
             delay=delay,
             keep=keep,
-            cluster=self._cluster.charter.uuid,
+            cluster=self._cluster.uuid,
         )
         return Queue(self._client, builder)
 

@@ -169,7 +169,7 @@ class AsyncCoordination:
             at_most=at_most,
             delay=delay,
             keep=keep,
-            cluster=self.charter.uuid,
+            cluster=self.charter.cluster_uuid,
         )
         return AsyncQueue(self.client, builder, cast("HandleOrigin", self))
 

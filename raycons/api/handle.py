@@ -19,6 +19,7 @@ from raycons.api.features import AsyncCoordination
 from raycons.api.references import ClusterReference, HandleUnpickler, unpickler_for
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
+from raycons.client.syncing import sync
 from raycons.cluster.connection import find_live_members, has_supervisor, wait_for_member
 from raycons.cluster.deadline import MARGIN_S, with_deadline
 from raycons.cluster.joining import Connection, open_connection
@@ -153,7 +154,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
     @property
     def uuid(self) -> str:
         """The cluster's identity, which differs from that of any other cluster of the same name."""
-        return self.charter.uuid
+        return self.charter.cluster_uuid
 
     @overload
     def kv(self) -> AsyncKv[bytes]: ...
@@ -275,6 +276,17 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         left_s = max(0.001, deadline - clock())
         managed = await self.client.change_members(TransferLeadership(to), timeout_s=left_s)
         return managed.value
+
+    async def sync(self, *, timeout: float | None = 60.0) -> None:
+        """Wait until the cluster's archive has all writes that were answered before this call.
+
+        They then survive the loss of all disks. Without an archive, this returns at once.
+
+        Raises ArchiveError after `timeout` seconds (None: no limit), with the cause; the writes
+        stay on the disks. Raises ClusterLost if the cluster has continued without those disks.
+        """
+        self.check_open()
+        await sync(self.client, None if timeout is None else check_seconds("timeout", timeout))
 
     async def backup(
         self, file: str | os.PathLike[str], *, progress: Progress | None = None

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from raycons.api.handle import AsyncCluster, open_handles
 from raycons.api.supervisor import Supervisor
+from raycons.archive import lifecycle as archives
+from raycons.archive.lifecycle import FINISH_S
+from raycons.archive.running.messages import StartRequest
+from raycons.archive.settings import ArchiveSettings
 from raycons.autostart import kill_programs
 from raycons.backups.restoring import restore_file
 from raycons.backups.saving import Progress
+from raycons.client.background import background
 from raycons.client.settings import ClientSettings
 from raycons.cluster import lifecycle
+from raycons.cluster.joining import Connection, open_connection
 from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.cluster.settings import COMPARED, ClusterSettings
-from raycons.errors import ClusterError, Unsupported
+from raycons.errors import ArchiveError, ClusterError, ClusterNotFound, Unsupported
 from raycons.etcd.hosting.actor import stop_gateways
 from raycons.etcd.hosting.service import GatewayRequest, old_release_error
 from raycons.member.runtime.lookup import call_in_thread
@@ -31,8 +37,13 @@ async def start_cluster(
     client: ClientSettings | None = None,
     machines: int = 1,
     etcd: GatewayRequest = None,
+    archive: ArchiveSettings | None = None,
 ) -> AsyncCluster:
-    """Create the cluster `name`, resume it from its stores, or find it running."""
+    """Create the cluster `name`, resume it from its stores or its archive, or find it running."""
+
+    async def own(archive: ArchiveSettings, supervisor: Any, timeout_s: float) -> None:
+        await archives.start(name, StartRequest(archive, settings, asked, timeout_s, supervisor))
+
     configure = partial(_serve_etcd, name, etcd)
     connection = await lifecycle.start(
         name,
@@ -43,12 +54,23 @@ async def start_cluster(
         asked=asked,
         client=client,
         machines=machines,
+        prepare=None if archive is None else partial(own, archive),
     )
+    try:
+        # A cluster keeps its archive, and its members serve only once it owns that again.
+        if archive is None and (link := await archives.link_of(connection.client)) is not None:
+            found = await lifecycle.supervisor_with_hosts(name, settings, Supervisor, 1, timeout_s)
+            await own(ArchiveSettings(link.url), found, timeout_s)
+            await connection.client.close()  # the archive may have replaced these members
+            connection = await open_connection(name, client, timeout_s=timeout_s)
+    except BaseException:
+        connection.client.drop()
+        raise
     return AsyncCluster._of(connection)
 
 
 async def restore_backup(
-    file: Path,
+    file: str | os.PathLike[str],
     name: str | None,
     chosen: dict[str, Any],
     *,
@@ -56,19 +78,75 @@ async def restore_backup(
     timeout_s: float,
     progress: Progress | None = None,
 ) -> AsyncCluster:
-    """Create a cluster with the state in `file`; see `restore_file`."""
-    restoring = restore_file(
-        file, name, chosen, Supervisor, machines=machines, timeout_s=timeout_s, progress=progress
-    )
-    return AsyncCluster._of(await lifecycle.shutdown_ray_on_failure(restoring))
+    """Create a cluster with the state in a backup, or in an archive; see `restore_file`."""
+
+    async def restore() -> Connection:
+        async with archives.as_backup(file, name, chosen.get("path"), progress) as backup:
+            return await restore_file(
+                backup,
+                name,
+                chosen,
+                Supervisor,
+                machines=machines,
+                timeout_s=timeout_s,
+                progress=progress,
+            )
+
+    return AsyncCluster._of(await lifecycle.shutdown_ray_on_failure(restore()))
+
+
+def stop_without_ray(name: str, *, destroy: bool, path: str | None, archive: str | None) -> bool:
+    """As `lifecycle.stop_without_ray`, and with `destroy` also for the archive."""
+    link = archives.local_link(name, path) if destroy else None
+    try:
+        if not lifecycle.stop_without_ray(name, destroy=destroy, path=path):
+            return False
+    except ClusterNotFound:
+        if not background().run(archives.destroy(name, archive, None, has_ray=False)):
+            raise
+    else:
+        if link is not None or archive is not None:
+            background().run(archives.destroy(name, archive, link, has_ray=False))
+    return True
 
 
 async def stop_cluster(
-    name: str, *, destroy: bool, path: str | None, timeout_s: float = 600.0
+    name: str,
+    *,
+    destroy: bool,
+    path: str | None,
+    timeout_s: float = 600.0,
+    archive: str | None = None,
 ) -> None:
     """Close this process's handles, and end all actors of the cluster; see `lifecycle.stop`."""
-    features = lifecycle.Stopping(_close_handles, _end_actors)
-    await lifecycle.stop(name, features, destroy=destroy, path=path, timeout_s=timeout_s)
+    link, trouble = None, ""
+
+    async def before_supervisor(name: str) -> None:
+        nonlocal link
+        for handle in open_handles(name):
+            await handle.close()
+        link = await archives.stored_link(name, path) if destroy else None
+
+    async def before_members(name: str) -> None:
+        nonlocal trouble
+        await call_in_thread(kill_programs, name)
+        await stop_gateways(name)
+        trouble = await archives.finish(name, 0 if destroy else min(FINISH_S, timeout_s / 2))
+
+    features = lifecycle.Stopping(before_supervisor, before_members)
+    try:
+        await lifecycle.stop(name, features, destroy=destroy, path=path, timeout_s=timeout_s)
+    except ClusterNotFound:
+        if not await archives.destroy(name, archive, None, has_ray=True):
+            raise
+        return
+    if destroy:
+        await archives.destroy(name, archive, link, has_ray=True)
+    elif trouble:
+        raise ArchiveError(
+            f"cluster {name!r} has stopped, but its archive lacks the last writes: {trouble}. Only "
+            "its disks have them: keep these, and start it on them again"
+        )
 
 
 async def _serve_etcd(name: str, wish: GatewayRequest, supervisor: Any, timeout_s: float) -> None:
@@ -86,13 +164,3 @@ async def _serve_etcd(name: str, wish: GatewayRequest, supervisor: Any, timeout_
         if wish is not None:
             what = "the supervisor ended while it changed the gateways; start the cluster again"
             raise ClusterError(f"{what}: {error}") from error
-
-
-async def _close_handles(name: str) -> None:
-    for handle in open_handles(name):
-        await handle.close()
-
-
-async def _end_actors(name: str) -> None:
-    await call_in_thread(kill_programs, name)
-    await stop_gateways(name)

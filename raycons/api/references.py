@@ -48,7 +48,8 @@ class ClusterReference(NamedTuple):
         cls, charter: ClusterSpec, settings: ClientSettings, mark: SessionPosition
     ) -> ClusterReference:
         """The passport of a handle with these values."""
-        return cls(replace(charter, secret=b""), settings, mark, running_steps())
+        portable = replace(charter, uuid=charter.cluster_uuid, secret=b"")
+        return cls(portable, settings, mark, running_steps())
 
     def __reduce__(self) -> tuple[Any, ...]:
         # A host whose release has no `steps` reads all other handles.

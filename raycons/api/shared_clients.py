@@ -51,7 +51,7 @@ class PooledClient:
         return (
             self._loop is asyncio.get_running_loop()
             and bool(self.client.reachable)
-            and self._reach.charter.uuid == passport.charter.uuid
+            and self._reach.charter.cluster_uuid == passport.charter.uuid
             and self._settings == passport.settings
             and not self.client.closed
         )

@@ -45,6 +45,18 @@ class Supervisor:
         """Create the cluster from a backup."""
         return await self._supervising.restore(settings, timeout_s, seed)
 
+    async def resume(
+        self, settings: ClusterSettings, timeout_s: float, asked: Collection[str]
+    ) -> ClusterSpec:
+        """Resume or find the cluster, for its archiver; raises ClusterNotFound if there is none."""
+        return await self._supervising.start(settings, timeout_s, asked, may_create=False)
+
+    async def found(
+        self, settings: ClusterSettings, timeout_s: float, uuid: str, seed: InitialState
+    ) -> ClusterSpec:
+        """Create members with this identity, for the archiver."""
+        return await self._supervising.found(settings, timeout_s, uuid, seed)
+
     async def serve_etcd(self, wish: GatewayRequest, timeout_s: float) -> None:
         """Start, change or end the gateways for etcd's protocol."""
         await self._supervising.service(GatewayService).serve(wish, timeout_s)

@@ -71,7 +71,7 @@ async def _copy(
     records = ((key, value) for _, key, value in decode_chunk(piece.records))
     header = BackupHeader(
         cluster=charter.name,
-        uuid=charter.uuid,
+        uuid=charter.cluster_uuid,
         settings=encode_settings(charter.settings).decode(),
         made_at=made_at,
         store_format=FORMAT,

@@ -45,7 +45,7 @@ def backup(file: Path, name: str | None, form: Format) -> None:
 
 
 @click.command()
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("file")
 @click.option("--name", help="The new cluster's name.  [default: the old one's]")
 @click.option("--replicas", type=int, help="[default: as before]")
 @click.option("--storage", type=click.Choice(["disk", "memory"]), help="[default: as before]")
@@ -59,7 +59,7 @@ def backup(file: Path, name: str | None, form: Format) -> None:
 )
 @format_option
 def restore(
-    file: Path,
+    file: str,
     name: str | None,
     replicas: int | None,
     storage: str | None,
@@ -70,15 +70,22 @@ def restore(
 ) -> None:
     """Create a cluster with everything that is in the backup FILE.
 
+    FILE may be the address of an archive. The copy needs --name, and its owner is not disturbed.
+
     A name that exists is refused. Under another name than the old one, batches and schedules are
     paused. etcd gateways are not restored. If no Ray runs on this host, this starts one, which runs
     until `raycons down`.
     """
     import raycons
+    from raycons.archive.settings import is_archive
     from raycons.backups.file import read_header
 
     configure_ray()
-    original = read_header(file).cluster
+    if is_archive(file) and name is None:
+        raise click.UsageError(
+            "a copy of an archive needs --name; `up --archive` continues from it"
+        )
+    original = file if is_archive(file) else read_header(Path(file)).cluster
     name = name or original
     with join_or_start_ray(name), _progress_bar("restored") as progress:
         restored = raycons.restore(

@@ -30,13 +30,14 @@ from raycons.cli.session import (
 )
 from raycons.cluster.runtime.ray_record import read_ray_record
 from raycons.config import PROTOCOLS
-from raycons.errors import ClusterNotFound, RayconsError
+from raycons.errors import ArchiveError, ClusterNotFound, RayconsError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
+    from raycons.archive.settings import ArchiveSettings
     from raycons.cluster.listing import ClusterSummary
-    from raycons.cluster.status import ClusterStatus
+    from raycons.cluster.status import ArchiveStatus, ClusterStatus
     from raycons.etcd.settings import EtcdSettings
 
 WATCH_S = 1.0
@@ -127,6 +128,18 @@ class StopResult(msgspec.Struct, frozen=True):
 )
 @click.option("--no-etcd", is_flag=True, help="Do not answer etcd's protocol any more.")
 @click.option(
+    "--archive",
+    metavar="URL",
+    help="Keep a copy of everything in s3://, gs://, az:// or a shared folder, and continue from "
+    "it if the disks are gone. Also for a cluster that exists.  [default: RAYCONS_ARCHIVE]",
+)
+@click.option(
+    "--archive-max-lag",
+    type=float,
+    help="Seconds that the archive may fall behind before writes stop.  [new: 600]",
+)
+@click.option("--archive-moved", is_flag=True, help="The archive had another address before.")
+@click.option(
     "--machines",
     default=1,
     show_default=True,
@@ -155,6 +168,9 @@ def up(
     fault_injection: bool | None,
     etcd: EtcdSettings | None,
     no_etcd: bool,
+    archive: str | None,
+    archive_max_lag: float | None,
+    archive_moved: bool,
     machines: int,
     timeout: float,
     form: Format,
@@ -189,6 +205,7 @@ def up(
     }
     _check(name, asked, etcd)
     asked["etcd"] = False if no_etcd else etcd
+    asked["archive"] = _archive_settings(archive, archive_max_lag, archive_moved, protocol)
     check_start(timeout, None)
     check_machines(machines)
     with (
@@ -197,6 +214,20 @@ def up(
     ):
         status = cluster.status()
     emit(status, form, lambda: status_table(status))
+
+
+def _archive_settings(
+    url: str | None, max_lag: float | None, moved: bool, protocol: str | None
+) -> ArchiveSettings | None:
+    """The archive that the options describe. Raises BadArgument."""
+    from raycons.archive.settings import VARIABLE, ArchiveSettings, check_archive
+
+    url = os.environ.get(VARIABLE) or None if url is None else url
+    if url is not None:
+        return check_archive(ArchiveSettings(url, max_lag, moved), protocol or "raft")
+    if max_lag is not None or moved:
+        raise click.UsageError("--archive-max-lag and --archive-moved need --archive")
+    return None
 
 
 @contextlib.contextmanager
@@ -241,6 +272,7 @@ def _check(name: str, asked: dict[str, Any], etcd: EtcdSettings | None) -> None:
 @name_option
 @click.option("--destroy", is_flag=True, help="Also delete the data on all hosts.")
 @click.option("--path", type=click.Path(), help="The data root, if it is not the default.")
+@click.option("--archive", metavar="URL", help="With --destroy: the archive, if no disks are here.")
 @click.option("--yes", is_flag=True, help="Do not ask before deleting data.")
 @click.option(
     open_transactions.OPTION,
@@ -254,6 +286,7 @@ def down(
     name: str,
     destroy: bool,
     path: str | None,
+    archive: str | None,
     yes: bool,
     abandons: bool,
     timeout: float,
@@ -271,8 +304,8 @@ def down(
     if destroy and not abandons:
         open_transactions.check_no_open_transactions(name, asks=not yes)
     try:
-        raycons.stop(name, destroy=destroy, path=path, timeout=timeout)
-    except ClusterNotFound:
+        raycons.stop(name, destroy=destroy, path=path, archive=archive, timeout=timeout)
+    except (ClusterNotFound, ArchiveError):
         if _end_unused_ray():
             note("no cluster is left: the Ray that `raycons up` started has ended")
         raise
@@ -426,7 +459,16 @@ def status_table(status: ClusterStatus) -> Group:
         )
     reasons = [Text(f"replica {one.id}: {one.reason}") for one in status.replicas if one.reason]
     etcd = [Text(f"etcd's protocol: {','.join(status.etcd)}")] if status.etcd else []
-    return Group(head, table, *etcd, *reasons, *map(Text, status.notes))
+    archive = [_archive_line(status.archive)] if status.archive else []
+    return Group(head, table, *archive, *etcd, *reasons, *map(Text, status.notes))
+
+
+def _archive_line(archive: ArchiveStatus) -> Text:
+    state = f"{archive.lag_s:.1f} s behind" if archive.state == "serving" else archive.state
+    line = f"archive {archive.url}: run {archive.run}, {state}"
+    if archive.trouble and archive.state == "serving":
+        line += f" (writes stop at {archive.max_lag_s:g} s)"
+    return Text(f"{line}: {archive.trouble}", style="red") if archive.trouble else Text(line)
 
 
 def _term(status: ClusterStatus) -> str:

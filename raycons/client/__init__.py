@@ -8,6 +8,7 @@ discovery          finds the members' addresses outside the group
 timers             timers for a loop that may be held up
 shared_questions   sends equal questions once
 retrying           calls that wait as long as it takes
+syncing            waits until the archive has what is committed
 names              the names of keys and claims, as bytes
 blocking           the client for blocking code
 background         its event loop

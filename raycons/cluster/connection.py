@@ -37,6 +37,7 @@ from raycons.member.runtime.rediscovery import (
     addresses,
     find_members,
 )
+from raycons.member.spec import without_run
 from raycons.transport.actor import ActorClientTransport
 from raycons.transport.contract import (
     SUPPORTED_VERSIONS,
@@ -74,7 +75,14 @@ async def find_live_members(
     except TimeoutError:
         raise silent from None
     found = await find_members(charter.name, "", ids, rest_s)
-    ours = {id: each for id, each in found.items() if each.introduction.uuid == charter.uuid}
+    ours = {id: each for id, each in found.items() if _is_of(charter, each.introduction.uuid)}
+    uuids = {without_run(each.introduction.uuid) for each in found.values()}
+    if not ours and charter.cluster_uuid in uuids:
+        raise ClusterLost(
+            f"cluster {charter.name!r} has lost the disks of this handle, and continues from its "
+            "archive; writes that `sync` had not confirmed may be missing: "
+            f"connect({charter.name!r}) gives a new handle"
+        )
     if found and not ours:
         raise ClusterLost(
             f"cluster {charter.name!r} of this handle ({charter.uuid}) is gone; another one was "
@@ -89,6 +97,15 @@ async def find_live_members(
     return ours
 
 
+def _is_of(charter: ClusterSpec, uuid: str) -> bool:
+    """Whether a handle may use members with this identity.
+
+    A handle that has had a connection stays with its disks, or `sync` would confirm writes that
+    were lost with them. One that was pickled has no secret yet, and takes the present disks.
+    """
+    return charter.uuid == (uuid if charter.secret else without_run(uuid))
+
+
 async def wait_for_member(charter: ClusterSpec, id: PeerId) -> FoundMember | None:
     """The member, as soon as it answers; None if it has no actor. Raises the same as
     `find_live_members`.
@@ -99,7 +116,7 @@ async def wait_for_member(charter: ClusterSpec, id: PeerId) -> FoundMember | Non
         found = (await find_members(charter.name, "", [id])).get(id)
         if found is None:
             await asyncio.sleep(PAUSE_S)
-        elif found.introduction.uuid == charter.uuid:
+        elif _is_of(charter, found.introduction.uuid):
             return found
         else:
             break
@@ -177,7 +194,7 @@ async def open_client(
         addresses(serving_members(known)),
         reach.find_addresses,
         settings,
-        cluster=charter.uuid,
+        cluster=charter.cluster_uuid,
         home=local_host(),
     )
     client.companions[ClusterLocator] = reach
@@ -298,7 +315,7 @@ async def reopen_client(
         members,
         None,
         settings,
-        cluster=charter.uuid,
+        cluster=charter.cluster_uuid,
     )
 
 

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import logging
 import platform
+import shutil
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -172,6 +173,7 @@ def destroy_here(cluster: str, path: str | None, uuid: str) -> list[str]:
         removed.append(str(found.path))
     if not uuid:
         remove_cluster_lock(cluster)
+        shutil.rmtree(root / cluster / directory.SET_ASIDE, ignore_errors=True)
     marker = remove_marker(cluster, path, uuid)
     if marker:
         removed.append(marker)

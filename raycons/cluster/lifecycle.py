@@ -83,12 +83,14 @@ async def start(
     asked: Collection[str] = COMPARED,
     client: ClientSettings | None = None,
     machines: int = 1,
+    prepare: Configure | None = None,
 ) -> Connection:
     """Create the cluster `name`, resume it from its stores, or find it running.
 
     `asked` names the settings that the user chose; an existing cluster keeps its own values for the
     others. A new one is created only when Ray has `machines` hosts. `configure` runs once
-    the cluster has a leader. Raises ClusterExists, MembersMissing, ClusterError.
+    the cluster has a leader; `prepare` before anything else, for as long as it takes. Raises
+    ClusterExists, MembersMissing, ClusterError.
     """
     import ray
 
@@ -102,6 +104,7 @@ async def start(
         asked,
         client,
         machines,
+        prepare,
     )
     try:
         return await shutdown_ray_on_failure(with_raycons(attempt))
@@ -145,7 +148,13 @@ async def _start_and_open(
     asked: Collection[str],
     client: ClientSettings | None,
     machines: int,
+    prepare: Configure | None,
 ) -> Connection:
+    if prepare is not None:
+        supervisor = await supervisor_with_hosts(
+            name, settings, supervisor_class, machines, timeout_s
+        )
+        await prepare(supervisor, timeout_s)
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout_s
     silent = f"cluster {name!r} did not start: Ray, or the cluster's supervisor, does not answer"
@@ -183,11 +192,7 @@ async def restore(
     """
     import ray
 
-    silent = f"cluster {name!r} was not restored: Ray does not answer"
-    async with with_deadline(timeout_s, silent, ClusterError, MARGIN_S):
-        if machines > 1:
-            await wait_for_machines(name, settings, machines, timeout_s)
-        supervisor = await call_in_thread(_supervisor, check_name(name), supervisor_class)
+    supervisor = await supervisor_with_hosts(name, settings, supervisor_class, machines, timeout_s)
     try:
         charter = await _await(supervisor.restore.remote(settings, timeout_s, seed))
     except ray.exceptions.RayTaskError as error:
@@ -196,6 +201,17 @@ async def restore(
         what = "the supervisor ended while it restored the cluster; restore it again"
         raise ClusterError(f"{what}: {error}") from error
     return await Connection.open(charter, None)
+
+
+async def supervisor_with_hosts(
+    name: str, settings: ClusterSettings, kind: type, machines: int, timeout_s: float
+) -> Any:
+    """The cluster's supervisor, once Ray has `machines` hosts."""
+    silent = f"cluster {name!r} was not restored or started: Ray does not answer"
+    async with with_deadline(timeout_s, silent, ClusterError, MARGIN_S):
+        if machines > 1:
+            await wait_for_machines(name, settings, machines, timeout_s)
+        return await call_in_thread(_supervisor, check_name(name), kind)
 
 
 def _supervisor(name: str, kind: type) -> Any:
@@ -345,7 +361,7 @@ async def _stop(name: str, features: Stopping, *, destroy: bool, path: str | Non
         await fleet.close(fleet.ids)
     ran = await kill_members(name) or ran
     if destroy or fleet is None:
-        for place in {path} if path is not None else await _data_roots(name):
+        for place in {path} if path is not None else await data_roots(name):
             found = fleet is None and await _has_data_left(name, place)
             if destroy:
                 removed = await destroy_everywhere(name, place)
@@ -390,7 +406,7 @@ async def _await(reference: Any) -> Any:
     return await reference
 
 
-async def _data_roots(name: str) -> set[str | None]:
+async def data_roots(name: str) -> set[str | None]:
     """The data roots that the hosts remember for `name`, or the default one."""
     hosts = await inspect_hosts(name, ClusterSettings())
     return {host.marker.path for host in hosts if host.marker is not None} or {None}

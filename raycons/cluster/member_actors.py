@@ -21,7 +21,8 @@ from raycons.member.process.actor import member_class
 from raycons.member.runtime.lookup import actor_named, call_in_thread, ray_connection_id
 from raycons.member.runtime.naming import member_name
 from raycons.member.runtime.rediscovery import REPLY_TIMEOUT_S, FoundMember, find_members
-from raycons.member.spec import MemberInfo, MemberSpec, MemberState
+from raycons.member.serving.archiving import Link
+from raycons.member.spec import MemberInfo, MemberSpec, MemberState, without_run
 from raycons.member.storage.layout import LogBase
 from raycons.transport.contract import Address, PeerId
 
@@ -39,9 +40,14 @@ class ClusterSpec(msgspec.Struct, frozen=True, kw_only=True):
     """What all members of a cluster share."""
 
     name: str
-    uuid: str
+    uuid: str  # of its disks: see `member.spec.with_run`
     secret: bytes
     settings: ClusterSettings
+
+    @property
+    def cluster_uuid(self) -> str:
+        """The identity that users see, which stays when the cluster continues from its archive."""
+        return without_run(self.uuid)
 
     def member_spec(self, id: PeerId, duty: Duty = Duty.ALL) -> MemberSpec:
         """The constructor argument of one member; `duty` is for a store that is about to be
@@ -222,6 +228,13 @@ class MemberActors:
             log.warning("event=gateways-not-kept cluster=%s error=%s", self.charter.name, error)
             return False
         return True
+
+    async def keep_link(self, id: PeerId, link: Link) -> None:
+        """Let a member record its archive and its run. Raises ClusterError."""
+        failure = f"replica {id} could not record its archive"
+        if (member := self._handles.get(id)) is None:
+            raise ClusterError(f"{failure}: it has no actor")
+        await self._call(member.keep_link.remote(link), CLOSE_S, failure)
 
     async def statuses(self, within_s: float = STATUS_S) -> dict[PeerId, dict[str, Any]]:
         """The status of each member; a silent one is unreachable or gone."""

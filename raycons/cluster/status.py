@@ -61,6 +61,17 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     elections: tuple[ElectionWon, ...] = ()  # the latest that this process has won
 
 
+class ArchiveStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The state of a cluster's archive, as its members know it."""
+
+    url: str
+    run: int  # rises with each start of the cluster
+    state: str  # starting | serving | stopping | superseded; clients are served only in the second
+    lag_s: float  # the archive has all that was committed longer ago; usually below 2
+    max_lag_s: float  # with a longer lag, the cluster refuses writes
+    trouble: str = ""  # why the archive falls behind
+
+
 class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The status of a cluster."""
 
@@ -85,6 +96,11 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     asked: int = 0  # the member that this handle's operations go to; 0: none at the moment
     etcd: tuple[str, ...] = ()  # the URLs for etcd's protocol; `notes` name those that fail
     fault_injection: bool = False
+    archive: ArchiveStatus | None = None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # Earlier releases then ignore the fields that they lack.
+        return msgspec.convert, (msgspec.structs.asdict(self), ClusterStatus)
 
     @property
     def server(self) -> int:
@@ -132,7 +148,7 @@ def summarize(
     ids = sorted(configuration.ids | new)
     return ClusterStatus(
         name=charter.name,
-        uuid=charter.uuid,
+        uuid=charter.cluster_uuid,
         leader=int(leader["id"]) if leader is not None and leader["role"] == "leader" else 0,
         term=int(newest["term"]) if newest is not None else 0,
         ballot=str(newest.get("ballot", "")) if newest is not None else "",
@@ -152,6 +168,23 @@ def summarize(
         asked=asked,
         etcd=gateway_urls({id: answers[id] for id in configuration.ids if id in answers}),
         fault_injection=charter.settings.fault_injection,
+        archive=_archive_status(answers),
+    )
+
+
+def _archive_status(answers: Mapping[PeerId, Mapping[str, Any]]) -> ArchiveStatus | None:
+    """What the member with the latest news says."""
+    known = [said for said in answers.values() if said.get("archive")]
+    if not known:
+        return None
+    said = max(known, key=lambda each: (each["archive"]["serial"], -each["archive_lag_s"]))
+    return ArchiveStatus(
+        url=said["archive"]["url"],
+        run=said["archive"]["run"],
+        state=said["archive_state"],
+        lag_s=said["archive_lag_s"],
+        max_lag_s=said["archive"]["max_lag_s"],
+        trouble=said["archive_trouble"],
     )
 
 

@@ -19,6 +19,7 @@ import msgspec
 from raycons.api.handle import AsyncCluster, connect_cluster
 from raycons.client.names import key_bytes
 from raycons.client.shell import AsyncClient
+from raycons.client.syncing import archived
 from raycons.consensus.commitment.recovery import Prepared
 from raycons.databases.participants import Away, Participant
 from raycons.errors import NotApplied, OutcomeUnknown, RayconsError
@@ -81,19 +82,20 @@ class OtherCluster(Participant):
             await txn.otherwise(kv.op.put(ROOT + name.encode(), part)).commit()
         except OutcomeUnknown as error:
             raise Away(str(error)) from error
+        await self._archived()
 
     async def commit(self, name: str) -> None:
         """See Participant."""
         kv = await self._kv()
         try:
             stored = await kv.get(ROOT + name.encode())
-            if stored is None:
-                return
-            writes = msgspec.msgpack.decode(stored, type=PreparedWrites).writes
-            txn = kv.txn().when(kv.key(ROOT + name.encode()).version > 0)
-            await txn.then(*_commit_steps(kv, name, writes)).commit()
+            if stored is not None:
+                writes = msgspec.msgpack.decode(stored, type=PreparedWrites).writes
+                txn = kv.txn().when(kv.key(ROOT + name.encode()).version > 0)
+                await txn.then(*_commit_steps(kv, name, writes)).commit()
         except (NotApplied, OutcomeUnknown) as error:
             raise Away(str(error)) from error
+        await self._archived()
 
     async def roll_back(self, name: str) -> None:
         """See Participant."""
@@ -121,6 +123,14 @@ class OtherCluster(Participant):
         own, self._own, self._client = self._own, None, None
         if own is not None:
             await own.close()
+
+    async def _archived(self) -> None:
+        """Wait until a vote or a commit survives the loss of that cluster's disks."""
+        assert self._client is not None
+        try:
+            await archived(self._client)  # the caller limits the time
+        except RayconsError as error:
+            raise Away(str(error)) from error
 
     async def _kv(self) -> AsyncKv[bytes]:
         if self._client is None:

@@ -27,11 +27,12 @@ import msgspec
 
 from raycons.client.claims.coordinator import LeaseOwner
 from raycons.client.shell import AsyncClient
+from raycons.client.syncing import archived
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import CoordinatorId, TransactionId
 from raycons.consensus.commitment.recovery import Mark, forgettable
 from raycons.databases.participants import Participant
-from raycons.errors import Conflict
+from raycons.errors import Conflict, OutcomeUnknown, RayconsError
 from raycons.kv.entries import Entry
 from raycons.kv.fencing import LeaseLike
 from raycons.kv.handle import AsyncKv
@@ -68,7 +69,21 @@ class TransactionRecords:
     def __init__(self, client: AsyncClient) -> None:
         self.cluster = client.cluster  # its UUID
         self.kv: AsyncKv[bytes] = AsyncKv(client, "bytes")
+        self._client = client
         self._forgetting_began = False  # whether FORGOTTEN exists
+
+    async def archived(self, timeout_s: float | None) -> None:
+        """Wait until the records survive the loss of all disks, if the cluster has an archive.
+
+        A database must not act on one before. Raises OutcomeUnknown: they may still be archived.
+        """
+        try:
+            await archived(self._client, timeout_s)
+        except RayconsError as error:
+            unknown = (
+                OutcomeUnknown.timed_out if isinstance(error, TimeoutError) else OutcomeUnknown
+            )
+            raise unknown(str(error)) from error
 
     # --- decisions --------------------------------------------------------------------------------
 
@@ -104,11 +119,10 @@ class TransactionRecords:
         if not self._forgetting_began:
             await self.last_deleted()
         done = await txn.commit(timeout=timeout_s)
-        if done.succeeded:
-            return outcome
-        found, forgotten = done.results
-        if isinstance(found, Entry):
-            return _outcome(found)
+        found, forgotten = (None, None) if done.succeeded else done.results
+        if done.succeeded or isinstance(found, Entry):
+            await self.archived(timeout_s)
+            return _outcome(found) if isinstance(found, Entry) else outcome
         if isinstance(forgotten, Entry) and (forgotten.value or b"") >= id.encode():
             return None
         raise Conflict(

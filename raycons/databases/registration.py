@@ -39,6 +39,7 @@ class CoordinatorRegistration:
         self._lease: AsyncLease | None = None
         self._last: TransactionId = ""
         self._databases = DatabaseRegistry(self.records)
+        self._is_announced = False  # and archived, if the cluster has an archive
         self._changing = asyncio.Lock()
 
     async def begin(self, participants: Sequence[Participant], timeout_s: float) -> TransactionId:
@@ -49,7 +50,7 @@ class CoordinatorRegistration:
         Unavailable if the resolver has never reached a database, and warns if it no longer does.
         """
         databases = self._databases
-        entered = self._is_listed() and databases.lockouts.is_watching
+        entered = self._is_announced and self._is_listed() and databases.lockouts.is_watching
         if not entered or any(map(databases.is_due, participants)):
             async with self._changing:
                 await self._announce(participants, timeout_s)
@@ -58,6 +59,7 @@ class CoordinatorRegistration:
         return self._last
 
     async def _announce(self, participants: Sequence[Participant], timeout_s: float) -> None:
+        self._is_announced = False
         if self._resolver_reaches is None:
             async with asyncio.timeout(timeout_s):
                 self._resolver_reaches = await self._start_resolver()
@@ -65,6 +67,9 @@ class CoordinatorRegistration:
         for each in filter(self._databases.is_due, participants):
             await self._databases.register(each, self._resolver_reaches, timeout_s)
         await self._register(timeout_s)  # the lease may have ended meanwhile
+        # A cluster that continues from its archive must start a resolver, and know the databases.
+        await self.records.archived(timeout_s)
+        self._is_announced = True
 
     def _is_listed(self) -> bool:
         return self._lease is not None and not self._lease.lost.is_set()

@@ -175,6 +175,7 @@ class RecoveryRounds:
                 finish = participant.commit if outcome is Outcome.COMMIT else participant.roll_back
                 try:
                     async with asyncio.timeout(REPLY_TIMEOUT_S):
+                        await self.records.archived(None)  # the decision, which was read before
                         await retry_until_answered(partial(finish, name))
                     log.info("event=finished name=%s outcome=%s", name, outcome)
                 except Exception as error:  # noqa: BLE001 - the next round tries again

@@ -38,6 +38,16 @@ def restored_records(pairs: Iterable[Pair]) -> Iterator[Pair]:
             yield key, value
 
 
+def with_revisions(pairs: Iterable[Pair]) -> Iterator[Pair]:
+    """The records of a state, which lacks its revision if no key was ever written, with that."""
+    is_missing = True
+    for key, value in pairs:
+        is_missing = is_missing and key != REVISIONS
+        yield key, value
+    if is_missing:
+        yield REVISIONS, _REVISIONS.pack(0, 0)
+
+
 def revision_in(pairs: Iterable[Pair]) -> int:
     """The store's revision in these records of a backup; 0 if they do not have it."""
     return next((_REVISIONS.unpack(value)[0] for key, value in pairs if key == REVISIONS), 0)

@@ -73,3 +73,25 @@ class TraceEvents(msgspec.Struct, frozen=True):
 
     began_s: float  # when its process started, in seconds since 1970, like all times here
     events: tuple[Event, ...]
+
+
+def with_run(uuid: str, run: int) -> str:
+    """The identity of the disks that a run of an archive creates for the cluster `uuid`.
+
+    Stores, markers and greetings carry it in place of the UUID. So members and clients of earlier
+    disks never meet these, although users see one cluster.
+
+    >>> with_run("5f3a", 7), without_run("5f3a+7"), run_in("5f3a+7"), run_in("5f3a")
+    ('5f3a+7', '5f3a', 7, 0)
+    """
+    return f"{uuid}+{run}"
+
+
+def without_run(identity: str) -> str:
+    """The cluster's UUID in the identity of its disks."""
+    return identity.partition("+")[0]
+
+
+def run_in(identity: str) -> int:
+    """The run that has created these disks; 0 if none has."""
+    return int(identity.partition("+")[2] or 0)

@@ -9,6 +9,8 @@ from typing import NamedTuple, Protocol, runtime_checkable
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import BadArgument
 from raycons.simulation import rare_events
+from raycons.simulation.archive.run import EXPECTED_EVENTS as ARCHIVE_EVENTS
+from raycons.simulation.archive.run import ArchiveRun, draw_archive_scenario
 from raycons.simulation.caspaxos import rare_events as rare_registers
 from raycons.simulation.caspaxos.run import RegisterRun
 from raycons.simulation.caspaxos.scenario import draw_register_scenario
@@ -73,8 +75,9 @@ SIMULATORS = {
     "transactions": ProtocolSimulator(
         draw_transaction_scenario, TransactionRun, TRANSACTION_EVENTS
     ),
+    "archive": ProtocolSimulator(draw_archive_scenario, ArchiveRun, ARCHIVE_EVENTS),
 }
-GROUP_PROTOCOLS = tuple(name for name in SIMULATORS if name != "transactions")
+GROUP_PROTOCOLS = tuple(name for name in SIMULATORS if name not in ("transactions", "archive"))
 
 
 def simulator_for(protocol: str) -> ProtocolSimulator:

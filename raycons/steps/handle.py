@@ -23,6 +23,7 @@ from raycons.client.not_picklable import NotPicklable
 from raycons.client.retrying import retry_until_served
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
+from raycons.client.syncing import archived
 from raycons.errors import BadArgument, LockLost, OutcomeUnknown, RayconsError
 from raycons.kv.fencing import Holdable
 from raycons.kv.handle import AsyncKv
@@ -76,9 +77,13 @@ class StepResult:
 
 
 class StepResultStore:
-    """Stores and reads the results of steps."""
+    """Stores and reads the results of steps.
+
+    A program acts on a result, so it gets none that the loss of all disks could take back.
+    """
 
     def __init__(self, client: AsyncClient) -> None:
+        self._client = client
         self._kv: AsyncKv[bytes] = AsyncKv(client, "bytes")
         self._part_bytes = client.settings.max_value_bytes
         self._settings = client.settings
@@ -103,6 +108,7 @@ class StepResultStore:
             if part is None:
                 return None  # it was deleted in the meantime
             parts.append(part)
+        await archived(self._client)
         return StepResult(name, b"".join(parts))
 
     async def store(
@@ -128,6 +134,7 @@ class StepResultStore:
                 await kv.put(key + b"/%d/%d" % (token, number), part, holding=holding)
             stored = _StepRecord(str(origin), b"", token, len(starts), origin.file)
         await kv.put(key, msgspec.msgpack.encode(stored), holding=holding)
+        await archived(self._client)
 
     async def delete(self, name: str, timeout: float | None) -> bool:
         """Delete a result; returns whether there was one."""

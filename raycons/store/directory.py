@@ -10,6 +10,7 @@
         lock                                held by the process that serves the store
         db/                                 the RocksDB, and in wal/ its write-ahead log;
                                             `reserve` is space for a full disk
+    <root>/<cluster name>/set-aside/        stores that the cluster's archive has replaced
 
 Rules of this file:
 
@@ -73,6 +74,7 @@ FORMAT = 3
 IDENTITY, SETTINGS = "identity.json", "settings.json"
 SECRET, ADDRESS, GATEWAYS = "secret", "address", "gateways.json"
 LINK, LOCK, DATABASE = "archive.json", "lock", "db"
+SET_ASIDE = "set-aside"
 NONCE_KEY = OWN + b"nonce"
 
 
@@ -319,6 +321,20 @@ def remove(path: Path) -> None:
         shutil.rmtree(gone)
     except OSError as error:
         raise store_error(error, path) from error
+
+
+def set_aside(path: Path) -> Path:
+    """Move a store to where no start finds it; returns that place."""
+    place = path.parent / SET_ASIDE / f"{path.name}-{secrets.token_hex(4)}"
+    try:
+        make_directory(place.parent)
+        with contextlib.suppress(FileNotFoundError):  # another Ray node on this host was faster
+            os.rename(path, place)
+        sync_directory(place.parent)
+        sync_directory(path.parent)
+    except OSError as error:
+        raise store_error(error, path) from error
+    return place
 
 
 def find(root: Path, cluster_name: str) -> list[FoundStore]:

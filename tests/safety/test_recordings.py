@@ -109,6 +109,7 @@ ALLOWED = re.compile(
 # Who gets a handle that does not record, and why.
 UNRECORDED = {
     "client": "one machine that plays the members",
+    "archive": "the same, or clusters that lose their last writes with all their disks",
     "bench/test_demo_story.py::Handle": "the same",
     "batches": "the same",
     "limiters/test_handles.py": "the same",

@@ -25,7 +25,8 @@ from raycons.simulation.mutants.detection import (
 from raycons.simulation.mutants.patch import Patch, StaleEdit
 
 SHIPPED = tuple(
-    f"raycons.{part}" for part in ("consensus", "member", "machines", "store", "client")
+    f"raycons.{part}"
+    for part in ("consensus", "member", "machines", "store", "client", "archive.core")
 )
 SEEDS = 200  # at most so many are tried for one bug
 
@@ -71,6 +72,9 @@ QUICK = [
     "ballots-below-the-tombstone",
     "voters-changed-at-once",
     *(mutant.name for mutant in choose(["transactions"])),
+    "listed-before-the-claim",
+    "lost-snapshot-starts-an-empty-cluster",
+    "revisions-not-skipped",
 ]
 
 # Holes: `docs/internals/planted-bugs.md` says of each what is missing. None at present.

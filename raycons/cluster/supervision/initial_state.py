@@ -1,4 +1,4 @@
-"""Gives the members of a new cluster the state of a backup, before any of them serves."""
+"""Gives the members of a new cluster the state of a backup or an archive, before it serves."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from raycons.member.storage.layout import LogBase
 
 if TYPE_CHECKING:
     from raycons.cluster.member_actors import MemberActors
+    from raycons.member.serving.archiving import Link
     from raycons.transport.contract import PeerId
 
 log = logging.getLogger(__name__)
@@ -23,6 +24,10 @@ class InitialState(NamedTuple):
 
     source: Any  # an actor with `next_piece()`, such as `raycons.backups.source.BackupSource`
     base: LogBase  # the last log entry that the state includes
+    link: Link | None = None  # to the cluster's archive; with it, `source` may be None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return InitialState, tuple(self) if self.link else self[:2]  # as earlier releases have it
 
 
 async def load_backup(fleet: MemberActors, ids: Iterable[PeerId], seed: InitialState) -> None:
@@ -30,6 +35,10 @@ async def load_backup(fleet: MemberActors, ids: Iterable[PeerId], seed: InitialS
     import ray
 
     ids = [*ids]
+    if seed.link is not None:  # before they begin, so that they serve nobody yet
+        await asyncio.gather(*(fleet.keep_link(id, seed.link) for id in ids))
+    if seed.source is None:
+        return
     next_piece = seed.source.next_piece.options(num_returns=2)
     try:
         piece, more = next_piece.remote()  # goes to the members, not through this process
@@ -40,4 +49,4 @@ async def load_backup(fleet: MemberActors, ids: Iterable[PeerId], seed: InitialS
                 return
             piece, more = following
     except ray.exceptions.RayError as error:
-        raise ClusterError(f"the backup could not be read to its end: {error}") from error
+        raise ClusterError(f"the first state could not be read to its end: {error}") from error

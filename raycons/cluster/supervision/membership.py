@@ -6,17 +6,18 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from typing import Any
 
 from raycons.client.shell import AsyncClient
 from raycons.cluster.connection import open_client
 from raycons.cluster.hosts import HostReport, inspect_hosts
-from raycons.cluster.member_actors import MemberActors, find_member_actors
+from raycons.cluster.member_actors import ClusterSpec, MemberActors, find_member_actors
 from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.cluster.settings import COMPARED, ClusterSettings
 from raycons.cluster.status import is_lost_in_memory
 from raycons.cluster.store_holders import lock_cluster
+from raycons.cluster.supervision.creation import create_cluster
 from raycons.cluster.supervision.initial_state import InitialState
 from raycons.cluster.supervision.interrupted_start import clear_interrupted_start
 from raycons.cluster.supervision.opening import (
@@ -28,6 +29,7 @@ from raycons.cluster.supervision.repair import DowntimeTracker, Rebalancer
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.errors import (
     ClusterError,
+    ClusterExists,
     ClusterHeld,
     MembersMissing,
     NotApplied,
@@ -66,13 +68,17 @@ class MemberManager:
     # --- the fleet --------------------------------------------------------------------------------
 
     async def _open_cluster(
-        self, settings: ClusterSettings, deadline: float, asked: Collection[str] = COMPARED
+        self,
+        settings: ClusterSettings,
+        deadline: float,
+        asked: Collection[str] = COMPARED,
+        may_create: bool = True,
     ) -> MemberActors:
         """Find or start the fleet; retries, because hosts with its stores may still join Ray."""
         while True:
             try:
                 async with self._changing:
-                    return await self._find_or_create(settings, asked)
+                    return await self._find_or_create(settings, asked, may_create)
             except ClusterHeld:
                 raise
             except MembersMissing:
@@ -81,7 +87,7 @@ class MemberManager:
             await asyncio.sleep(POLL_S)
 
     async def _find_or_create(
-        self, settings: ClusterSettings, asked: Collection[str]
+        self, settings: ClusterSettings, asked: Collection[str], may_create: bool
     ) -> MemberActors:
         self._stopping = False
         fleet = await self._find_running()
@@ -93,7 +99,7 @@ class MemberManager:
                 self._name, fleet.charter.settings, settings, compared, "is running"
             )
             return fleet
-        return await self._create_or_resume(settings, asked)
+        return await self._create_or_resume(settings, asked, None, may_create)
 
     async def _restore(self, settings: ClusterSettings, seed: InitialState) -> MemberActors:
         """A new cluster with the state of a backup; raises ClusterExists if there is one."""
@@ -107,13 +113,37 @@ class MemberManager:
             return await self._create_or_resume(settings, COMPARED, seed)
 
     async def _create_or_resume(
-        self, settings: ClusterSettings, asked: Collection[str], seed: InitialState | None = None
+        self,
+        settings: ClusterSettings,
+        asked: Collection[str],
+        seed: InitialState | None = None,
+        may_create: bool = True,
     ) -> MemberActors:
-        """Create or resume the cluster; if that fails, another Ray on this host can do so."""
+        """Create or resume the cluster."""
+        return await self._brought_up(
+            settings,
+            lambda hosts: create_or_resume(self._name, settings, hosts, asked, seed, may_create),
+        )
+
+    async def _founded(self, charter: ClusterSpec, seed: InitialState) -> MemberActors:
+        """New members with this identity; raises ClusterExists if a cluster runs."""
+        async with self._changing:
+            self._stopping = False
+            if await self._find_running() is not None:
+                raise ClusterExists(f"another program has started cluster {self._name!r} meanwhile")
+            return await self._brought_up(
+                charter.settings, lambda hosts: create_cluster(charter, hosts, seed)
+            )
+
+    async def _brought_up(
+        self,
+        settings: ClusterSettings,
+        bring_up: Callable[[list[HostReport]], Awaitable[MemberActors]],
+    ) -> MemberActors:
+        """Start the members on the living hosts; if that fails, another Ray here can do so."""
         await self._lock_cluster(settings)
         try:
-            hosts = await self._inspect_hosts(settings)
-            self._fleet = await create_or_resume(self._name, settings, hosts, asked, seed)
+            self._fleet = await bring_up(await self._inspect_hosts(settings))
         except BaseException:
             if self._lock is not None:
                 os.close(self._lock)

@@ -36,6 +36,7 @@ from raycons.cluster.supervision.slow_disks import slow_disk_warning
 from raycons.errors import (
     ClusterError,
     ClusterExists,
+    ClusterNotFound,
     MembersMissing,
     StoreFormatMismatch,
 )
@@ -71,11 +72,13 @@ async def create_or_resume(
     hosts: Sequence[HostReport],
     asked: Collection[str] = COMPARED,
     seed: InitialState | None = None,
+    may_create: bool = True,
 ) -> MemberActors:
     """Start the cluster on the living hosts: from its stores if there are any, otherwise as a new
     one.
 
-    With the `seed` of a backup, the cluster must be new.
+    With the `seed` of a backup, the cluster must be new. Unless it `may_create` one, it raises
+    ClusterNotFound if there is none.
 
     `asked` names the settings that the user chose; a stopped cluster keeps its own values for the
     others. Stores from an interrupted first start contain nothing, and are replaced by a new
@@ -96,8 +99,10 @@ async def create_or_resume(
         there = _with_recorded_root(hosts, settings) if "path" not in asked else settings
         if there != settings:
             found = await inspect_hosts(name, there)
-            return await create_or_resume(name, there, found, {*asked, "path"}, seed)
+            return await create_or_resume(name, there, found, {*asked, "path"}, seed, may_create)
         _check_no_marker(name, settings, hosts)
+        if not may_create:
+            raise ClusterNotFound(f"no host has data of cluster {name!r}")
         charter = ClusterSpec(name=name, uuid=new_uuid(), secret=secret, settings=settings)
         return await create_cluster(charter, hosts, seed)
     uuid, before = _stopped_cluster(name, stores)
@@ -110,7 +115,7 @@ async def create_or_resume(
             MemberActors(ClusterSpec(name=name, uuid=uuid, secret=secret, settings=settings))
         )
         found = await inspect_hosts(name, settings)
-        return await create_or_resume(name, settings, found, asked, seed)
+        return await create_or_resume(name, settings, found, asked, seed, may_create)
     if seed is None:
         bound = [each for each in BOUND_TO_DATA if each in asked]
         check_same_settings(name, before, settings, bound, "was stopped")
@@ -123,7 +128,7 @@ async def create_or_resume(
     await resume_members(fleet, hosts)
     if await clear_interrupted_start(fleet, hosts):
         found = await inspect_hosts(name, settings)
-        return await create_or_resume(name, settings, found, asked, seed)
+        return await create_or_resume(name, settings, found, asked, seed, may_create)
     if seed is not None:  # only the members could tell that this is no interrupted restore
         await fleet.close(fleet.ids)
         await fleet.wait_for_names_released()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import secrets
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, TypeVar, cast
 
@@ -82,7 +83,11 @@ class SupervisorLoop(MemberManager):
     # --- start ------------------------------------------------------------------------------------
 
     async def start(
-        self, settings: ClusterSettings, timeout_s: float, asked: Collection[str] = COMPARED
+        self,
+        settings: ClusterSettings,
+        timeout_s: float,
+        asked: Collection[str] = COMPARED,
+        may_create: bool = True,
     ) -> ClusterSpec:
         """Create or resume the cluster, unless it already runs; returns once it has a leader.
 
@@ -90,10 +95,10 @@ class SupervisorLoop(MemberManager):
         an existing cluster.
 
         Raises ClusterExists if they differ, MembersMissing if too few members start in time, and
-        ClusterError if the cluster cannot be created.
+        ClusterError if the cluster cannot be created; ClusterNotFound unless it `may_create` it.
         """
         deadline = boottime() + timeout_s
-        fleet = await self._open_cluster(settings, deadline, asked)
+        fleet = await self._open_cluster(settings, deadline, asked, may_create)
         statuses = await wait_for_leader(fleet, deadline)
         for service in self._services.values():
             service.learn(fleet, statuses)
@@ -111,6 +116,18 @@ class SupervisorLoop(MemberManager):
         fleet = await self._restore(settings, seed)
         await wait_for_leader(fleet, boottime() + timeout_s)
         return fleet.charter
+
+    async def found(
+        self, settings: ClusterSettings, timeout_s: float, uuid: str, seed: InitialState
+    ) -> ClusterSpec:
+        """As `restore`, with the identity `uuid`. Earlier stores must have been set aside."""
+        charter = ClusterSpec(
+            name=self._name, uuid=uuid, secret=secrets.token_bytes(32), settings=settings
+        )
+        self._calm = False  # so the services follow the new members at the next check
+        fleet = await self._founded(charter, seed)
+        await wait_for_leader(fleet, boottime() + timeout_s)
+        return charter
 
     # --- supervision ------------------------------------------------------------------------------
 

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from raycons.errors import Unavailable
 from raycons.member.runtime.lookup import actor_named, call_in_thread
 from raycons.member.runtime.naming import member_name
-from raycons.member.spec import MemberInfo
+from raycons.member.spec import MemberInfo, without_run
 from raycons.transport.contract import Address, PeerId
 
 REPLY_TIMEOUT_S = 5.0  # how long to wait for a member's introduction
@@ -58,7 +58,8 @@ async def _find(cluster: str, uuid: str, id: PeerId) -> FoundMember | None:
         introduction = await asyncio.wait_for(_fetch_info(handle), REPLY_TIMEOUT_S)
     except (Unavailable, TimeoutError, ray.exceptions.RayError):
         return None
-    return FoundMember(handle, introduction) if uuid in ("", introduction.uuid) else None
+    is_wanted = uuid in ("", introduction.uuid, without_run(introduction.uuid))
+    return FoundMember(handle, introduction) if is_wanted else None
 
 
 async def _fetch_info(handle: Any) -> MemberInfo:

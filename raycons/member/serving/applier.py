@@ -138,7 +138,7 @@ class Applier:
             and entry.kind == EntryKind.COMMAND
             and entry.machine == MACHINE
             and entry.version <= self._version
-            and self._machine.prepare(_command(entry))
+            and self._machine.prepare(command_of(entry))
         )
 
     def flush_chunk(self, now: float) -> None:
@@ -169,7 +169,7 @@ class Applier:
         if entry.kind == EntryKind.COMMAND:
             if entry.machine != MACHINE or entry.version > self._version:
                 raise UnreadableEntry(entry, self._version)
-            command = _command(entry)
+            command = command_of(entry)
             waited_for = entry.index in self._requests.commands
             ahead = waited_for and self._replies_early(command)
             early = partial(self._reply_early, entry.id) if ahead else None
@@ -215,6 +215,7 @@ class Applier:
             self._ports.event("removed", {"index": index})
 
 
-def _command(entry: Entry) -> Command:
+def command_of(entry: Entry) -> Command:
+    """An entry as its state machine gets it."""
     retimed = type(entry) is Retimed
     return Command(entry.index, entry.term, entry.time_us, entry.version, entry.data, retimed)

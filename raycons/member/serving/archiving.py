@@ -126,7 +126,7 @@ class Archiving:
             return "the cluster is being stopped, and writes its last entries to its archive"
         return (
             f"the cluster serves once it has made sure that it owns its archive {self.link.url}; "
-            "if no start is in progress, call raycons.start"
+            + (self._trouble or "if no start is in progress, call raycons.start")
         )
 
     def _cause(self, now: float) -> str:
@@ -156,9 +156,12 @@ class Archiving:
         assert self.link is not None
         if report.token != self.link.token or self._state == ArchiveState.SUPERSEDED:
             return
-        self._state, self._trouble = report.state, report.trouble
+        self._trouble, self._reported_at = report.trouble, now
+        if report.state == ArchiveState.STARTING:
+            return  # an archiver that has restarted, and cannot reach the bucket yet
+        self._state = report.state
         self._archived = max(self._archived, report.archived)
-        self._complete_at, self._reported_at = now - report.lag_s, now
+        self._complete_at = max(self._complete_at, now - report.lag_s)
         if report.state == ArchiveState.SUPERSEDED:
             for client in self._clients - {archiver}:
                 self._ports.respond(client, ArchiveNews(report.trouble))

@@ -27,12 +27,14 @@ GROUPS = (
     "multipaxos",
     "registers",
     "transactions",
+    "archive",
 )
 # The duties whose mutants are not planted into Raft.
 PROTOCOL_OF = {
     "multipaxos": "multipaxos",
     "registers": "caspaxos",
     "transactions": "transactions",
+    "archive": "archive",
 }
 
 Mutation = Callable[[Patch], None]

@@ -1,0 +1,309 @@
+"""Starts, sets aside and creates the members of a run, through the cluster's supervisor."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import platform
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from raycons.archive.core.format import Claim
+from raycons.archive.core.replay import in_pieces
+from raycons.archive.core.takeover import Disks, Fallback, Members
+from raycons.archive.running import presence
+from raycons.archive.running.aside import set_aside, set_aside_older, uuids_on
+from raycons.archive.running.members import ClusterSource
+from raycons.archive.running.messages import Progress, StartRequest
+from raycons.archive.running.scratch import Scratch, remove_leftovers
+from raycons.archive.running.tasks import Tasks
+from raycons.archive.settings import MAX_LAG_S, check_protocol
+from raycons.autostart import kill_programs
+from raycons.cluster.connection import open_client
+from raycons.cluster.hosts import HostReport, encode_settings, inspect_hosts
+from raycons.cluster.member_actors import (
+    ClusterSpec,
+    MemberActors,
+    find_member_actors,
+    kill_members,
+)
+from raycons.cluster.naming import running_members
+from raycons.cluster.runtime.connecting import unwrap_ray_error
+from raycons.cluster.settings import settings_for_restore
+from raycons.cluster.status import newest_configuration, tolerated_in
+from raycons.cluster.supervision.initial_state import InitialState
+from raycons.errors import (
+    ClusterError,
+    ClusterHeld,
+    ClusterNotFound,
+    MembersMissing,
+    Unsupported,
+)
+from raycons.member.clock import boottime
+from raycons.member.runtime.lookup import call_in_thread
+from raycons.member.serving.archiving import Link
+from raycons.member.spec import with_run, without_run
+from raycons.member.storage.layout import EMPTY
+from raycons.store.host import default_root
+
+SLOW_HOSTS_S = 30.0  # the longest wait for hosts with disks, and at most half of the timeout
+LOOK_S = 1.0  # between two looks at members that have no leader
+WITHOUT_DATA = ("vacant", "made", "retired", "gone")  # states of members
+
+Statuses = Mapping[int, Mapping[str, Any]]
+
+
+def newest_link(statuses: Statuses) -> Link | None:
+    """The link of the latest run that any member knows."""
+    said = (each["archive"] for each in statuses.values() if each.get("archive"))
+    return max(msgspec.convert([*said], list[Link]), key=lambda link: link.serial, default=None)
+
+
+async def open_source(charter: ClusterSpec, tasks: Tasks) -> ClusterSource:
+    """A client of the running cluster."""
+    fleet = MemberActors(charter)
+    await fleet.refresh()
+    return ClusterSource(fleet, await open_client(charter), tasks)
+
+
+class RayHosts:
+    """The `takeover.Hosts` of one start. `on_claim` is called when the run has its number."""
+
+    def __init__(
+        self, name: str, request: StartRequest, tasks: Tasks, on_claim: Callable[[Claim], None]
+    ) -> None:
+        self.progress = Progress()
+        self.source: ClusterSource | None = None
+        self.link: Link | None = None  # the newest on the disks; later that of this run
+        self.own_token = ""  # of a run that this process had before
+        self._name = name
+        self._request = request
+        self._tasks = tasks
+        self._on_claim = on_claim
+        self._began = boottime()
+        self._charter: ClusterSpec | None = None
+        self._uuids: set[str] = set()  # of the stores that were found
+        self._owner: Claim | None = None
+        self._scratch: Scratch | None = None
+        self._pieces: Iterator[tuple[bytes, bool]] = iter(())
+
+    async def close(self) -> None:
+        """Release what only the start has needed."""
+        if self._scratch is not None:
+            await self._scratch.run(setattr, self, "_pieces", iter(()))  # closes their view
+            await self._scratch.close()
+            self._scratch = None
+
+    # --- the disks --------------------------------------------------------------------------------
+
+    async def resume(self, fallback: Fallback) -> Disks | None:
+        """See Hosts."""
+        request = self._request
+        if not await call_in_thread(running_members, self._name):
+            await set_aside_older(self._name, request.settings.path, await self._look())
+        patience_s = min(SLOW_HOSTS_S, request.timeout_s / 2)
+        patient_until = self._began + patience_s * (fallback is Fallback.AFTER_A_WAIT)
+        while True:
+            try:
+                resuming = request.supervisor.resume.remote(request.settings, LOOK_S, request.asked)
+                return await self._whole(await _answer(resuming))
+            except ClusterNotFound:
+                return None
+            except ClusterHeld:
+                raise
+            except MembersMissing:
+                if fallback is not Fallback.NEVER:
+                    if disks := await self._lacking(is_patient=boottime() < patient_until):
+                        return disks
+                if boottime() >= self._began + request.timeout_s:
+                    raise
+            await asyncio.sleep(LOOK_S / 4)
+
+    async def _whole(self, charter: ClusterSpec) -> Disks:
+        check_protocol(charter.settings.protocol)
+        fleet = MemberActors(charter)
+        await fleet.refresh()
+        statuses = await fleet.statuses()
+        if old := [
+            id for id, said in statuses.items() if _is_serving(said) and "archive" not in said
+        ]:
+            raise Unsupported(
+                f"members {old} of cluster {self._name!r} run an earlier release, which cannot be "
+                "archived: upgrade them first"
+            )
+        self._charter, self._uuids, self.link = charter, {charter.uuid}, newest_link(statuses)
+        return Disks(without_run(charter.uuid), self.link, is_whole=True)
+
+    async def _lacking(self, *, is_patient: bool) -> Disks | None:
+        """The disks, if they can have no leader; None while they may still get one."""
+        hosts = await self._look()
+        try:
+            fleet = await find_member_actors(self._name)
+        except MembersMissing:
+            return None  # its members are starting
+        statuses = await fleet.statuses() if fleet is not None else {}
+        states = {s.id: "opening" for host in hosts for s in host.stores if s.id and not s.retired}
+        states |= {id: said["state"] for id, said in statuses.items() if said["state"] != "gone"}
+        possible = {id for id, state in states.items() if state not in WITHOUT_DATA}
+        homes = {id for host in hosts if host.marker is not None for id in host.marker.hosts}
+        configuration = newest_configuration(statuses)
+        if configuration is not None and configuration.peers:
+            homes = {peer.host for peer in configuration.peers}
+            may_lead = tolerated_in(configuration, frozenset(possible)) >= 0
+        else:
+            size = (fleet.charter if fleet is not None else self._request).settings.size
+            may_lead = "opening" in states.values() or 2 * len(possible) > size
+        if may_lead:
+            return None
+        if is_patient and (not homes or homes - {host.host for host in hosts}):
+            self.progress = Progress("waits for the hosts with its disks")
+            return None
+        self._uuids, self.link = uuids_on(hosts), newest_link(statuses)
+        identities = {*map(without_run, self._uuids)}
+        if len(identities) > 1:
+            raise ClusterError(
+                f"the hosts hold data of {len(identities)} clusters named {self._name!r}: move the "
+                "directories of all but one away"
+            )
+        return Disks(next(iter(identities), ""), self.link, is_whole=False)
+
+    async def _look(self) -> list[HostReport]:
+        """The hosts, with the stores in the place that they remember."""
+        settings = self._request.settings
+        hosts = await inspect_hosts(self._name, settings)
+        paths = {host.marker.path for host in hosts if host.marker is not None}
+        if "path" in self._request.asked or paths <= {settings.path}:
+            return hosts
+        return await inspect_hosts(self._name, replace(settings, path=paths.pop()))
+
+    async def resumed(self) -> Members:
+        """See Hosts."""
+        assert self._charter is not None
+        self.source = await open_source(self._charter, self._tasks)
+        return Members(self.source, encode_settings(self._charter.settings).decode())
+
+    async def keep(self, claim: Claim) -> None:
+        """See Hosts."""
+        assert self.source is not None
+        fleet, link = self.source.fleet, self._next_link(claim)
+        ids = [id for id, said in (await fleet.statuses()).items() if _is_serving(said)]
+        await asyncio.gather(*(fleet.keep_link(id, link) for id in ids))
+        self.progress = Progress("writes the archive", total_bytes=0)
+
+    async def set_aside(self) -> None:
+        """See Hosts."""
+        await _answer(self._request.supervisor.halt.remote())
+        if self.source is not None:
+            await self.source.client.close()
+        with contextlib.suppress(MembersMissing):
+            if (fleet := await find_member_actors(self._name)) is not None:
+                await fleet.close(fleet.ids)
+        await kill_members(self._name)
+        await set_aside(self._name, self._request.settings.path, {"", *self._uuids})
+
+    # --- new members ------------------------------------------------------------------------------
+
+    def sink(self) -> Scratch:
+        """See Hosts."""
+        path = self._request.settings.path
+        parent = (Path(path) if path else default_root()) / self._name
+        remove_leftovers(parent)
+        self._scratch = Scratch(parent)
+        return self._scratch
+
+    async def found(self, claim: Claim, *, is_loaded: bool) -> Members:
+        """See Hosts."""
+        import ray
+
+        request, settings = self._request, self._request.settings
+        seed = InitialState(None, EMPTY, self._next_link(claim))
+        if is_loaded:
+            assert self._scratch is not None
+            chosen = {name: getattr(settings, name) for name in request.asked}
+            if "transport" in chosen:
+                chosen["raft"] = settings.raft  # each transport has its own timing
+            settings = settings_for_restore(self._scratch.settings, chosen)
+            base, records = self._scratch.replay.continued()
+            self._pieces = in_pieces(records)
+            self.progress = Progress("loads the members", total_bytes=self.progress.total_bytes)
+            seed = seed._replace(source=ray.get_runtime_context().current_actor, base=base)
+        check_protocol(settings.protocol)
+        await _answer(request.supervisor.halt.remote())
+        await call_in_thread(kill_programs, self._name)  # they could only wait for earlier members
+        uuid = with_run(claim.uuid, claim.run)
+        founding = request.supervisor.found.remote(settings, request.timeout_s, uuid, seed)
+        self._charter = await _answer(founding)
+        await self.close()
+        self.progress = Progress("writes the archive", total_bytes=0)
+        return await self.resumed()
+
+    async def next_piece(self) -> tuple[bytes, bool]:
+        """The next piece for the new members, and whether more follow."""
+        assert self._scratch is not None
+        piece, has_more = await self._scratch.run(self._pieces.__next__)
+        self.progress = self.progress._replace(done_bytes=self.progress.done_bytes + len(piece))
+        return piece, has_more
+
+    def _next_link(self, claim: Claim) -> Link:
+        import ray
+
+        before, archive = self.link, self._request.archive
+        self.link = Link(
+            url=claim.url,
+            run=claim.run,
+            token=claim.token,
+            serial=max(claim.run, before.serial + 1 if before else 0),
+            archiver=str(ray.get_runtime_context().get_actor_id()),
+            max_lag_s=archive.max_lag or (before.max_lag_s if before else MAX_LAG_S),
+        )
+        return self.link
+
+    # --- the owner --------------------------------------------------------------------------------
+
+    def is_dead(self, owner: Claim, disks: Disks | None) -> bool:
+        """See Hosts. The owner's disks alone show too little: they may be a copy of its volumes."""
+        self._owner = owner
+        is_on_its_disks = self.link is not None and self.link.token == owner.token
+        return (
+            owner.token == self.own_token
+            or (is_on_its_disks and owner.hostname == platform.node())
+            or presence.has_died_here(owner.token)
+        )
+
+    def waits(self, owner: Claim) -> None:
+        """See Hosts."""
+        self.progress = Progress(f"waits for its run on {owner.hostname} to end")
+
+    def claimed(self, claim: Claim) -> None:
+        """See Hosts."""
+        self.progress = Progress()
+        if self._owner is not None:
+            presence.forget(self._owner.token)
+        self._on_claim(claim)
+
+    def reads(self, done_bytes: int, total_bytes: int) -> None:
+        """See Hosts."""
+        self.progress = Progress("reads the archive", done_bytes, total_bytes)
+
+
+def _is_serving(said: Mapping[str, Any]) -> bool:
+    """Whether a member serves clients."""
+    return said["state"] == "serving" and said.get("duty", "all") in ("all", "replica")
+
+
+async def _answer(call: Any) -> Any:
+    """The result of a call to the supervisor."""
+    import ray
+
+    try:
+        return await call
+    except ray.exceptions.RayTaskError as error:
+        raise unwrap_ray_error(error) from None
+    except ray.exceptions.RayError as error:
+        raise ClusterError(
+            f"the supervisor ended during the start; start again: {error}"
+        ) from error

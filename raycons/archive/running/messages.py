@@ -1,0 +1,27 @@
+"""What a program and an archiver tell each other during a start."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any, NamedTuple
+
+from raycons.archive.settings import ArchiveSettings
+from raycons.cluster.settings import ClusterSettings
+
+
+class StartRequest(NamedTuple):
+    """The arguments of a start."""
+
+    archive: ArchiveSettings
+    settings: ClusterSettings
+    asked: Collection[str]  # the settings that the user chose
+    timeout_s: float  # for the hosts and the present owner; and again for a leader
+    supervisor: Any  # its actor
+
+
+class Progress(NamedTuple):
+    """What a start does."""
+
+    doing: str = ""  # follows the cluster's name; "": nothing worth a word
+    done_bytes: int = 0
+    total_bytes: int | None = None  # 0: unknown; None: it only waits

@@ -1,0 +1,309 @@
+"""What an archiver does: it starts runs, follows one at a time, and ends it in order.
+
+It stores nothing. After a restart it finds its run in the members' link, and its position in the
+bucket.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import platform
+import re
+import warnings
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from raycons.archive.core.claims import Superseded
+from raycons.archive.core.format import Claim
+from raycons.archive.core.takeover import (
+    Fallback,
+    Members,
+    Origin,
+    Request,
+    Started,
+    rejoin_run,
+    start_run,
+)
+from raycons.archive.core.writer import Sizes, Writer
+from raycons.archive.running.destruction import destroy_archive
+from raycons.archive.running.hosts import RayHosts, newest_link, open_source
+from raycons.archive.running.members import ClusterSource
+from raycons.archive.running.messages import Progress, StartRequest
+from raycons.archive.running.presence import Presence
+from raycons.archive.running.tasks import Tasks
+from raycons.archive.stores import open_bucket
+from raycons.autostart import kill_programs
+from raycons.client.syncing import sync
+from raycons.cluster.hosts import encode_settings
+from raycons.cluster.member_actors import find_member_actors, new_uuid
+from raycons.cluster.status import leader_status
+from raycons.errors import ClusterError, RayconsError
+from raycons.member.clock import boottime
+from raycons.member.protocol import ArchiveReport, ArchiveState
+from raycons.member.runtime.lookup import actor_named, call_in_thread
+from raycons.member.runtime.naming import supervisor_name
+
+log = logging.getLogger(__name__)
+
+LOOK_S = 1.0  # between two looks at the run, and two attempts to rejoin it
+
+
+class Run:
+    """What this process holds for one run."""
+
+    def __init__(self) -> None:
+        self.tasks = Tasks()
+        self.presence: Presence | None = None
+        self.source: ClusterSource | None = None
+        self.writer: Writer | None = None
+
+    async def close(self) -> None:
+        """Stop all its work, without a word to the members or the bucket."""
+        self.tasks.cancel()
+        if self.presence is not None:
+            self.presence.end()
+        if self.source is not None:
+            await self.source.client.close()
+
+
+class ArchiverProcess:
+    """The archiver of cluster `name`, on the event loop of its actor."""
+
+    def __init__(self, name: str) -> None:
+        import ray
+
+        self._name = name
+        self._turn = asyncio.Lock()  # starts, ends and the rejoining happen one at a time
+        self._run: Run | None = None
+        self._hosts: RayHosts | None = None  # of the start in progress
+        self._trouble = ""  # why it has not rejoined its run
+        self._tasks = Tasks()
+        with warnings.catch_warnings(action="ignore"):  # Ray calls its own deprecated property
+            self._is_rejoining = bool(ray.get_runtime_context().was_current_actor_reconstructed)
+        self._tasks.spawn(self._watch())
+
+    @property
+    def progress(self) -> Progress:
+        """What the present start does."""
+        return self._hosts.progress if self._hosts is not None else Progress()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether it has no run, and starts none."""
+        return self._run is None and not self._is_rejoining and not self._turn.locked()
+
+    async def next_piece(self) -> tuple[bytes, bool]:
+        """See `RayHosts.next_piece`."""
+        if self._hosts is None:
+            raise ClusterError("the archiver restarted while it read the archive")
+        return await self._hosts.next_piece()
+
+    # --- start ------------------------------------------------------------------------------------
+
+    async def start(self, request: StartRequest) -> str:
+        """Make the cluster serve, as the archive's owner; returns what it did, or "" for
+        nothing.
+        """
+        async with self._turn:
+            if self._is_rejoining:
+                await self._rejoin()
+            if await self._keeps_running(request):
+                return ""
+            before, run = self._run, Run()
+
+            def claimed(claim: Claim) -> None:
+                if before is not None:
+                    before.tasks.cancel()
+                self._run, self._is_rejoining, run.presence = None, False, Presence(claim.token)
+
+            self._hosts = hosts = RayHosts(self._name, request, run.tasks, claimed)
+            if before is not None and before.writer is not None:
+                hosts.own_token = before.writer.claim.token
+            try:
+                started = await self._start(request, hosts, run)
+            finally:
+                self._hosts, run.source = None, hosts.source
+                await hosts.close()
+                for each in (before, run):
+                    if each is not None and each is not self._run:
+                        await each.close()
+        log.info("event=run-began cluster=%s origin=%s", self._name, started.origin)
+        return _in_words(started, request.archive.url)
+
+    async def _keeps_running(self, request: StartRequest) -> bool:
+        """Whether the present run serves. This asks no bucket, which may be away."""
+        run, archive = self._run, request.archive
+        if run is None or run.source is None or (link := run.source.link) is None:
+            return False
+        if link.url != archive.url or (run.writer is not None and run.writer.superseded):
+            return False
+        hosts = RayHosts(self._name, request, run.tasks, lambda claim: None)
+        disks = await hosts.resume(Fallback.AT_ONCE)  # the start itself waits for slow hosts
+        if disks is None or not disks.is_whole or not disks.link or disks.link.token != link.token:
+            return False
+        if archive.max_lag not in (None, link.max_lag_s):
+            run.source.link = replace(link, max_lag_s=archive.max_lag, serial=link.serial + 1)
+        return True
+
+    async def _start(self, request: StartRequest, hosts: RayHosts, run: Run) -> Started:
+        archive, deadline = request.archive, boottime() + request.timeout_s
+        bucket = await asyncio.to_thread(open_bucket, archive.url)
+        wanted = Request(self._name, platform.node(), new_uuid(), deadline, archive.moved)
+        started = await start_run(bucket, wanted, hosts, run.tasks)
+        assert hosts.source is not None
+        run.writer, hosts.source.link = started.writer, hosts.link
+        await hosts.source.report_once(started.writer.report)
+        hosts.source.keep_reporting(started.writer.report)
+        self._run = run
+        return started
+
+    # --- while it runs ----------------------------------------------------------------------------
+
+    async def _watch(self) -> None:
+        """Rejoin the run after a restart, publish its trouble, and act if it is superseded."""
+        gauge, halted = TroubleGauge(self._name), None
+        while True:
+            async with self._turn:
+                if self._is_rejoining:
+                    await self._rejoin()
+                run = self._run
+                report = self._report(run) if run is not None and run.source is not None else None
+                gauge.set(report.trouble if report is not None else "")
+                if report is not None and report.state == ArchiveState.SUPERSEDED:
+                    if halted is not run and await self._halt_programs():
+                        halted = run
+            await asyncio.sleep(LOOK_S)
+
+    def _report(self, run: Run) -> ArchiveReport:
+        """The writer's report; before it has rejoined, only the trouble."""
+        if run.writer is not None:
+            return run.writer.report()
+        assert run.source is not None and run.source.link is not None
+        state = ArchiveState.STARTING if self._is_rejoining else ArchiveState.SUPERSEDED
+        return ArchiveReport(run.source.link.token, state, 0, 0.0, self._trouble)
+
+    async def _rejoin(self) -> None:
+        """One attempt to go on with the run that an earlier process of this actor has begun."""
+        import ray
+
+        try:
+            if self._run is None:
+                fleet = await find_member_actors(self._name)
+                statuses = await fleet.statuses() if fleet is not None else {}
+                if fleet is not None and leader_status(statuses) is None:
+                    return
+                link = newest_link(statuses)
+                if not (
+                    fleet and link and link.archiver == ray.get_runtime_context().get_actor_id()
+                ):
+                    self._is_rejoining = False  # only a start can tell whose these disks are
+                    return
+                run = Run()
+                run.source = await open_source(fleet.charter, run.tasks)
+                run.presence, run.source.link, self._run = Presence(link.token), link, run
+                run.source.keep_reporting(lambda: self._report(run))
+            await self._rejoin_writer(self._run)
+        except Superseded as error:
+            self._trouble, self._is_rejoining = str(error), False
+        except RayconsError as error:
+            self._trouble = str(error)
+
+    async def _rejoin_writer(self, run: Run) -> None:
+        assert run.source is not None and run.source.link is not None
+        bucket = await asyncio.to_thread(open_bucket, run.source.link.url)
+        members = Members(run.source, encode_settings(run.source.fleet.charter.settings).decode())
+        run.writer = await rejoin_run(bucket, run.source.link, members, run.tasks, Sizes())
+        self._is_rejoining = False
+        if run.writer is None:  # the start was interrupted; the next one begins another run
+            self._run = None
+            await run.close()
+
+    async def _halt_programs(self) -> bool:
+        """End what would go on working for a superseded cluster. Its members stay, to say why."""
+        import ray
+
+        log.error("event=superseded cluster=%s", self._name)
+        with contextlib.suppress(RayconsError, ray.exceptions.RayError):
+            if (
+                supervisor := await call_in_thread(actor_named, supervisor_name(self._name))
+            ) is not None:
+                await supervisor.halt.remote()
+            await call_in_thread(kill_programs, self._name)
+            return True
+        return False
+
+    # --- end --------------------------------------------------------------------------------------
+
+    async def sync(self, timeout_s: float) -> str:
+        """Wait until all that is committed is archived; returns why it is not, or ""."""
+        try:
+            if self._run is not None and self._run.source is not None:
+                if (report := self._report(self._run)).state == ArchiveState.SUPERSEDED:
+                    return report.trouble
+                await sync(self._run.source.client, timeout_s)
+        except RayconsError as error:
+            return str(error)
+        return ""
+
+    async def finish(self, timeout_s: float) -> str:
+        """Stop the members' service, and archive the rest; returns why that failed, or ""."""
+        deadline = boottime() + timeout_s
+        async with self._turn:
+            while self._is_rejoining and boottime() < deadline:
+                await self._rejoin()
+                await asyncio.sleep(LOOK_S * self._is_rejoining)
+            trouble = (self._trouble or "no leader answers") if self._is_rejoining else ""
+            run, self._run, self._is_rejoining = self._run, None, False
+            if run is None:
+                return trouble
+            if run.writer is not None and run.source is not None:
+                run.writer.close()
+                run.source.hurry()
+                await run.source.report_once(run.writer.report)
+                if not await run.writer.flush(deadline) and not run.writer.superseded:
+                    trouble = run.writer.report().trouble or "it is too slow"
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(run.writer.end(), max(LOOK_S, deadline - boottime()))
+            await run.close()
+            return trouble
+
+    async def destroy(self, url: str, token: str | None, timeout_s: float) -> bool:
+        """See `destroy_archive`."""
+        async with self._turn:
+            return await destroy_archive(self._name, url, token, timeout_s)
+
+
+class TroubleGauge:
+    """Publishes why the archive falls behind. The members publish by how much."""
+
+    def __init__(self, cluster: str) -> None:
+        from ray.util.metrics import Gauge
+
+        description = "1 while the archive falls behind for this cause"
+        self._gauge = Gauge("raycons_archive_trouble", description, ("cluster", "cause"))
+        self._cluster = cluster
+        self._cause = ""
+
+    def set(self, trouble: str) -> None:
+        """Publish the present trouble; "": there is none."""
+        # Without numbers and names of objects, each of which would be a series of its own.
+        cause = re.sub(r"\S*\d\S*", "_", trouble)[:200]
+        if self._cause and cause != self._cause:
+            self._gauge.set(0, {"cluster": self._cluster, "cause": self._cause})
+        if cause:
+            self._gauge.set(1, {"cluster": self._cluster, "cause": cause})
+        self._cause = cause
+
+
+def _in_words(started: Started, url: str) -> str:
+    match started.origin:
+        case Origin.CREATED:
+            return f"was created, with the archive {url}"
+        case Origin.RESUMED:
+            return f"resumed from its disks, with the archive {url}"
+        case Origin.CONTINUED:
+            moment = datetime.fromtimestamp(started.as_of).astimezone()
+            return f"continued from the archive {url}, as of {moment:%Y-%m-%d %H:%M:%S %Z}"

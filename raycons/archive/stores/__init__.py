@@ -1,0 +1,27 @@
+"""The places of an archive; each is a `contract.Bucket`.
+
+folder      a folder, usually on a file system that several hosts share
+cloud       S3, GCS and Azure, through obstore
+prefetch    reads the next objects while one is in use
+"""
+
+from __future__ import annotations
+
+from raycons.archive.core.contract import Bucket
+from raycons.archive.settings import is_in_cloud
+from raycons.archive.stores.folder import Folder
+from raycons.errors import ArchiveError
+
+
+def open_bucket(url: str) -> Bucket:
+    """The bucket at a `settings.address`. May block; raises ArchiveError."""
+    if not is_in_cloud(url):
+        return Folder(url)
+    try:
+        from raycons.archive.stores.cloud import Cloud
+    except ImportError as error:
+        raise ArchiveError(
+            f"the archive {url} needs {error.name}: pip install 'raycons[archive]', also on Ray's "
+            "head"
+        ) from error
+    return Cloud(url)

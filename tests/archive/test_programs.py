@@ -1,0 +1,86 @@
+"""Programs with a Ray of their own, whose disks are deleted after them; the guide's among them."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from tests.archive.minio import MinIO
+from tests.cli.sandbox import Sandbox
+from tests.docs.pages import read
+
+GUIDE = read("docs/guides/archive.md")
+WRITE_AND_WAIT = """
+import time, raycons
+kv = raycons.start("ml", replicas=1).kv()
+print(kv.add("runs", 1), flush=True)
+time.sleep(120)
+"""
+
+
+def lose_disks(sandbox: Sandbox) -> None:
+    shutil.rmtree(sandbox.root / "data")
+
+
+def run(sandbox: Sandbox, program: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-c", program]
+    done = subprocess.run(
+        command, env=sandbox.environment, capture_output=True, text=True, timeout=120, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    return done
+
+
+def test_a_program_that_sigterm_ends_with_its_ray_loses_nothing(
+    sandbox: Sandbox, minio: MinIO, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sandbox.environment |= minio.environment | {"RAYCONS_ARCHIVE": minio.use(monkeypatch)}
+    for count, did in ((1, "was created"), (2, "continued from the archive s3://")):
+        with subprocess.Popen(
+            [sys.executable, "-c", WRITE_AND_WAIT],
+            env=sandbox.environment,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        ) as program:
+            try:
+                printed = program.stdout.readline()
+                program.send_signal(signal.SIGTERM)  # before the next segment is due
+                said = program.communicate(timeout=60)[1]
+            finally:
+                program.kill()
+        assert printed == f"{count}\n", said
+        assert did in said and "waits" not in said and "lacks" not in said
+        lose_disks(sandbox)
+
+
+@pytest.mark.long
+def test_the_programs_and_commands_of_the_guide(
+    sandbox: Sandbox, minio: MinIO, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sandbox.environment |= minio.environment
+    guide = GUIDE.replace("s3://bucket/ml", url := minio.use(monkeypatch))
+    guide = guide.replace("s3://other/ml", f"{url}-moved")
+    program = "\n".join(re.findall(r"^```python\n(.*?)^```", guide, re.DOTALL | re.MULTILINE))
+    first = run(sandbox, program)
+    lose_disks(sandbox)
+    again = run(sandbox, program.replace("n * n", "1 / 0"))  # no unit runs again
+    assert "continued from the archive" in again.stderr
+    assert (
+        first.stdout.split()[:100] == again.stdout.split()[:100] == [str(n * n) for n in range(100)]
+    )
+    lose_disks(sandbox)
+    for line in re.findall(r"^raycons (.*)$", guide, re.MULTILINE):
+        done = sandbox.run(*shlex.split(line), *(["--yes"] if "--destroy" in line else []))
+        assert done.returncode == 0, (line, done.stderr.decode())
+        if line.startswith("up"):
+            assert re.search(rb"archive s3://\S+: run \d, [\d.]+ s behind", done.stdout)
+        if line.startswith("restore"):
+            assert b"checkpoint-7" in sandbox.run("kv", "get", "models/best", "--name=copy").stdout
+    assert "was created" in run(sandbox, program).stderr
