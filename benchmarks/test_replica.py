@@ -33,7 +33,7 @@ class Group:
         for id in range(1, size + 1):
             store = MemoryStore()
             bootstrap(store, GROUP, id, 100 + id, configuration, protocol)
-            start = PROTOCOLS[protocol].ledger(store, GROUP, MemberSettings()).start
+            start = PROTOCOLS[protocol].storage(store, GROUP, MemberSettings()).start
             self.replicas[id] = PROTOCOLS[protocol].replica(
                 id, start, RaftSettings(), Random(id), self.now, 1
             )

@@ -155,7 +155,7 @@ class Autostart(Service):
     """Starts the programs of a cluster in the background, until each has started once."""
 
     def __init__(
-        self, cluster: str, fleet: Callable[[], MemberActors | None] | None = None
+        self, cluster: str, actors: Callable[[], MemberActors | None] | None = None
     ) -> None:
         self._cluster = cluster
         self._started: set[bytes] = set()  # keys

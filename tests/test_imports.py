@@ -31,13 +31,13 @@ def test_clients_load_no_engine() -> None:
     """It takes as long to import as all the rest of theirs."""
     loaded = loaded_by("from raycons import *", "from raycons.aio import *")
     assert "raycons.api.blocking" in loaded
-    assert not loaded & {"raycons.member.process.hosting", "raycons.member.shell"}
+    assert not loaded & {"raycons.member.process.lifecycle", "raycons.member.shell"}
 
 
 def test_only_the_process_of_a_gateway_loads_the_gateway() -> None:
     loaded = loaded_by(
         "import raycons.aio, raycons.actors.handles, raycons.chaos.run",
-        "import raycons.cluster.supervision.supervising, raycons.member.process.hosting",
+        "import raycons.cluster.supervision.supervising, raycons.member.process.lifecycle",
         "from raycons.cli.main import run",
         "run(['--help'])",
     )

@@ -63,7 +63,7 @@ class ActorCore:
     """The actor's object and its stored state."""
 
     def __init__(
-        self, kind: type, prefix: bytes, shelf: maps.MapCache, limits: ClientSettings
+        self, kind: type, prefix: bytes, cache: maps.MapCache, limits: ClientSettings
     ) -> None:
         """`prefix` is the prefix of all keys of this actor."""
         # A page is one value. Its answers take up to three quarters, and callers the rest.
@@ -71,7 +71,7 @@ class ActorCore:
         self.restarted = False  # whether it was loaded
         self._kind = kind
         self._prefix = prefix
-        self._shelf = shelf
+        self._cache = cache
         self._limits = limits
         self._most_bytes = limits.max_transaction_bytes * 3 // 4  # of one commit
         self._object: Any = object.__new__(kind)
@@ -99,7 +99,7 @@ class ActorCore:
         maps.restored.clear()
         self._fields.load(fields)
         self.answers.load(answers)
-        self._shelf.cleared += set(all_maps) - maps.restored  # no field refers to them any more
+        self._cache.cleared += set(all_maps) - maps.restored  # no field refers to them any more
         if head.version != version and hasattr(self._kind, "__upgrade__"):
             self._object.__upgrade__(head.version)
         for name, value in missing_fields(self._object, known=head.parameters):
@@ -108,12 +108,12 @@ class ActorCore:
         return self._first_batch()
 
     def _first_batch(self) -> WriteBatch:
-        fields, entries = self._fields.changes(), self._shelf.changes()
+        fields, entries = self._fields.changes(), self._cache.changes()
         batch = self._batch(fields, entries)
         self._check_size("__init__", batch)
         self._fields.accept_changes(fields)
-        self._shelf.accept_changes(entries)
-        self._shelf.committed(entries)  # no call runs before they are stored
+        self._cache.accept_changes(entries)
+        self._cache.committed(entries)  # no call runs before they are stored
         return batch
 
     # --- calls ------------------------------------------------------------------------------------
@@ -133,7 +133,7 @@ class ActorCore:
     def finish(self, call: ActorCall, result: Any) -> None:
         """Record the result of a method, and the changes that it made."""
         try:
-            fields, entries = self._fields.changes(), self._shelf.changes()
+            fields, entries = self._fields.changes(), self._cache.changes()
             batch = self._batch(fields, entries)
             if batch or call.id.number == 0:
                 # A method may count its calls in its class, and return what cannot be stored.
@@ -150,7 +150,7 @@ class ActorCore:
             return
         call.batch, call.entries = batch, entries
         self._fields.accept_changes(fields)
-        self._shelf.accept_changes(entries)
+        self._cache.accept_changes(entries)
         self._ended.append(call)
 
     def fail(self, call: ActorCall, error: BaseException) -> None:
@@ -163,7 +163,7 @@ class ActorCore:
             self.finish(call, None)
             call.error = call.error or error
             return
-        entries_changed = self._shelf.undo_changes()
+        entries_changed = self._cache.undo_changes()
         if self._fields.undo_changes() or entries_changed:
             self._fields.restore()
         if self.restarted and isinstance(error, AttributeError) and error.obj is self._object:
@@ -178,20 +178,20 @@ class ActorCore:
     def collect_background_changes(self) -> bool:
         """Have the next commit store what threads and tasks changed; returns whether they did."""
         try:
-            fields, entries = self._fields.changes(), self._shelf.changes()
+            fields, entries = self._fields.changes(), self._cache.changes()
             batch = self._batch(fields, entries)
             self._check_size("a thread", batch)
         except Exception:  # noqa: BLE001  if it lasts, the next call raises it
             return False
         if batch:
             self._fields.accept_changes(fields)
-            self._shelf.accept_changes(entries)
+            self._cache.accept_changes(entries)
             self._ended.append(ActorCall(NOBODY, "", (), {}, batch=batch, entries=entries))
         return bool(batch)
 
     def committed(self, entries: maps.Changes) -> None:
         """The changes that a call made to maps are stored."""
-        self._shelf.committed(entries)
+        self._cache.committed(entries)
 
     # --- commits ----------------------------------------------------------------------------------
 
@@ -226,7 +226,7 @@ class ActorCore:
             batch.change(prefix + b"fields/" + field.encode(), data)
         for place, data in entries.items():
             batch.change(prefix + b"maps/" + place, data)
-        for name in self._shelf.cleared:
+        for name in self._cache.cleared:
             batch.delete_all(prefix + b"maps/" + name.encode() + b"/")
         return batch
 

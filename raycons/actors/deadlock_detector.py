@@ -21,7 +21,7 @@ REPLY_TIMEOUT_S = 10.0  # how long another actor may take to answer
 
 
 class DeadlockDetector:
-    """Finds circles with this actor; on the event loop of `ActorRunner`."""
+    """Finds cycles with this actor; on the event loop of `ActorRunner`."""
 
     def __init__(
         self,
@@ -30,7 +30,7 @@ class DeadlockDetector:
         tasks: Callable[[ActorCall], Collection[str]],
         end: Callable[[WaitCycle], None],
     ) -> None:
-        """`tasks` has the ids that Ray gave a call, and `end` answers the call that closes a circle
+        """`tasks` has the ids that Ray gave a call, and `end` answers the call that closes a cycle
         with an error.
         """
         self._name = name
@@ -68,12 +68,12 @@ class DeadlockDetector:
             self._pause_s = min(2 * self._pause_s + POLL_S, MAX_BACKOFF_S)
         try:
             waits = self._methods.awaited_calls()
-            circle = await find_cycle(
+            cycle = await find_cycle(
                 [self._wait_edge(running, True)], waits, _forward_probe if may_ask else _no_cycle
             )
-            if circle is not None and self._methods.running is running:
-                if circle.is_ended_by(_own_id()):
-                    self._end(circle)
+            if cycle is not None and self._methods.running is running:
+                if cycle.is_ended_by(_own_id()):
+                    self._end(cycle)
         finally:
             self._search = None
 

@@ -1,4 +1,4 @@
-"""Finds circles of methods that wait for each other, which would never end.
+"""Finds cycles of methods that wait for each other, which would never end.
 
 An actor runs one call after the other. So a method must not wait for a call of its own actor, and
 the methods of several actors must not wait for each other:
@@ -10,7 +10,7 @@ A method may make such a call if it does not wait for the answer. So nothing can
 wait begins. An actor begins to `find_cycle` while calls wait behind a method that waits itself. It
 asks the next actor for which calls its method waits, and that one asks the next, until a question
 is back at the first. Each wait was there when the next one was found, and none of them can end
-before the call in the queue has run, so this is a circle.
+before the call in the queue has run, so this is a cycle.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class WaitCycle(msgspec.Struct, frozen=True, array_like=True):
     task: str  # the call for which the last one waits, in the queue of the first one's actor
 
     def error(self, last: str) -> Deadlock:
-        """The answer to the call that closes the circle; `last` is its method."""
+        """The answer to the call that closes the cycle; `last` is its method."""
         first, *others = [step.method for step in self.steps]
         way = ", which waits for ".join([*others, last])
         return Deadlock(
@@ -58,7 +58,7 @@ Probe = Callable[[AwaitedCall, list[WaitEdge]], Awaitable[WaitCycle | None]]
 async def find_cycle(
     steps: list[WaitEdge], waits: Iterable[AwaitedCall], ask: Probe
 ) -> WaitCycle | None:
-    """The circle to which these steps belong, if there is one.
+    """The cycle to which these steps belong, if there is one.
 
     Args:
         steps: the methods so far, from that of the first actor to that of this one.
@@ -69,7 +69,7 @@ async def find_cycle(
     for awaited in waits:
         if awaited.actor == steps[0].actor:
             return WaitCycle(steps, awaited.task)
-        if awaited.actor not in passed:  # else a circle without the first actor, which others find
+        if awaited.actor not in passed:  # else a cycle without the first actor, which others find
             found = await ask(awaited, steps)
             if found is not None:
                 return found

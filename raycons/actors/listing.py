@@ -9,7 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.actors.finding import find_host, running_host
-from raycons.actors.storage import ActorMetadata, actor_prefix, first_heads, list_metadata
+from raycons.actors.storage import ActorMetadata, actor_prefix, list_metadata, metadata_page
 from raycons.api.blocking import Cluster, connect
 from raycons.api.handle import AsyncCluster
 from raycons.autostart import kill_program, program_key, running_programs
@@ -63,7 +63,7 @@ class ActorProcess(NamedTuple):
 
 async def actor_page(cluster: AsyncCluster, start: str, limit: int) -> list[ActorProcess]:
     """The first durable actors from the name `start` on. Unlike `actors`, it takes bounded work."""
-    found = await first_heads(cluster.kv(), start, limit)
+    found = await metadata_page(cluster.kv(), start, limit)
     running = await call_in_thread(running_programs, cluster.name) if found else {}
     return [
         ActorProcess(name, head.kind, name in running, head.host, head.pid, head.epoch)

@@ -15,7 +15,7 @@ value again.
 Rules of this file
 - A `Map` holds only a name and a length. The process has one durable actor, and one `MapCache` with
   the entries of all its maps.
-- The shelf keeps uncommitted changes, so that later calls see them.
+- The cache keeps uncommitted changes, so that later calls see them.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from raycons.serialization.pickles import dumps_local, loads
 K = TypeVar("K")
 V = TypeVar("V")
 
-Changes = dict[bytes, bytes | None]  # new values by the place of the entry; None: deleted
+Changes = dict[bytes, bytes | None]  # new values by the stored key of the entry; None: deleted
 
 _DELETED = object()
 _CACHED = 100_000  # entries
@@ -47,11 +47,13 @@ _MAX_NUMBER = 100  # bytes
 class EntryReader(Protocol):
     """Reads committed entries."""
 
-    def get(self, place: bytes) -> bytes | None:
-        """The value at a place."""
+    def get(self, stored_key: bytes) -> bytes | None:
+        """The value at a stored key."""
 
-    def after(self, place: bytes, within: bytes) -> tuple[list[tuple[bytes, bytes]], bool]:
-        """The next entries after `place` with the prefix `within`, and whether there are more."""
+    def after(self, stored_key: bytes, within: bytes) -> tuple[list[tuple[bytes, bytes]], bool]:
+        """The next entries after `stored_key` with the prefix `within`, and whether there are
+        more.
+        """
 
 
 class MapCache:
@@ -64,7 +66,7 @@ class MapCache:
         # The stored form of the values, as the last call left them.
         self._known: OrderedDict[bytes, bytes | None] = OrderedDict()
         self._known_bytes = 0
-        self._uncommitted: dict[bytes, int] = {}  # place -> its number of unfinished commits
+        self._uncommitted: dict[bytes, int] = {}  # stored key -> its number of unfinished commits
         self.cleared: list[str] = []  # maps that this call has cleared
         self._whole: set[bytes] = set()  # maps of which all entries are known
 
@@ -72,31 +74,31 @@ class MapCache:
         """Add a new, empty map."""
         self._whole.add(name.encode())
 
-    def get(self, place: bytes) -> Any:
-        """The value at a place, or _GONE."""
-        if place in self._touched:
-            return self._touched[place]
-        data = self._load(place)
+    def get(self, stored_key: bytes) -> Any:
+        """The value at a stored key, or _GONE."""
+        if stored_key in self._touched:
+            return self._touched[stored_key]
+        data = self._load(stored_key)
         value = _DELETED if data is None else loads(data)
         if type(value) not in _FIXED:
-            self._touched[place] = value
+            self._touched[stored_key] = value
         return value
 
-    def set(self, place: bytes, value: Any) -> None:
-        """Set the value at a place; _GONE deletes it."""
-        self._touched[place] = value
+    def set(self, stored_key: bytes, value: Any) -> None:
+        """Set the value at a stored key; _GONE deletes it."""
+        self._touched[stored_key] = value
 
-    def has(self, place: bytes) -> bool:
-        """Whether there is a value at a place."""
-        if place in self._touched:
-            return self._touched[place] is not _DELETED
-        return self._load(place) is not None
+    def has(self, stored_key: bytes) -> bool:
+        """Whether there is a value at a stored key."""
+        if stored_key in self._touched:
+            return self._touched[stored_key] is not _DELETED
+        return self._load(stored_key) is not None
 
     def stored_keys(self, within: bytes) -> Iterator[bytes]:
-        """The places with this prefix and a value, in order; values may change meanwhile."""
-        place, more = within, True
+        """The stored keys with this prefix and a value, in order; values may change meanwhile."""
+        stored_key, more = within, True
         while more:
-            page, more = self._entries.after(place, within)
+            page, more = self._entries.after(stored_key, within)
             for each, data in page:
                 if each not in self._known:
                     self._cache_value(each, data)
@@ -104,7 +106,9 @@ class MapCache:
             ours = {
                 each
                 for each in (*self._touched, *self._uncommitted)
-                if each.startswith(within) and place < each and (not more or each <= page[-1][0])
+                if each.startswith(within)
+                and stored_key < each
+                and (not more or each <= page[-1][0])
             }
             for each in sorted(stored | ours):
                 if each in self._touched or each in self._known:
@@ -114,16 +118,16 @@ class MapCache:
                 if present:
                     yield each
             if more:
-                place = page[-1][0]
+                stored_key = page[-1][0]
 
-    def _load(self, place: bytes) -> bytes | None:
-        if place in self._known:
-            self._known.move_to_end(place)
-            return self._known[place]
-        if place.partition(b"/")[0] in self._whole:
+    def _load(self, stored_key: bytes) -> bytes | None:
+        if stored_key in self._known:
+            self._known.move_to_end(stored_key)
+            return self._known[stored_key]
+        if stored_key.partition(b"/")[0] in self._whole:
             return None
-        data = self._entries.get(place)
-        self._cache_value(place, data)
+        data = self._entries.get(stored_key)
+        self._cache_value(stored_key, data)
         return data
 
     # --- the end of a call ------------------------------------------------------------------------
@@ -131,17 +135,17 @@ class MapCache:
     def changes(self) -> Changes:
         """The changes of this call. Raises BadArgument for a value that cannot be stored."""
         changed: Changes = {}
-        for place, value in self._touched.items():
-            data = None if value is _DELETED else self._encode(place, value)
-            if data != self._load(place):
-                changed[place] = data
+        for stored_key, value in self._touched.items():
+            data = None if value is _DELETED else self._encode(stored_key, value)
+            if data != self._load(stored_key):
+                changed[stored_key] = data
         return changed
 
     def accept_changes(self, changes: Changes) -> None:
         """The call has ended, and its changes will be committed."""
-        for place, data in changes.items():
-            self._uncommitted[place] = self._uncommitted.get(place, 0) + 1
-            self._cache_value(place, data)
+        for stored_key, data in changes.items():
+            self._uncommitted[stored_key] = self._uncommitted.get(stored_key, 0) + 1
+            self._cache_value(stored_key, data)
         self.drop_loaded()
 
     def undo_changes(self) -> bool:
@@ -160,14 +164,14 @@ class MapCache:
 
     def committed(self, changes: Iterable[bytes]) -> None:
         """These changes are stored."""
-        for place in changes:
-            self._uncommitted[place] -= 1
-            if not self._uncommitted[place]:
-                del self._uncommitted[place]
+        for stored_key in changes:
+            self._uncommitted[stored_key] -= 1
+            if not self._uncommitted[stored_key]:
+                del self._uncommitted[stored_key]
 
-    def _cache_value(self, place: bytes, data: bytes | None) -> None:
-        self._known_bytes += len(data or b"") - len(self._known.pop(place, None) or b"")
-        self._known[place] = data
+    def _cache_value(self, stored_key: bytes, data: bytes | None) -> None:
+        self._known_bytes += len(data or b"") - len(self._known.pop(stored_key, None) or b"")
+        self._known[stored_key] = data
         while len(self._known) > _CACHED or self._known_bytes > _CACHED_BYTES:
             oldest, held = next(iter(self._known.items()))
             if oldest in self._uncommitted:
@@ -176,8 +180,8 @@ class MapCache:
             self._whole.discard(oldest.partition(b"/")[0])
             self._known_bytes -= len(held or b"")
 
-    def _encode(self, place: bytes, value: Any) -> bytes:
-        key = _key_at(place)
+    def _encode(self, stored_key: bytes, value: Any) -> bytes:
+        key = _key_at(stored_key)
         _pickling.into_map = True
         try:
             data = dumps_local(value)
@@ -198,10 +202,10 @@ class MapCache:
 _cache: MapCache | None = None
 
 
-def install_cache(shelf: MapCache) -> None:
-    """Use this shelf for all maps of this process."""
+def install_cache(cache: MapCache) -> None:
+    """Use this cache for all maps of this process."""
     global _cache
-    _cache = shelf
+    _cache = cache
 
 
 class Map(MutableMapping[K, V], Generic[K, V]):
@@ -236,23 +240,23 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         return value  # type: ignore[no-any-return]
 
     def __setitem__(self, key: K, value: V) -> None:
-        shelf, place = _current_cache(), self._stored_key(key)
-        self._length += not shelf.has(place)
-        shelf.set(place, value)
+        cache, stored_key = _current_cache(), self._stored_key(key)
+        self._length += not cache.has(stored_key)
+        cache.set(stored_key, value)
 
     def __delitem__(self, key: K) -> None:
-        shelf, place = _current_cache(), self._stored_key(key)
-        if not shelf.has(place):
+        cache, stored_key = _current_cache(), self._stored_key(key)
+        if not cache.has(stored_key):
             raise KeyError(key)
         self._length -= 1
-        shelf.set(place, _DELETED)
+        cache.set(stored_key, _DELETED)
 
     def __contains__(self, key: object) -> bool:
         return _current_cache().has(self._stored_key(key))
 
     def __iter__(self) -> Iterator[K]:
-        for place in _current_cache().stored_keys(self._name.encode() + b"/"):
-            yield _key_at(place)
+        for stored_key in _current_cache().stored_keys(self._name.encode() + b"/"):
+            yield _key_at(stored_key)
 
     def __len__(self) -> int:
         return self._length
@@ -343,5 +347,5 @@ def decode_key(data: bytes) -> Any:
             return tuple(map(decode_key, msgspec.msgpack.decode(rest, type=list[bytes])))
 
 
-def _key_at(place: bytes) -> Any:
-    return decode_key(place.partition(b"/")[2])
+def _key_at(stored_key: bytes) -> Any:
+    return decode_key(stored_key.partition(b"/")[2])

@@ -70,7 +70,7 @@ class ActorRunner:
         self._last_late = 0.0  # when one of these last arrived after a newer one of the same caller
         self._loop = uvloop.new_event_loop()
         self._methods = MethodThread(name, self._call_ended)
-        self._lookout = DeadlockDetector(
+        self._detector = DeadlockDetector(
             name, self._methods, self._ray_task_ids, self._break_deadlock
         )
         self._asked = False  # whether the loop will begin commits
@@ -164,7 +164,7 @@ class ActorRunner:
         new = [call for call in calls if call is not None]
         if new:
             self._methods.run(self._actor, new)
-            self._lookout.start()
+            self._detector.start()
 
     def _answer(self, calls: list[ActorCall]) -> None:
         _set_results(
@@ -193,7 +193,7 @@ class ActorRunner:
     async def continue_search(self, task: str, steps: list[WaitEdge]) -> WaitCycle | None:
         """See Lookout; from any event loop."""
         found = asyncio.run_coroutine_threadsafe(
-            self._lookout.continue_search(task, steps), self._loop
+            self._detector.continue_search(task, steps), self._loop
         )
         return await asyncio.wrap_future(found)
 
@@ -224,19 +224,19 @@ class ActorRunner:
         """The ids that Ray gave this call, once for each time that it arrived."""
         return [_ray_task_id(request) for request in self._waiting.get(call.id, [])]
 
-    def _break_deadlock(self, circle: WaitCycle) -> None:
-        """Answer the call for which a circle of methods waits with an error, and do not run it."""
+    def _break_deadlock(self, cycle: WaitCycle) -> None:
+        """Answer the call for which a cycle of methods waits with an error, and do not run it."""
         for call in self._methods.queue():
             requests = self._waiting.get(call.id, [])
             for request in requests:
-                if _ray_task_id(request) != circle.task:
+                if _ray_task_id(request) != cycle.task:
                     continue
                 if len(requests) == 1:  # else others wait for the same call, by its key
                     if not self._methods.cancel_call(call):
                         return
                     del self._waiting[call.id]
                 requests.remove(request)
-                _set_results([(request, None, circle.error(f"{self._name}.{call.method}"))])
+                _set_results([(request, None, cycle.error(f"{self._name}.{call.method}"))])
                 return
 
     # --- commits ----------------------------------------------------------------------------------

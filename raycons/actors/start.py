@@ -63,9 +63,9 @@ async def start_actor(
     limits = cluster.client.settings
     storage = ActorStorage(cluster.kv(), plan.name)
     entries = MapEntries(lambda: raycons.connect(plan.cluster).kv(), storage.prefix)
-    shelf = maps.MapCache(entries, limits.max_value_bytes)
-    maps.install_cache(shelf)
-    actor = ActorCore(plan.kind, storage.prefix, shelf, limits)
+    cache = maps.MapCache(entries, limits.max_value_bytes)
+    maps.install_cache(cache)
+    actor = ActorCore(plan.kind, storage.prefix, cache, limits)
     while True:
         old = await storage.metadata()
         state = old and (old.before or old)  # the head of the incarnation that stored the state

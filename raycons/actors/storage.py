@@ -234,7 +234,7 @@ def list_metadata(kv: Kv[bytes]) -> Mapping[str, ActorMetadata]:
         start = own + b"0"
 
 
-async def first_heads(kv: AsyncKv[bytes], start: str, limit: int) -> Mapping[str, ActorMetadata]:
+async def metadata_page(kv: AsyncKv[bytes], start: str, limit: int) -> Mapping[str, ActorMetadata]:
     """As `list_metadata`, for the first actors from the name `start` on; it reads none of their
     state.
     """

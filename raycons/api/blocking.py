@@ -68,7 +68,7 @@ class Cluster(Coordination, Limiters):
         self._client = BlockingClient(connect, cluster.client_settings, cluster, owns=owns)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return unpickler_for("unpickle_cluster"), (self._cluster.passport(),)
+        return unpickler_for("unpickle_cluster"), (self._cluster.cluster_ref(),)
 
     @property
     def name(self) -> str:
@@ -151,12 +151,16 @@ async def _client_of_this_process(cluster: AsyncCluster, process: int) -> AsyncC
     # A handle that was sent, as to the processes of a pool, lacks the secret, but the child has
     # inherited the handles of its parent.
     inherited: list[AsyncCluster | Connection] = [*open_handles(cluster.name), *task_connections()]
-    same = (each for each in (cluster, *inherited) if each.charter.cluster_uuid == cluster.uuid)
-    known = next((each for each in same if each.charter.secret), None)
+    same = (
+        each for each in (cluster, *inherited) if each.cluster_spec.cluster_uuid == cluster.uuid
+    )
+    known = next((each for each in same if each.cluster_spec.secret), None)
     if known is None:
         raise forked("a handle that came from another process")
-    reopened = await reopen_client(known.charter, known.client.members, cluster.client_settings)
-    reopened.continue_session(cluster.passport().mark)
+    reopened = await reopen_client(
+        known.cluster_spec, known.client.members, cluster.client_settings
+    )
+    reopened.continue_session(cluster.cluster_ref().mark)
     cluster.reopened = reopened
     return reopened
 

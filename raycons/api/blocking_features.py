@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 from raycons.api.features import AsyncCoordination
 from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.claims.acquiring import OnLost
-from raycons.client.claims.wanted import ClaimRequest
+from raycons.client.claims.claim_request import ClaimRequest
 from raycons.client.names import text_bytes
 from raycons.locks.blocking import Election, Lease, Lock, RwLock
 from raycons.locks.claimants import Claimant, decode_claimants
@@ -80,7 +80,7 @@ class Coordination:
 
     def lease(self, ttl: float = 10.0, *, on_lost: OnLost | None = None) -> Lease:
         self._cluster.check_open()
-        ttl = check_ttl(ttl, self._cluster.charter.settings.raft.election_timeout_s)
+        ttl = check_ttl(ttl, self._cluster.cluster_spec.settings.raft.election_timeout_s)
         return Lease(
             self._client,
             lambda client, lose: AsyncLease(client.coordinator.leases, ttl, lose),

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterable, Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from raycons.client.claims.acquiring import OnLost
-from raycons.client.claims.wanted import ClaimRequest
+from raycons.client.claims.claim_request import ClaimRequest
 from raycons.client.names import text_bytes
 from raycons.locks.claimants import Claimant, decode_claimants
 from raycons.locks.handles import (
@@ -46,7 +46,7 @@ class AsyncCoordination:
     cannot reach, for example because its host is down, loses them after 10 s.
     """
 
-    charter: ClusterSpec
+    cluster_spec: ClusterSpec
     client: AsyncClient
     outer_steps: RunningSteps = ()  # from which this handle was passed on
 
@@ -98,9 +98,9 @@ class AsyncCoordination:
     def election(self, name: str, *, on_lost: OnLost | None = None) -> AsyncElection:
         """A lock whose holder is the leader, which every program can look up; see `lock`."""
         self.check_open()
-        presence = self.client.coordinator.presence
+        claim_session = self.client.coordinator.claim_session
         wants = lock_claim_request("election", name, 1, 1, None)
-        return self._keep_alive_with(AsyncElection(presence, name, wants, on_lost))
+        return self._keep_alive_with(AsyncElection(claim_session, name, wants, on_lost))
 
     def lease(self, ttl: float = 10.0, *, on_lost: OnLost | None = None) -> AsyncLease:
         """A lease for keys that are deleted when this program ends: put them with `lease=`.
@@ -111,7 +111,7 @@ class AsyncCoordination:
             on_lost: called with the reason if the lease is lost.
         """
         self.check_open()
-        ttl = check_ttl(ttl, self.charter.settings.raft.election_timeout_s)
+        ttl = check_ttl(ttl, self.cluster_spec.settings.raft.election_timeout_s)
         return self._keep_alive_with(AsyncLease(self.client.coordinator.leases, ttl, on_lost))
 
     @overload
@@ -169,7 +169,7 @@ class AsyncCoordination:
             at_most=at_most,
             delay=delay,
             keep=keep,
-            cluster=self.charter.cluster_uuid,
+            cluster=self.cluster_spec.cluster_uuid,
         )
         return AsyncQueue(self.client, builder, cast("HandleOrigin", self))
 
@@ -279,8 +279,8 @@ class AsyncCoordination:
             at_most=at_most,
             max_failed=max_failed,
         )
-        found = await start_batch(self.client, self.charter.name, wanted, code, inputs, start)
-        batch: AsyncBatch[Any] = AsyncBatch(self.client, self.charter.name, *found, reader)
+        found = await start_batch(self.client, self.cluster_spec.name, wanted, code, inputs, start)
+        batch: AsyncBatch[Any] = AsyncBatch(self.client, self.cluster_spec.name, *found, reader)
         batch.holder = self
         return batch
 
@@ -301,8 +301,8 @@ class AsyncCoordination:
 
         self.check_open()
         reader = ResultOptions(ordered, errors, bar, timeout).checked()
-        found = await find_batch(self.client, self.charter.name, name)
-        batch: AsyncBatch[Any] = AsyncBatch(self.client, self.charter.name, *found, reader)
+        found = await find_batch(self.client, self.cluster_spec.name, name)
+        batch: AsyncBatch[Any] = AsyncBatch(self.client, self.cluster_spec.name, *found, reader)
         batch.holder = self
         return batch
 
@@ -312,7 +312,7 @@ class AsyncCoordination:
 
         self.check_open()
         batches: list[AsyncBatch[Any]] = [
-            AsyncBatch(self.client, self.charter.name, *found, ResultOptions())
+            AsyncBatch(self.client, self.cluster_spec.name, *found, ResultOptions())
             for found in await all_batches(self.client, timeout)
         ]
         for batch in batches:
@@ -331,7 +331,7 @@ class AsyncCoordination:
     def _lock(self, name: str, wants: ClaimRequest, on_lost: OnLost | None) -> AsyncLock:
         self.check_open()
         return self._keep_alive_with(
-            AsyncLock(self.client.coordinator.presence, name, wants, on_lost)
+            AsyncLock(self.client.coordinator.claim_session, name, wants, on_lost)
         )
 
     def _keep_alive_with(self, made: H) -> H:

@@ -24,6 +24,7 @@ from raycons.cluster.connection import find_live_members, has_supervisor, wait_f
 from raycons.cluster.deadline import MARGIN_S, with_deadline
 from raycons.cluster.joining import Connection, open_connection
 from raycons.cluster.member_actors import ClusterSpec, MemberActors
+from raycons.cluster.member_statuses import collect_statuses, has_answered
 from raycons.cluster.naming import running_members
 from raycons.cluster.runtime.addresses import is_head_down
 from raycons.cluster.runtime.connecting import unwrap_ray_error
@@ -37,10 +38,9 @@ from raycons.cluster.status import (
     newest_configuration,
     summarize,
 )
-from raycons.cluster.survey import collect_statuses, has_answered
 from raycons.consensus.configuration import Configuration, Duty, Peer
 from raycons.errors import BadArgument, Closed, NoSuchMember, OutcomeUnknown, Unavailable
-from raycons.etcd.hosting.orders import gateway_urls
+from raycons.etcd.hosting.gateway_config import gateway_urls
 from raycons.forks import refuse_fork
 from raycons.kv.handle import AsyncKv
 from raycons.limiters.handles import AsyncLimiters
@@ -90,13 +90,13 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
     _closed = True  # until the constructor has finished
     owns_client = True  # no other handle uses it
 
-    def __init__(self, charter: ClusterSpec, client: AsyncClient | None) -> None:
+    def __init__(self, cluster_spec: ClusterSpec, client: AsyncClient | None) -> None:
         """`client`: None if a subclass creates it later."""
-        self.charter = charter  # what all members share, including the secret
+        self.cluster_spec = cluster_spec  # what all members share, including the secret
         if client is not None:
             self.client = client
         self.reopened: AsyncClient | None = None  # the client of a forked child
-        self._fleet = MemberActors(charter)
+        self._actors = MemberActors(cluster_spec)
         self._known = NO_MEMBER  # the newest configuration of any status
         self._closed = False
         _open.add(self)
@@ -116,8 +116,8 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
 
     @classmethod
     def _of(cls, connection: Connection) -> AsyncCluster:
-        cluster = cls(connection.charter, connection.client)
-        cluster._fleet.add(connection.found)
+        cluster = cls(connection.cluster_spec, connection.client)
+        cluster._actors.add(connection.found)
         return cluster
 
     @property
@@ -125,36 +125,47 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         """The limits and timings of this handle."""
         return self.client.settings
 
-    def passport(self) -> ClusterReference:
+    def cluster_ref(self) -> ClusterReference:
         """What a handle in another process needs to continue this one's session."""
         client = self.reopened or self.client
-        return ClusterReference.of(self.charter, self.client_settings, client.session_position)
+        return ClusterReference.of(self.cluster_spec, self.client_settings, client.session_position)
+
+    passport = cluster_ref
+    """@private The former name."""
+
+    @property
+    def charter(self) -> ClusterSpec:
+        """@private The former name of `cluster_spec`."""
+        return self.cluster_spec
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return unpickler_for("UnpickledCluster"), (self.passport(),)
+        return unpickler_for("UnpickledCluster"), (self.cluster_ref(),)
 
     def reduce_kv(
         self, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """See `raycons.client.not_picklable.HandleOrigin`."""
-        return unpickler_for("unpickle_kv" if blocking else "UnpickledKv"), (self.passport(), codec)
+        return unpickler_for("unpickle_kv" if blocking else "UnpickledKv"), (
+            self.cluster_ref(),
+            codec,
+        )
 
     def reduce_ticket(
         self, queue: str, id: int, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """See `raycons.client.not_picklable.HandleOrigin`."""
         name: HandleUnpickler = "unpickle_ticket" if blocking else "unpickle_async_ticket"
-        return unpickler_for(name), (self.passport(), queue, id, codec)
+        return unpickler_for(name), (self.cluster_ref(), queue, id, codec)
 
     @property
     def name(self) -> str:
         """The cluster's name."""
-        return self.charter.name
+        return self.cluster_spec.name
 
     @property
     def uuid(self) -> str:
         """The cluster's identity, which differs from that of any other cluster of the same name."""
-        return self.charter.cluster_uuid
+        return self.cluster_spec.cluster_uuid
 
     @overload
     def kv(self) -> AsyncKv[bytes]: ...
@@ -191,20 +202,20 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         silent = f"cluster {self.name!r} did not report its status; Ray's head may be down: retry"
         async with with_deadline(timeout, silent):
             share_s = SHARE * timeout
-            self._fleet.forget_old_ray()
-            had_actors = bool(self._fleet.ids)
+            self._actors.forget_old_ray()
+            had_actors = bool(self._actors.ids)
             named, trouble = await self._members_in_ray(min(HEAD_S, share_s))
             answers, notes = await asyncio.gather(
-                collect_statuses(self.client, self._fleet, named, min(MEMBERS_S, share_s)),
+                collect_statuses(self.client, self._actors, named, min(MEMBERS_S, share_s)),
                 self._supervisor_notes(trouble, min(NOTES_S, share_s)),
             )
-            if not any(map(has_answered, answers.values())) and not self._fleet.ids:
+            if not any(map(has_answered, answers.values())) and not self._actors.ids:
                 # A supervisor restores members that have just ended.
                 if trouble or not had_actors or not await has_supervisor(self.name):
-                    await find_live_members(self.charter)  # raises the reason
+                    await find_live_members(self.cluster_spec)  # raises the reason
             self._known = newest_configuration(answers) or self._known
         return summarize(
-            self.charter, answers, notes, self.client.leader, self._known, gateway_urls
+            self.cluster_spec, answers, notes, self.client.leader, self._known, gateway_urls
         )
 
     async def _members_in_ray(self, seconds: float) -> tuple[list[PeerId], str]:
@@ -302,7 +313,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         from raycons.backups.saving import save
 
         self._check_usable("backup")
-        return await save(self.charter, self.client, Path(file), progress)
+        return await save(self.cluster_spec, self.client, Path(file), progress)
 
     async def add_member(self, *, timeout: float = 60.0) -> PeerId:
         """Add a voter on the host with the fewest members; returns its id once it votes.
@@ -349,7 +360,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         clock = asyncio.get_running_loop().time
         deadline = clock() + timeout
         async with with_deadline(timeout, silent):
-            found = await wait_for_member(self.charter, member)
+            found = await wait_for_member(self.cluster_spec, member)
             if found is None:
                 await self._check_member(member, timeout)
                 raise Unavailable(f"member {member} of cluster {self.name!r} does not answer")

@@ -133,7 +133,7 @@ async def stop_cluster(
         await stop_gateways(name)
         trouble = await archives.finish(name, 0 if destroy else min(FINISH_S, timeout_s / 2))
 
-    features = lifecycle.Stopping(before_supervisor, before_members)
+    features = lifecycle.StopHooks(before_supervisor, before_members)
     try:
         await lifecycle.stop(name, features, destroy=destroy, path=path, timeout_s=timeout_s)
     except ClusterNotFound:

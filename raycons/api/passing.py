@@ -43,17 +43,17 @@ class UnpickledCluster(AsyncCluster):
 
     owns_client = False
 
-    def __init__(self, passport: ClusterReference) -> None:
-        self._passport = passport
+    def __init__(self, cluster_ref: ClusterReference) -> None:
+        self._cluster_ref = cluster_ref
         self._refusal: ClusterError | None = None
         self._used: PooledClient | None = None
         if not without_ray():
             try:
-                join_ray(passport.charter.name)
+                join_ray(cluster_ref.cluster_spec.name)
             except ClusterError as error:
                 self._refusal = error
-        self.outer_steps = passport.steps
-        super().__init__(passport.charter, None)
+        self.outer_steps = cluster_ref.steps
+        super().__init__(cluster_ref.cluster_spec, None)
 
     @cached_property
     def client(self) -> AsyncClient:  # type: ignore[override]  # nobody sets it
@@ -62,26 +62,26 @@ class UnpickledCluster(AsyncCluster):
         if self._refusal is not None:
             raise self._refusal
         refuse_fork("a handle from another process")
-        self._used = client_for(self._passport)
-        self._used.client.continue_session(self._passport.mark)
+        self._used = client_for(self._cluster_ref)
+        self._used.client.continue_session(self._cluster_ref.mark)
         return self._used.client
 
     @property
     def client_settings(self) -> ClientSettings:
         """See AsyncCluster."""
-        return self._passport.settings
+        return self._cluster_ref.settings
 
-    def passport(self) -> ClusterReference:
+    def cluster_ref(self) -> ClusterReference:
         """See AsyncCluster."""
         unused = self._used is None and self.reopened is None
-        passport = self._passport if unused else super().passport()
-        return passport._replace(steps=(*self.outer_steps, *running_steps()))
+        cluster_ref = self._cluster_ref if unused else super().cluster_ref()
+        return cluster_ref._replace(steps=(*self.outer_steps, *running_steps()))
 
     async def close(self) -> None:
         """Release the handle; the cluster continues."""
         self._closed = True
         if self._used is not None:
-            self._passport = self.passport()  # a closed handle can still be passed on
+            self._cluster_ref = self.cluster_ref()  # a closed handle can still be passed on
             used, self._used = self._used, None
             used.release()
 
@@ -95,9 +95,9 @@ class UnpickledCluster(AsyncCluster):
 class UnpickledKv(AsyncKv[V]):
     """A key-value handle for asyncio from another process."""
 
-    def __init__(self, passport: ClusterReference, codec: ValueCodec[V]) -> None:
-        self.holder: UnpickledCluster = UnpickledCluster(passport)
-        self._builder = OperationBuilder(codec, passport.settings)
+    def __init__(self, cluster_ref: ClusterReference, codec: ValueCodec[V]) -> None:
+        self.holder: UnpickledCluster = UnpickledCluster(cluster_ref)
+        self._builder = OperationBuilder(codec, cluster_ref.settings)
         self.op = Steps(self._builder)
 
     @cached_property
@@ -105,24 +105,24 @@ class UnpickledKv(AsyncKv[V]):
         return self.holder.client
 
 
-def unpickle_cluster(passport: ClusterReference) -> Cluster:
+def unpickle_cluster(cluster_ref: ClusterReference) -> Cluster:
     """A blocking handle from another process."""
-    return Cluster(UnpickledCluster(passport))
+    return Cluster(UnpickledCluster(cluster_ref))
 
 
-def unpickle_kv(passport: ClusterReference, codec: Any) -> Kv[Any]:
+def unpickle_kv(cluster_ref: ClusterReference, codec: Any) -> Kv[Any]:
     """A blocking key-value handle from another process."""
-    return unpickle_cluster(passport).kv(codec)
+    return unpickle_cluster(cluster_ref).kv(codec)
 
 
-def unpickle_ticket(passport: ClusterReference, queue: str, id: int, codec: Any) -> Ticket:
+def unpickle_ticket(cluster_ref: ClusterReference, queue: str, id: int, codec: Any) -> Ticket:
     """A blocking ticket from another process."""
-    return unpickle_cluster(passport).queue(queue, codec).ticket(id)
+    return unpickle_cluster(cluster_ref).queue(queue, codec).ticket(id)
 
 
 def unpickle_async_ticket(
-    passport: ClusterReference, queue: str, id: int, codec: Any
+    cluster_ref: ClusterReference, queue: str, id: int, codec: Any
 ) -> AsyncTicket:
     """A ticket for asyncio from another process."""
-    cluster = UnpickledCluster(passport)
+    cluster = UnpickledCluster(cluster_ref)
     return AsyncTicket(lambda: cluster.client, queue, id, codec, cluster)

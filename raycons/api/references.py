@@ -26,7 +26,7 @@ HandleUnpickler = Literal[
 
 
 def unpickler_for(name: HandleUnpickler) -> Callable[..., Any]:
-    """What makes a handle from a passport; for `__reduce__`."""
+    """What makes a handle from a cluster reference; for `__reduce__`."""
     found: Callable[..., Any] = getattr(importlib.import_module(_UNPICKLERS), name)
     return found
 
@@ -34,21 +34,21 @@ def unpickler_for(name: HandleUnpickler) -> Callable[..., Any]:
 class ClusterReference(NamedTuple):
     """The cluster, the settings, and how far the session is.
 
-    `charter` lacks the secret, because the pickle may end up anywhere: a process that is connected
-    to Ray learns it from the members.
+    `cluster_spec` lacks the secret, because the pickle may end up anywhere: a process that is
+    connected to Ray learns it from the members.
     """
 
-    charter: ClusterSpec
+    cluster_spec: ClusterSpec
     settings: ClientSettings
     mark: SessionPosition
     steps: RunningSteps = ()  # in which the sender runs
 
     @classmethod
     def of(
-        cls, charter: ClusterSpec, settings: ClientSettings, mark: SessionPosition
+        cls, cluster_spec: ClusterSpec, settings: ClientSettings, mark: SessionPosition
     ) -> ClusterReference:
-        """The passport of a handle with these values."""
-        portable = replace(charter, uuid=charter.cluster_uuid, secret=b"")
+        """The cluster reference of a handle with these values."""
+        portable = replace(cluster_spec, uuid=cluster_spec.cluster_uuid, secret=b"")
         return cls(portable, settings, mark, running_steps())
 
     def __reduce__(self) -> tuple[Any, ...]:

@@ -28,31 +28,31 @@ KEEP_S = 60.0  # how long a worker keeps a client that has no handle
 class PooledClient:
     """A client for one handle after the other; create it on the loop that will run it."""
 
-    def __init__(self, passport: ClusterReference) -> None:
+    def __init__(self, cluster_ref: ClusterReference) -> None:
         self._loop = asyncio.get_running_loop()
-        self._reach = ClusterLocator(passport.charter)
-        self._settings = passport.settings
+        self._reach = ClusterLocator(cluster_ref.cluster_spec)
+        self._settings = cluster_ref.settings
         self._ending: asyncio.TimerHandle | None = None  # if no handle uses it
         self._work: set[asyncio.Task[None]] = set()
         self.client = AsyncClient(
             self._reach.transport,
             {},
             self._find_addresses,
-            passport.settings,
-            cluster=passport.charter.uuid,
+            cluster_ref.settings,
+            cluster=cluster_ref.cluster_spec.uuid,
             home=local_host(),
         )
 
-    def matches(self, passport: ClusterReference) -> bool:
-        """Whether a handle with this passport can use it on the running loop.
+    def matches(self, cluster_ref: ClusterReference) -> bool:
+        """Whether a handle with this cluster reference can use it on the running loop.
 
         Without a connection it cannot tell whether the cluster is gone for good; a new client can.
         """
         return (
             self._loop is asyncio.get_running_loop()
             and bool(self.client.reachable)
-            and self._reach.charter.cluster_uuid == passport.charter.uuid
-            and self._settings == passport.settings
+            and self._reach.cluster_spec.cluster_uuid == cluster_ref.cluster_spec.uuid
+            and self._settings == cluster_ref.settings
             and not self.client.closed
         )
 
@@ -93,17 +93,17 @@ class PooledClient:
 
     async def _find_addresses(self) -> Mapping[PeerId, Address]:
         """The members' addresses."""
-        charter = self._reach.charter
+        cluster_spec = self._reach.cluster_spec
         try:
             return await self._reach.find_addresses()
         except ClusterLost:
             raise
         except Unavailable as error:
-            name = charter.name
-            if charter.secret or await cluster_exists(name):
+            name = cluster_spec.name
+            if cluster_spec.secret or await cluster_exists(name):
                 raise
             raise ClusterLost(
-                f"cluster {name!r} of this handle ({charter.uuid}) does not run any more: it "
+                f"cluster {name!r} of this handle ({cluster_spec.uuid}) does not run any more: it "
                 "was stopped or destroyed since the handle was sent; after "
                 f"raycons.start({name!r}), raycons.connect({name!r}) gives a new one"
             ) from error
@@ -112,17 +112,17 @@ class PooledClient:
 _pool: list[PooledClient] = []
 
 
-def client_for(passport: ClusterReference) -> PooledClient:
-    """The client for a new handle with this passport, on the running loop."""
+def client_for(cluster_ref: ClusterReference) -> PooledClient:
+    """The client for a new handle with this cluster reference, on the running loop."""
     for spare in [*_pool]:  # loops in other threads add and remove theirs meanwhile
         if spare.is_loop_closed:
             with contextlib.suppress(ValueError):  # another thread has removed it
                 _pool.remove(spare)
-        elif spare.matches(passport):
+        elif spare.matches(cluster_ref):
             _pool.remove(spare)
             spare.acquire()
             return spare
-    return PooledClient(passport)
+    return PooledClient(cluster_ref)
 
 
 os.register_at_fork(after_in_child=_pool.clear)  # their connections belong to the parent

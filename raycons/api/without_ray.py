@@ -20,13 +20,13 @@ from raycons.cluster.connection import client_settings, reopen_client
 from raycons.cluster.hosts import decode_settings
 from raycons.cluster.markers import read_marker
 from raycons.cluster.member_actors import ClusterSpec
+from raycons.cluster.member_statuses import collect_statuses
 from raycons.cluster.naming import is_valid_name
 from raycons.cluster.runtime.heads import accepts_connections, is_alive, unreachable_head
 from raycons.cluster.status import ClusterStatus, head_down_note, summarize
 from raycons.cluster.store_holders import holding_ray_address
-from raycons.cluster.survey import collect_statuses
-from raycons.etcd.hosting.orders import gateway_urls
-from raycons.member.runtime.notices import LocalEndpoint, local_endpoints
+from raycons.etcd.hosting.gateway_config import gateway_urls
+from raycons.member.runtime.local_endpoints import LocalEndpoint, local_endpoints
 from raycons.store import directory
 from raycons.transport.contract import Address, PeerId
 
@@ -36,7 +36,7 @@ LONGEST_S = 1.0  # for a member on this host to answer
 class Neighbour(NamedTuple):
     """A cluster with a living member on this host."""
 
-    charter: ClusterSpec
+    cluster_spec: ClusterSpec
     members: dict[PeerId, Address]  # those on this host
     head: str  # of Ray; it does not answer
 
@@ -45,15 +45,15 @@ class Neighbour(NamedTuple):
         return background().run(self._status(min(LONGEST_S, timeout)))
 
     async def _status(self, longest_s: float) -> ClusterStatus:
-        settings = client_settings(self.charter.settings.member)
-        client = await reopen_client(self.charter, self.members, settings)
+        settings = client_settings(self.cluster_spec.settings.member)
+        client = await reopen_client(self.cluster_spec, self.members, settings)
         try:
             await client.inspect(0, timeout_s=longest_s)  # any member, which names the others
             answers = await collect_statuses(client, None, (), longest_s)
         finally:
             await client.close()
         return summarize(
-            self.charter, answers, (head_down_note(self.head),), gateway_urls=gateway_urls
+            self.cluster_spec, answers, (head_down_note(self.head),), gateway_urls=gateway_urls
         )
 
 
@@ -79,14 +79,14 @@ def _in_memory(posted: Sequence[LocalEndpoint]) -> dict[str, Neighbour]:
     for each in posted:
         if each.head in away and accepts_connections(*each.address):
             with contextlib.suppress(msgspec.MsgspecError):  # another release
-                charter = ClusterSpec(
+                cluster_spec = ClusterSpec(
                     name=each.cluster,
                     uuid=each.uuid,
                     secret=each.secret,
                     settings=decode_settings(each.settings),
                 )
-                first = found.setdefault(each.cluster, Neighbour(charter, {}, each.head))
-                if first.charter.uuid == each.uuid:  # each Ray may have a cluster of the name
+                first = found.setdefault(each.cluster, Neighbour(cluster_spec, {}, each.head))
+                if first.cluster_spec.uuid == each.uuid:  # each Ray may have a cluster of the name
                     first.members[each.id] = each.address
     return found
 
@@ -104,17 +104,17 @@ def _neighbour(name: str, head: str) -> Neighbour | None:
     marker = read_marker(name)
     root = Path(marker.path) if marker is not None and marker.path else directory.default_root()
     members: dict[PeerId, Address] = {}
-    charter = None
+    cluster_spec = None
     for path, identity, _ in directory.find(root, name):
         # Another release, or a cluster with transport="actor", may have left no address.
         with contextlib.suppress(OSError, msgspec.MsgspecError):
             address = msgspec.json.decode((path / directory.ADDRESS).read_bytes(), type=Address)
             if identity is not None and accepts_connections(*address):
                 members[identity.replica] = address
-                charter = ClusterSpec(
+                cluster_spec = ClusterSpec(
                     name=name,
                     uuid=identity.cluster_id,
                     secret=(path / directory.SECRET).read_bytes(),
                     settings=decode_settings((path / directory.SETTINGS).read_bytes()),
                 )
-    return Neighbour(charter, members, head) if charter is not None else None
+    return Neighbour(cluster_spec, members, head) if cluster_spec is not None else None

@@ -192,8 +192,8 @@ async def stored_link(name: str, path: str | None) -> Link | None:
         if await call_in_thread(actor_named, archiver_name(name)) is None:
             return None
         with contextlib.suppress(MembersMissing):  # those in memory have no files
-            if (fleet := await find_member_actors(name)) is not None:
-                statuses = (await fleet.statuses()).values()
+            if (actors := await find_member_actors(name)) is not None:
+                statuses = (await actors.statuses()).values()
                 if link := _newest([msgspec.json.encode(it.get("archive")) for it in statuses]):
                     return link
     stores = [

@@ -30,11 +30,11 @@ def pause_record(key: bytes, record: bytes, original: str) -> bytes:
     return schedules.pause_record(key, record)
 
 
-def _paused_batch(description: bytes, original: str) -> bytes:
+def _paused_batch(spec: bytes, original: str) -> bytes:
     try:  # not as a `BatchSpec`, which would drop the fields of a later release
-        fields = msgspec.msgpack.decode(description, type=dict[str, Any])
+        fields = msgspec.msgpack.decode(spec, type=dict[str, Any])
     except msgspec.DecodeError:
-        return description  # no coordinator can read it either
+        return spec  # no coordinator can read it either
     fields["paused"] = (
         f"it was restored from a backup of cluster {original!r}: "
         "call `map` again to continue it here"

@@ -40,22 +40,22 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def save(
-    charter: ClusterSpec, client: AsyncClient, file: Path, progress: Progress | None = None
+    cluster_spec: ClusterSpec, client: AsyncClient, file: Path, progress: Progress | None = None
 ) -> Backup:
     """Write the cluster's present state into `file`, which is replaced only when this is complete.
 
     Raises Unsupported for clusters without a log, and while some members run an earlier release;
     Unavailable if no member could be copied whole.
     """
-    if charter.settings.protocol not in WITH_A_LOG:
+    if cluster_spec.settings.protocol not in WITH_A_LOG:
         raise Unsupported(
-            f"{charter.settings.protocol} has no moment that all keys share: copy the keys one by "
-            "one, or stop the cluster and copy its data root"
+            f"{cluster_spec.settings.protocol} has no moment that all keys share: copy the keys "
+            "one by one, or stop the cluster and copy its data root"
         )
     for left in reversed(range(ATTEMPTS)):
         try:
             with BackupWriter(file) as writer:
-                return await _copy(charter, client, writer, progress)
+                return await _copy(cluster_spec, client, writer, progress)
         except Unavailable:
             if not left:
                 raise
@@ -63,16 +63,16 @@ async def save(
 
 
 async def _copy(
-    charter: ClusterSpec, client: AsyncClient, writer: BackupWriter, progress: Progress | None
+    cluster_spec: ClusterSpec, client: AsyncClient, writer: BackupWriter, progress: Progress | None
 ) -> Backup:
     member, copy = await _pick_source_member(client), random.getrandbits(62) + 1
     piece = await _fetch_chunk(client, member, copy, 0)
     made_at = time.time()
     records = ((key, value) for _, key, value in decode_chunk(piece.records))
     header = BackupHeader(
-        cluster=charter.name,
-        uuid=charter.cluster_uuid,
-        settings=encode_settings(charter.settings).decode(),
+        cluster=cluster_spec.name,
+        uuid=cluster_spec.cluster_uuid,
+        settings=encode_settings(cluster_spec.settings).decode(),
         made_at=made_at,
         store_format=FORMAT,
         version=piece.version,
@@ -98,7 +98,7 @@ async def _copy(
         if gauge is not None:
             gauge.close()
     return Backup(
-        cluster=charter.name,
+        cluster=cluster_spec.name,
         file=str(writer.file),
         revision=header.revision,
         made_at=made_at,

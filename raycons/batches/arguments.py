@@ -52,7 +52,7 @@ def build_batch_spec(
     at_most: Any = None,
     max_failed: Any = None,
 ) -> tuple[BatchSpec, bytes]:
-    """The description of a batch without its inputs, and its function as bytes.
+    """The spec of a batch without its inputs, and its function as bytes.
 
     Raises BadArgument for invalid arguments.
     """
@@ -71,7 +71,7 @@ def build_batch_spec(
     options = remote.options
     if concurrency > 1 and not is_class:
         options = _options_of_actors(options)
-    description = BatchSpec(
+    spec = BatchSpec(
         name,
         total=0,
         attempts=remote.attempts,
@@ -91,8 +91,8 @@ def build_batch_spec(
         max_failed=0 if max_failed is None else _check_count("max_failed", max_failed),
         function_name=_name_of(code),
     )
-    stored = _serialize(remote, description)
-    return replace(description, program=stored.program), stored.data
+    stored = _serialize(remote, spec)
+    return replace(spec, program=stored.program), stored.data
 
 
 def check_inputs(inputs: object) -> None:
@@ -163,9 +163,9 @@ def _instructions(constant: object) -> str:
     return "" if isinstance(constant, frozenset) else repr(constant)  # sets have no fixed order
 
 
-def _serialize(remote: RemoteCode, description: BatchSpec) -> StoredFunction:
+def _serialize(remote: RemoteCode, spec: BatchSpec) -> StoredFunction:
     try:
-        return serialize_function(remote.code, remote.retry_on, description)
+        return serialize_function(remote.code, remote.retry_on, spec)
     except (TypeError, PicklingError) as error:
         raise BadArgument(
             f"the function of a batch cannot be stored with all that it uses: {error}. Make locks "

@@ -52,14 +52,14 @@ class Batch(NotPicklable, Generic[R]):
         client: BlockingClient,
         cluster: str,
         id: str,
-        description: BatchSpec,
+        spec: BatchSpec,
         reader: ResultOptions,
     ) -> None:
-        self.name = description.name
-        self.total = description.total
+        self.name = spec.name
+        self.total = spec.total
         self._client = client
         self._id = id
-        self._parts = cluster, id, description, reader
+        self._parts = cluster, id, spec, reader
         self._batch: AsyncBatch[R] | None = None
 
     def __repr__(self) -> str:

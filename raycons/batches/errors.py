@@ -35,13 +35,13 @@ async def first_errors(
     found = []
     record, first_input, inputs = ResultRecord(0, []), 0, list[bytes]()
     for unit in islice(failed, limit):
-        if unit >= record.first + len(record.answers):
+        if unit >= record.first + len(record.results):
             record = await records.record_with(unit) or ResultRecord(0, [])
-        if not record.answers or not (answer := record.answers[unit - record.first]).failed:
+        if not record.results or not (result := record.results[unit - record.first]).failed:
             continue  # it was retried meanwhile
         if unit >= first_input + len(inputs):
             first_input, inputs = await records.inputs_with(unit)
-        _, error, traceback = _TextOnly(io.BytesIO(await records.unpack(answer.data))).load()
+        _, error, traceback = _TextOnly(io.BytesIO(await records.unpack(result.data))).load()
         pickled = inlined_value(inputs[unit - first_input]) or b""
         found.append(UnitError(selection.position(unit), pickled, error, traceback))
     return sorted(found)

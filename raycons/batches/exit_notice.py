@@ -88,11 +88,11 @@ def _print_all() -> None:
         return
     asked = [(started, _ask(id, started)) for id, started in [*_started.items()]]
     deadline = time.monotonic() + ANSWER_S
-    for started, answer in asked:
+    for started, result in asked:
         is_unfinished = started.is_interrupted or was_stopped()  # unless the cluster knows better
-        if answer is not None:
+        if result is not None:
             with suppress(RayconsError, TimeoutError):
-                is_unfinished = answer.result(max(deadline - time.monotonic(), 0.0))
+                is_unfinished = result.result(max(deadline - time.monotonic(), 0.0))
         if is_unfinished:
             _print(started.line)
 

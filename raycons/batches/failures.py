@@ -1,4 +1,4 @@
-"""Lists the failed units of a batch, and removes answers so that their units run again."""
+"""Lists the failed units of a batch, and removes results so that their units run again."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from raycons.kv.transactions import Condition
 class FailedInput(NamedTuple):
     """An input whose unit has failed."""
 
-    place: int  # in the list of inputs
+    position: int  # in the list of inputs
     unit: int
     answer: UnitResult
 
@@ -26,17 +26,17 @@ class FailedInput(NamedTuple):
 async def list_failures(records: BatchRecords, selection: UnitSelection) -> list[FailedInput]:
     """The inputs that have failed, in their order."""
     found: dict[int, UnitResult] = {}
-    for page, coverage in (await records.pages()).items():
-        if failed := coverage.failed & selection.pages.get(page, 0):
+    for page, bitmap in (await records.pages()).items():
+        if failed := bitmap.failed & selection.pages.get(page, 0):
             async for _, record in records.results_of(page):
                 found |= {
-                    unit: answer
-                    for unit, answer in enumerate(record.answers, record.first)
+                    unit: result
+                    for unit, result in enumerate(record.results, record.first)
                     if failed >> unit % PAGE & 1
                 }
     return [
-        FailedInput(place, unit, found[unit])
-        for place, unit in enumerate(selection.units)
+        FailedInput(position, unit, found[unit])
+        for position, unit in enumerate(selection.units)
         if unit in found
     ]
 
@@ -49,7 +49,7 @@ async def retry_failures(
     count = sum((each.failed & selection.pages.get(n, 0)).bit_count() for n, each in pages.items())
     if count:
         until = await records.revision()
-        # First of all: the conductor goes on with the release if this program ends in it.
+        # First of all: the scheduler goes on with the release if this program ends in it.
         await batches.update(
             records.id, lambda now: msgspec.structs.replace(now, retried=max(now.retried, until))
         )
@@ -62,26 +62,26 @@ async def clear_failures(records: BatchRecords, until: int) -> None:
 
     Several processes can do it at the same time, and none removes what has failed since.
     """
-    for page, coverage in (await records.pages()).items():
-        if coverage.failed:
+    for page, bitmap in (await records.pages()).items():
+        if bitmap.failed:
             async for revision, record in records.results_of(page):
                 if revision <= until:
-                    answers = enumerate(record.answers, record.first % PAGE)
-                    failed = sum(1 << place for place, answer in answers if answer.failed)
+                    results = enumerate(record.results, record.first % PAGE)
+                    failed = sum(1 << position for position, result in results if result.failed)
                     await _remove_from_record(records, page, record, revision, failed)
 
 
 async def remove_results(
     records: BatchRecords, page: int, units: int, condition: Condition
 ) -> None:
-    """Remove the answers of these units of a page, as long as the condition holds."""
+    """Remove the results of these units of a page, as long as the condition holds."""
     state = await records.page(page)
-    if not state.coverage.recorded & ~units:  # one write instead of one for each record
+    if not state.bitmap.recorded & ~units:  # one write instead of one for each record
         long = [
-            answer.data
+            result.data
             async for _, record in records.results_of(page)
-            for answer in record.answers
-            if inlined_value(answer.data) is None
+            for result in record.results
+            if inlined_value(result.data) is None
         ]
         if await records.clear(page, state, condition):
             for packed in long:
@@ -89,9 +89,9 @@ async def remove_results(
             return
     async for revision, record in records.results_of(page):
         if await _remove_from_record(records, page, record, revision, units, condition):
-            for place, answer in enumerate(record.answers, record.first % PAGE):
-                if units >> place & 1:
-                    await records.delete_large(answer.data)
+            for position, result in enumerate(record.results, record.first % PAGE):
+                if units >> position & 1:
+                    await records.delete_large(result.data)
 
 
 async def _remove_from_record(
@@ -104,16 +104,16 @@ async def _remove_from_record(
 ) -> bool:
     """Replace a record by its parts without these units; returns whether this call did it."""
     first = record.first % PAGE
-    whole = range_bitmap(first, first + len(record.answers))
+    whole = range_bitmap(first, first + len(record.results))
     if not (units := units & whole):
         return False
     parts = [
-        ResultRecord(page * PAGE + start, record.answers[start - first : end - first])
+        ResultRecord(page * PAGE + start, record.results[start - first : end - first])
         for start, end in bitmap_ranges(whole & ~units)
     ]
     state = await records.page(page)
     while True:
-        recorded, failed = state.coverage
+        recorded, failed = state.bitmap
         change = StoreResults(DoneBitmap(recorded & ~units, failed & ~units), parts)
         is_done, now = await records.replace(
             page, state, change, record.first, revision, *conditions

@@ -114,18 +114,18 @@ class AsyncBatch(NotPicklable, Generic[R]):
         client: AsyncClient,
         cluster: str,
         id: str,
-        description: BatchSpec,
+        spec: BatchSpec,
         reader: ResultOptions,
     ) -> None:
-        self.name = description.name
-        self.total = description.total
+        self.name = spec.name
+        self.total = spec.total
         self._client = client
         self._cluster = cluster
         self._records = BatchRecords(client, id)
-        self._description = description
+        self._spec = spec
         self._reader = reader
         self._selected: UnitSelection | None = None
-        self._waiter = Waiter(client, cluster, id, description)
+        self._waiter = Waiter(client, cluster, id, spec)
 
     def __repr__(self) -> str:
         return f"<AsyncBatch {self.name!r} of {self.total:,} units>"
@@ -135,9 +135,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
 
     def __aiter__(self) -> Results[R]:
         ordered, errors, has_bar, timeout_s = self._reader
-        reading = (OrderedReader if ordered else AsCompletedReader)(
-            self._records, self._description
-        )
+        reading = (OrderedReader if ordered else AsCompletedReader)(self._records, self._spec)
         bar = ProgressBar(self.name, find_display() if has_bar else None)
         return Results(reading, self._records, errors, bar, self.progress, timeout_s, self._waiter)
 
@@ -211,15 +209,15 @@ class AsyncBatch(NotPicklable, Generic[R]):
 
     async def _progress(self) -> Progress:
         selection = await self._selection()
-        return await progress_of(self._records, selection, is_reading=self._description.is_open)
+        return await progress_of(self._records, selection, is_reading=self._spec.is_open)
 
     async def _failed(self) -> list[FailedUnit]:
         found = []
-        for place, unit, answer in await list_failures(self._records, await self._selection()):
+        for position, unit, result in await list_failures(self._records, await self._selection()):
             (packed,) = await self._records.inputs(unit, unit + 1)
             value = decode_or_unreadable(await self._records.unpack(packed))
-            error = decode_failure(await self._records.unpack(answer.data))
-            found.append(FailedUnit(place, value, error))
+            error = decode_failure(await self._records.unpack(result.data))
+            found.append(FailedUnit(position, value, error))
         return found
 
     async def _running(self) -> list[RunningUnit]:
@@ -247,11 +245,11 @@ class AsyncBatch(NotPicklable, Generic[R]):
         )
 
     async def _selection(self) -> UnitSelection:
-        if self._description.is_open:  # another program reads the inputs
-            self._description, self._selected = await self._records.read_full_spec(), None
-            self.total = self._description.total
+        if self._spec.is_open:  # another program reads the inputs
+            self._spec, self._selected = await self._records.read_full_spec(), None
+            self.total = self._spec.total
         if self._selected is None:
-            self._selected = await self._records.selection(self._description)
+            self._selected = await self._records.selection(self._spec)
         return self._selected
 
     def _display_name(self) -> str:
@@ -269,16 +267,16 @@ class ProgressPoller:
         self.bar = ProgressBar(batch.name, screen)
         self._every_s = screen.every_s
         self._batch = batch
-        self._outlook: LivenessCheck | None = None
+        self._liveness: LivenessCheck | None = None
 
     async def poll(self) -> Progress:
         """The next progress; raises BadArgument if the batch will not come to its end."""
         async with time_limit(self._timeout_s, self._since, "its end", self._batch._waiter):
-            if self._outlook is None:
-                self._outlook = LivenessCheck(self._batch._records, await self._batch._selection())
+            if self._liveness is None:
+                self._liveness = LivenessCheck(self._batch._records, await self._batch._selection())
             else:
-                self._outlook.selection = await retry_until_leader(self._batch._selection)
-                await retry_until_leader(self._outlook.check)
+                self._liveness.selection = await retry_until_leader(self._batch._selection)
+                await retry_until_leader(self._liveness.check)
                 await asyncio.sleep(self._every_s)
             progress = await retry_until_leader(self._batch.progress)
         if progress.finished:
@@ -330,7 +328,7 @@ async def begin_storing_inputs(
 
 
 def warn_of_code_change(starting: BatchStarter, name: str) -> None:
-    """Say how many answers are of other code, at the line that has called `map`."""
+    """Say how many results are of other code, at the line that has called `map`."""
     if any(starting.stale):
         caller = sys._getframe(3)
         # Without a registry: `warnings.warn` shows a text only once for each line of a process.
@@ -352,7 +350,7 @@ async def start_batch(
     inputs: Iterable[Any] | AsyncIterable[Any],
     options: StartOptions,
 ) -> tuple[str, BatchSpec]:
-    """Store a batch unless it exists, and have it run; returns its identity and description."""
+    """Store a batch unless it exists, and have it run; returns its identity and spec."""
     starting = await begin_storing_inputs(client, cluster, wanted, code, inputs, options)
     has_bar = options.bar and not isinstance(inputs, AsyncBatch)  # which has its own
 
@@ -379,20 +377,20 @@ async def start_batch(
 
 
 async def find_batch(client: AsyncClient, cluster: str, name: str) -> tuple[str, BatchSpec]:
-    """The identity and the description of a batch; raises BadArgument if there is none."""
+    """The identity and the spec of a batch; raises BadArgument if there is none."""
     found = await BatchCatalog(client).find(name)
     if found is None:
         raise BadArgument(f"there is no batch {name!r}: cluster.map({name!r}, ...) starts it")
     id, _ = found
     records = BatchRecords(client, id)
-    description = await records.read_full_spec()
-    if not description.is_stopped:
-        if not (await progress_of(records, await records.selection(description))).finished:
+    spec = await records.read_full_spec()
+    if not spec.is_stopped:
+        if not (await progress_of(records, await records.selection(spec))).finished:
             await ensure_coordinator(client, cluster)
-    return id, description
+    return id, spec
 
 
 async def all_batches(client: AsyncClient, timeout_s: float | None) -> list[tuple[str, BatchSpec]]:
-    """The identities and descriptions of all batches, by name."""
+    """The identities and specs of all batches, by name."""
     found = await retry_until_timeout(BatchCatalog(client).all, timeout_s)
     return sorted(found.items(), key=lambda each: each[1].name)

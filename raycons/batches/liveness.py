@@ -1,4 +1,4 @@
-"""Whether the answers still come that a program waits for."""
+"""Whether the results still come that a program waits for."""
 
 from __future__ import annotations
 
@@ -16,40 +16,40 @@ log = logging.getLogger(__name__)
 
 
 class LivenessCheck:
-    """The outlook for the answers of some inputs."""
+    """The outlook for the results of some inputs."""
 
     def __init__(self, records: BatchRecords, selection: UnitSelection) -> None:
         self._records = records
         self.selection = selection  # which grows while the batch is open
-        self._known = b""  # a selection that has all inputs without an answer
-        self._trouble = ""  # that was logged
+        self._known = b""  # a selection that has all inputs without a result
+        self._blocked_reason = ""  # that was logged
 
     async def check(self) -> None:
-        """Raise BatchDeleted, BatchCancelled, BatchPaused or Replaced if an answer will not come.
+        """Raise BatchDeleted, BatchCancelled, BatchPaused or Replaced if a result will not come.
 
         Logs why no unit can run, if there is a reason.
         """
-        _, description = await self._records.read_spec()
-        if description.selection != self._known:
-            await self._check_spec(description)
-        if description.is_stopped and (description.is_open or await self._missing()):
-            await check_not_stopped(self._records, description)
-        progress = await progress_of(self._records, self.selection, is_reading=description.is_open)
-        trouble = progress.trouble
-        if trouble and trouble != self._trouble:
+        _, spec = await self._records.read_spec()
+        if spec.selection != self._known:
+            await self._check_spec(spec)
+        if spec.is_stopped and (spec.is_open or await self._missing()):
+            await check_not_stopped(self._records, spec)
+        progress = await progress_of(self._records, self.selection, is_reading=spec.is_open)
+        blocked_reason = progress.trouble
+        if blocked_reason and blocked_reason != self._blocked_reason:
             log.warning(
-                "event=batch-waits batch=%s reason=%s", printable(description.name), trouble
+                "event=batch-waits batch=%s reason=%s", printable(spec.name), blocked_reason
             )
-        self._trouble = trouble
+        self._blocked_reason = blocked_reason
 
-    async def _check_spec(self, description: BatchSpec) -> None:
-        present = await self._records.selection(description)
+    async def _check_spec(self, spec: BatchSpec) -> None:
+        present = await self._records.selection(spec)
         if any(units & ~present.pages[page] for page, units in (await self._missing()).items()):
-            raise inputs_replaced_error(description)
-        self._known = description.selection
+            raise inputs_replaced_error(spec)
+        self._known = spec.selection
 
     async def _missing(self) -> dict[int, int]:
-        """The sets of the inputs' units without an answer, by page."""
+        """The sets of the inputs' units without a result, by page."""
         return await self._records.missing(self.selection)
 
 

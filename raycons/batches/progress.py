@@ -57,34 +57,36 @@ async def progress_of(
     if not is_reading:
         return progress
     if progress.finished and not await records.has_reader():
-        _, description = await records.read_spec()  # last: a reader seals it, and then leaves
-        if description.is_open:
-            progress = progress._replace(trouble=NO_READER, cancelled=description.is_cancelled)
+        _, spec = await records.read_spec()  # last: a reader seals it, and then leaves
+        if spec.is_open:
+            progress = progress._replace(trouble=NO_READER, cancelled=spec.is_cancelled)
     return while_reading(progress)
 
 
 async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progress:
-    pages, pace = await asyncio.gather(records.pages(), records.throughput())
-    _, description = await records.read_spec()  # last: the pages of a deleted batch look empty
+    pages, throughput = await asyncio.gather(records.pages(), records.throughput())
+    _, spec = await records.read_spec()  # last: the pages of a deleted batch look empty
     wanted = [(each, selection.pages.get(page, 0)) for page, each in pages.items()]
     recorded = sum((page.recorded & units).bit_count() for page, units in wanted)
     failed = sum((page.failed & units).bit_count() for page, units in wanted)
     counts = Progress(recorded - failed, failed, selection.total)
     if counts.finished:
         return counts._replace(left_s=0.0)
-    if description.is_cancelled:
+    if spec.is_cancelled:
         return counts._replace(cancelled=True)
-    trouble = description.paused or pace.trouble
-    if not (description.is_detached or description.paused or await records.has_waiter()):
+    trouble = spec.paused or throughput.blocked_reason
+    if not (spec.is_detached or spec.paused or await records.has_waiter()):
         trouble = NO_WAITER
-    if trouble or not pace.units_per_s:
+    if trouble or not throughput.units_per_s:
         return counts._replace(trouble=trouble)
-    left_s = (counts.total - recorded) / pace.units_per_s
-    unit, age_s = pace.straggler or (0, 0.0)
+    left_s = (counts.total - recorded) / throughput.units_per_s
+    unit, age_s = throughput.straggler or (0, 0.0)
     if not age_s or not selection.pages.get(unit // PAGE, 0) >> unit % PAGE & 1:
-        return counts._replace(per_second=pace.units_per_s, left_s=left_s)
+        return counts._replace(per_second=throughput.units_per_s, left_s=left_s)
     # The rate says nothing about a straggler, which may run as long again.
-    found = counts._replace(per_second=pace.units_per_s, left_s=left_s if left_s > age_s else None)
+    found = counts._replace(
+        per_second=throughput.units_per_s, left_s=left_s if left_s > age_s else None
+    )
     found.straggler = f"unit {selection.position(unit):,} has run for {format_duration(age_s)}"
     return found
 
@@ -103,10 +105,10 @@ def format_duration(seconds: float) -> str:
 class RateMeter:
     """The recent rate of a batch, whether its units take microseconds or hours.
 
-    >>> speedometer = RateMeter(now=0.0)
-    >>> speedometer.record(1, now=600.0)
-    >>> speedometer.record(1, now=1200.0)
-    >>> 3600 * speedometer.units_per_s(now=1440.0)
+    >>> rate_meter = RateMeter(now=0.0)
+    >>> rate_meter.record(1, now=600.0)
+    >>> rate_meter.record(1, now=1200.0)
+    >>> 3600 * rate_meter.units_per_s(now=1440.0)
     5.0
     """
 
@@ -116,7 +118,7 @@ class RateMeter:
         self._units = 0  # of them all
 
     def record(self, units: int, now: float) -> None:
-        """A run has ended with so many answers."""
+        """A run has ended with so many results."""
         self._runs.append((now, units))
         self._units += units
         while len(self._runs) > RECENT_RUNS and self._runs[0][0] < now - RECENT_S:

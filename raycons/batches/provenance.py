@@ -1,20 +1,20 @@
-"""Which version of a batch's function has computed which of its answers.
+"""Which version of a batch's function has computed which of its results.
 
 raycons/batches/data/ID/code    the present version, and the units that earlier ones have answered
 
-An answer is of the present version unless the record lists it. A change has two steps:
+a result is of the present version unless the record lists it. A change has two steps:
 
-1. `map` writes the description and marks the record as changing, in one transaction. Each store of
-   a worker requires the revision of an unchanging record, so no answer is stored from then on.
-2. `finish_code_change` lists the answers that there are under the previous version, or removes them
+1. `map` writes the spec and marks the record as changing, in one transaction. Each store of
+   a worker requires the revision of an unchanging record, so no result is stored from then on.
+2. `finish_code_change` lists the results that there are under the previous version, or removes them
 for
-   `if_changed="redo"`, and clears the mark. A worker of an earlier version then drops its answers.
+   `if_changed="redo"`, and clears the mark. A worker of an earlier version then drops its results.
 
-Programs, conductors and workers all do the second step if they find the mark. It is idempotent, and
+Programs, schedulers and workers all do the second step if they find the mark. It is idempotent, and
 each of its writes requires the marked record. So any of them can die in it, or come late.
 
 A batch of a release without this record has the version that `BatchSpec.source` names. Workers of
-such a release ignore the record: their conductor ends them when the function's text changes.
+such a release ignore the record: their scheduler ends them when the function's text changes.
 """
 
 from __future__ import annotations
@@ -53,12 +53,10 @@ class CodeVersion(msgspec.Struct, frozen=True):
     python: str = ""  # that has computed the fingerprints; "": there are none
 
     @classmethod
-    def of(cls, description: BatchSpec) -> CodeVersion:
+    def of(cls, spec: BatchSpec) -> CodeVersion:
         """The version that this program wants to store."""
-        python = PYTHON if description.fingerprint else ""
-        return cls(
-            description.source, description.fingerprint, description.data_fingerprint, python
-        )
+        python = PYTHON if spec.fingerprint else ""
+        return cls(spec.source, spec.fingerprint, spec.data_fingerprint, python)
 
     def matches(self, other: CodeVersion) -> bool:
         """Whether both are the same code, as far as their digests can be compared."""
@@ -76,12 +74,12 @@ class _VersionRecord(msgspec.Struct, frozen=True):
     present: CodeVersion
     earlier: bytes = b""  # a list of `_EarlierResults`, compressed and packed
     previous: CodeVersion | None = None  # marks a change: unlisted answers are of this version
-    redo: bool = False  # the change removes the answers of other versions
+    redo: bool = False  # the change removes the results of other versions
     pythons: frozenset[str] = frozenset({""})  # of all programs that have started it; "": unknown
 
 
 class _EarlierResults(msgspec.Struct, frozen=True):
-    """The answers of an earlier version."""
+    """The results of an earlier version."""
 
     version: CodeVersion
     revision: int  # of the change that has ended it; a later `retry` removes its failures
@@ -91,12 +89,12 @@ class _EarlierResults(msgspec.Struct, frozen=True):
 class _VersionState(NamedTuple):
     revision: int  # of the record; 0: there is none
     record: _VersionRecord
-    described_at: int  # the revision of the description
+    described_at: int  # the revision of the spec
     description: BatchSpec
 
 
 class StaleResultCount(NamedTuple):
-    """How many inputs have an answer of other code."""
+    """How many inputs have a result of other code."""
 
     results: int = 0
     failures: int = 0
@@ -112,9 +110,9 @@ class StaleResultCount(NamedTuple):
         return f"the function of batch {name!r} has changed: other code has computed {counted}"
 
 
-async def store_first_version(draft: BatchRecords, description: BatchSpec) -> None:
+async def store_first_version(draft: BatchRecords, spec: BatchSpec) -> None:
     """Store the version of a new batch."""
-    record = _VersionRecord(CodeVersion.of(description), pythons=frozenset({PYTHON}))
+    record = _VersionRecord(CodeVersion.of(spec), pythons=frozenset({PYTHON}))
     await draft.put_first_code(msgspec.msgpack.encode(record))
 
 
@@ -125,7 +123,7 @@ async def has_other_python(records: BatchRecords) -> bool:
 
 
 class Provenance:
-    """The versions of a batch's answers, at a moment without a change."""
+    """The versions of a batch's results, at a moment without a change."""
 
     def __init__(
         self, records: BatchRecords, state: _VersionState, earlier: list[_EarlierResults]
@@ -134,7 +132,7 @@ class Provenance:
         self._records = records
         self._state = state
         self._earlier = earlier
-        # An earlier release has stored another function, and nothing shows which answers are its.
+        # An earlier release has stored another function, and nothing shows which results are its.
         is_bypassed = state.record.present.source != state.description.source
         self._present = _UNKNOWN if is_bypassed else state.record.present
 
@@ -147,40 +145,40 @@ class Provenance:
                 return cls(records, state, await _earlier_results(records, state))
 
     async def count_stale(self, wanted: CodeVersion, selection: UnitSelection) -> StaleResultCount:
-        """Count the selected answers that are not of this version."""
+        """Count the selected results that are not of this version."""
         if self._present.matches(wanted) and not self._earlier:
             return StaleResultCount()
         pages = await self._records.pages()
         listed = _with_unlisted_results(self._earlier, pages, self._present, self._state)
         stale = _units([each for each in listed if not each.version.matches(wanted)], pages)
         selected = [(each, selection.pages.get(page, 0)) for page, each in stale.items()]
-        answers = sum((each.recorded & units).bit_count() for each, units in selected)
+        results = sum((each.recorded & units).bit_count() for each, units in selected)
         failures = sum((each.failed & units).bit_count() for each, units in selected)
-        return StaleResultCount(answers - failures, failures)
+        return StaleResultCount(results - failures, failures)
 
-    async def replace(self, description: BatchSpec, *, redo: bool) -> bool:
-        """Store a description with its version; returns False if another one was stored since.
+    async def replace(self, spec: BatchSpec, *, redo: bool) -> bool:
+        """Store a spec with its version; returns False if another one was stored since.
 
-        With `redo`, the selected answers of other versions run again.
+        With `redo`, the selected results of other versions run again.
         """
-        state, wanted = self._state, CodeVersion.of(description)
+        state, wanted = self._state, CodeVersion.of(spec)
         record = replace(state.record, present=wanted, pythons=state.record.pythons | {PYTHON})
         if redo or not self._present.matches(wanted):
             record = replace(record, previous=self._present, redo=redo)
         if redo:
-            description = replace(description, redone=state.described_at)
-        if record == state.record and description == state.description:
+            spec = replace(spec, redone=state.described_at)
+        if record == state.record and spec == state.description:
             return True
         return await self._records.put_code(
             None if record == state.record else msgspec.msgpack.encode(record),
             state.revision,
-            description,
+            spec,
             state.described_at,
         )
 
 
 class CodeVersionFence:
-    """Lets a worker store answers only while the function that it has loaded is the present one."""
+    """Lets a worker store results only while the function that it has loaded is the present one."""
 
     def __init__(self, records: BatchRecords) -> None:
         self._records = records
@@ -227,15 +225,15 @@ async def _finished(records: BatchRecords) -> _VersionState:
 
 
 async def _read(records: BatchRecords) -> _VersionState:
-    """The record and the description, as they were at one moment."""
+    """The record and the spec, as they were at one moment."""
     while True:
         revision, data = await records.code_record()
-        described_at, description = await records.read_spec()
+        described_at, spec = await records.read_spec()
         if (await records.code_record())[0] == revision:
-            record = _VersionRecord(CodeVersion(description.source))
+            record = _VersionRecord(CodeVersion(spec.source))
             if data is not None:
                 record = msgspec.msgpack.decode(data, type=_VersionRecord)
-            return _VersionState(revision, record, described_at, description)
+            return _VersionState(revision, record, described_at, spec)
 
 
 async def _finish(records: BatchRecords, state: _VersionState, previous: CodeVersion) -> None:
@@ -255,7 +253,7 @@ async def _finish(records: BatchRecords, state: _VersionState, previous: CodeVer
     listed = [each for each in listed if each.pages]
     data = zlib.compress(msgspec.msgpack.encode(listed))
     earlier = await records.pack_separately(data) if listed else b""
-    # The description again: its conductor, of any release, then looks for units without an answer.
+    # The spec again: its scheduler, of any release, then looks for units without a result.
     is_done = await records.put_code(
         msgspec.msgpack.encode(_VersionRecord(present, earlier, pythons=state.record.pythons)),
         state.revision,
@@ -266,7 +264,7 @@ async def _finish(records: BatchRecords, state: _VersionState, previous: CodeVer
 
 
 async def _earlier_results(records: BatchRecords, state: _VersionState) -> list[_EarlierResults]:
-    """The listed answers, without the failures that were retried since."""
+    """The listed results, without the failures that were retried since."""
     if not state.record.earlier:
         return []
     data = zlib.decompress(await records.unpack(state.record.earlier))
@@ -287,7 +285,7 @@ def _with_unlisted_results(
     version: CodeVersion,
     state: _VersionState,
 ) -> list[_EarlierResults]:
-    """The list, with all answers that it lacks under this version."""
+    """The list, with all results that it lacks under this version."""
     everything = _EarlierResults(
         version, state.revision, {n: each.encode() for n, each in pages.items()}
     )
@@ -296,7 +294,7 @@ def _with_unlisted_results(
 
 
 def _units(listed: list[_EarlierResults], pages: Mapping[int, DoneBitmap]) -> dict[int, DoneBitmap]:
-    """The listed answers that the pages still have."""
+    """The listed results that the pages still have."""
     found = dict.fromkeys(pages, 0)
     for each in listed:
         for page in each.pages.keys() & pages.keys():

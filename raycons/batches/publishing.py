@@ -21,7 +21,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from raycons.batches.inputs.intake import InputMatcher
+from raycons.batches.inputs.matching import InputMatcher
 from raycons.batches.liveness import check_not_stopped
 from raycons.batches.progress import progress_of
 from raycons.batches.provenance import (
@@ -64,37 +64,37 @@ class Publisher:
         self._waits_for_end = False
 
     async def make(
-        self, draft: BatchRecords, intake: InputMatcher, *, is_open: bool
+        self, draft: BatchRecords, matcher: InputMatcher, *, is_open: bool
     ) -> BatchSpec | None:
         """Make a batch of a draft; returns None if another one has the name."""
         await draft.put_throughput(Throughput())
         await store_first_version(draft, self._wanted)
         spec = await self._with_function(draft, None)
         if is_open:
-            spec = _grown(intake, replace(spec, is_open=True))
+            spec = _grown(matcher, replace(spec, is_open=True))
         else:
-            spec = await _with_inputs(draft, intake, spec)
+            spec = await _with_inputs(draft, matcher, spec)
         await self._start_coordinator()
         self.has_begun = await self._batches.commit_draft(draft, spec)
         return spec if self.has_begun else None
 
-    async def grow(self, records: BatchRecords, intake: InputMatcher) -> None:
+    async def grow(self, records: BatchRecords, matcher: InputMatcher) -> None:
         """Let the stored units run; raises BatchCancelled, BatchPaused and BatchDeleted."""
         while not (self.has_begun or self._waits_for_end):
-            await self._begin(records, intake)
+            await self._begin(records, matcher)
         if self.has_begun:
-            spec = await self._batches.update(records.id, partial(_grown, intake))
+            spec = await self._batches.update(records.id, partial(_grown, matcher))
             await check_not_stopped(records, spec)
-            intake.follow(spec)
+            matcher.follow(spec)
 
-    async def seal(self, records: BatchRecords, intake: InputMatcher) -> BatchSpec:
+    async def seal(self, records: BatchRecords, matcher: InputMatcher) -> BatchSpec:
         """Use the present inputs, function and options; raises BadArgument if they are refused."""
         version, selection = (
             CodeVersion.of(self._wanted),
-            UnitSelection.decode(encode(intake.units)),
+            UnitSelection.decode(encode(matcher.units)),
         )
         sealed, is_stored = self._wanted, False
-        # Count again after the change: workers of the previous function store answers until then.
+        # Count again after the change: workers of the previous function store results until then.
         while True:
             provenance = await Provenance.read(records)
             self.stale, before = (
@@ -106,24 +106,26 @@ class Publisher:
             redo = any(self.stale) and self._if_changed == "redo"
             if is_stored and not redo:
                 return sealed
-            await intake.check_whole(before)
-            sealed = await _with_inputs(records, intake, await self._with_function(records, before))
+            await matcher.check_whole(before)
+            sealed = await _with_inputs(
+                records, matcher, await self._with_function(records, before)
+            )
             sealed = await self._in_job(records, before, sealed, None if redo else selection)
             is_stored = await provenance.replace(sealed, redo=redo)
             await _drop_unused(records, before, sealed, is_stored=is_stored)
 
-    async def _begin(self, records: BatchRecords, intake: InputMatcher) -> None:
+    async def _begin(self, records: BatchRecords, matcher: InputMatcher) -> None:
         """Try to give an existing batch this function, before the end of the inputs."""
         provenance = await Provenance.read(records)
         if self._if_changed != "keep":  # only the whole list shows which results they are about
             stale = await provenance.count_stale(
-                CodeVersion.of(self._wanted), UnitSelection([(0, intake.total)])
+                CodeVersion.of(self._wanted), UnitSelection([(0, matcher.total)])
             )
             self._waits_for_end = any(stale)
         if not self._waits_for_end:
             before = provenance.description
-            intake.follow(before)
-            spec = _grown(intake, await self._with_function(records, before))
+            matcher.follow(before)
+            spec = _grown(matcher, await self._with_function(records, before))
             spec = await self._in_job(records, before, spec, None)
             self.has_begun = await provenance.replace(spec, redo=False)
             await _drop_unused(records, before, spec, is_stored=self.has_begun)
@@ -174,24 +176,24 @@ async def runs_elsewhere(records: BatchRecords, spec: BatchSpec, job: str) -> bo
     return not (progress.finished or progress.cancelled or progress.trouble)
 
 
-def _grown(intake: InputMatcher, spec: BatchSpec) -> BatchSpec:
+def _grown(matcher: InputMatcher, spec: BatchSpec) -> BatchSpec:
     """The spec with the units that were stored so far."""
     if spec.is_open:
-        total = max(spec.total, intake.total)
+        total = max(spec.total, matcher.total)
         selection = inline_value(encode_first(total)) if spec.is_keyed else b""
         return replace(spec, total=total, selection=selection)
     if not spec.is_keyed:  # another program has sealed it
         return spec
-    units = (*intake.added, *spec.ahead) if any(spec.ahead) else intake.added
+    units = (*matcher.added, *spec.ahead) if any(spec.ahead) else matcher.added
     return replace(spec, ahead=(min(units), max(units)))
 
 
-async def _with_inputs(records: BatchRecords, intake: InputMatcher, spec: BatchSpec) -> BatchSpec:
+async def _with_inputs(records: BatchRecords, matcher: InputMatcher, spec: BatchSpec) -> BatchSpec:
     """The spec with the whole list of inputs."""
-    spec = replace(spec, total=len(intake.units), is_open=False, ahead=(0, 0))
+    spec = replace(spec, total=len(matcher.units), is_open=False, ahead=(0, 0))
     if not spec.is_keyed:
         return spec
-    units = encode(intake.units)
+    units = encode(matcher.units)
     with suppress(BatchDeleted):  # another program has replaced the selection, or the batch is gone
         if spec.selection and await records.unpack(spec.selection) == units:
             return spec

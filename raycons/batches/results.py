@@ -48,7 +48,7 @@ class Results(AsyncIterator[R]):
         self._records = records
         self._raises = errors == "raise"
         self._progress = progress
-        self._answers: deque[tuple[int, UnitResult]] = deque()  # that were read, by unit
+        self._results: deque[tuple[int, UnitResult]] = deque()  # that were read, by unit
         self._fetching: asyncio.Task[None] | None = None
 
     async def __anext__(self) -> R:
@@ -66,7 +66,7 @@ class Results(AsyncIterator[R]):
     @property
     def is_ready(self) -> bool:
         """Whether `take` has the next result."""
-        return bool(self._answers) and inlined_value(self._answers[0][1].data) is not None
+        return bool(self._results) and inlined_value(self._results[0][1].data) is not None
 
     async def wait(self, since: float) -> Progress | None:
         """Wait for the next result, or the end. Returns the progress if the bar is due before.
@@ -106,9 +106,9 @@ class Results(AsyncIterator[R]):
 
     def take(self) -> R:
         """The next result; raises what the unit raised, unless the user wants it as a result."""
-        unit, answer = self._answers.popleft()
-        data = inlined_value(answer.data) or b""
-        if answer.failed:
+        unit, result = self._results.popleft()
+        data = inlined_value(result.data) or b""
+        if result.failed:
             error = decode_failure(data)
         else:
             try:
@@ -122,21 +122,21 @@ class Results(AsyncIterator[R]):
         return error  # type: ignore[return-value]
 
     async def _fetch(self) -> None:
-        if not self._answers:
-            self._answers.extend(await retry_until_leader(self._reading.next))
+        if not self._results:
+            self._results.extend(await retry_until_leader(self._reading.next))
             if self._waiter is not None and self._reading.is_finished:
                 self._waiter.end()
                 self._waiter = None
-        while self._answers and not self.is_ready:
-            unit, answer = self._answers[0]
+        while self._results and not self.is_ready:
+            unit, result = self._results[0]
             try:
-                data = await retry_until_leader(partial(self._records.get_large, answer.data))
-                self._answers[0] = unit, UnitResult(inline_value(data), answer.failed)
+                data = await retry_until_leader(partial(self._records.get_large, result.data))
+                self._results[0] = unit, UnitResult(inline_value(data), result.failed)
             except BatchDeleted:  # the batch, or only this answer: another program has it run again
                 present = await retry_until_leader(partial(self._reading.next_result_of, unit))
-                if present == answer:
+                if present == result:
                     raise
-                self._answers[0] = unit, present
+                self._results[0] = unit, present
 
 
 @asynccontextmanager

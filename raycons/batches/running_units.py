@@ -45,17 +45,17 @@ async def running_units(
     limit: int | None = None,
 ) -> list[RunningUnit]:
     """The oldest `limit` units that run, the oldest first; `load` gets each pickled input."""
-    statuses, pace = await records.statuses(), await records.throughput()
+    statuses, throughput = await records.statuses(), await records.throughput()
     if (await records.read_spec())[1].is_stopped:
         return []
     calls = sorted(
-        (began_at, status.page * PAGE + place, number)
+        (began_at, status.page * PAGE + offset, number)
         for number, status in statuses.items()
-        for places, began_at in status.calls
-        for place in places
-        if selection.pages.get(status.page, 0) >> place & 1
+        for offsets, began_at in status.calls
+        for offset in offsets
+        if selection.pages.get(status.page, 0) >> offset & 1
     )
-    found, now, straggler_s = [], time.time(), straggler_age_s(pace.durations)
+    found, now, straggler_s = [], time.time(), straggler_age_s(throughput.durations)
     first, inputs = 0, list[bytes]()
     for began_at, unit, number in sorted(calls[:limit], key=lambda call: call[1]):
         if not first <= unit < first + len(inputs):

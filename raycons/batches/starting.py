@@ -5,7 +5,7 @@
     starting.publish_from(0.1)
     for each in inputs:
         if starting.add(each): await starting.flush()
-    id, description = await starting.end()
+    id, spec = await starting.end()
     await starting.close()
 
 Without `key`, a list of other inputs is refused. With it, the inputs may change: new ones and those
@@ -32,9 +32,9 @@ from msgspec.structs import replace
 
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.inputs.digests import DigestedInput, InputHasher
-from raycons.batches.inputs.intake import MAX_BUFFERED_BYTES, InputMatcher, stored_inputs
 from raycons.batches.inputs.keying import add_keys
 from raycons.batches.inputs.limit import InputLimit
+from raycons.batches.inputs.matching import MAX_BUFFERED_BYTES, InputMatcher, stored_inputs
 from raycons.batches.progress import Progress, progress_of, while_reading
 from raycons.batches.provenance import IfChanged, StaleResultCount, has_other_python
 from raycons.batches.publishing import Publisher
@@ -60,7 +60,7 @@ class BatchStarter:
     def __init__(
         self,
         client: AsyncClient,
-        description: BatchSpec,
+        spec: BatchSpec,
         function: bytes,
         key: Callable[[Any], object] | None = None,
         if_changed: IfChanged = "keep",
@@ -68,12 +68,12 @@ class BatchStarter:
         limit: InputLimit | None = None,
         cluster: str = "",
     ) -> None:
-        """`description` lacks the number of inputs; see `cluster.map` for `key` and `if_changed`.
+        """`spec` lacks the number of inputs; see `cluster.map` for `key` and `if_changed`.
 
         `cluster` is its name in Ray; "": it runs without Ray.
         """
         code = int.from_bytes(blake2b(function, digest_size=7).digest())
-        self._wanted = replace(description, is_keyed=key is not None, code=code)
+        self._wanted = replace(spec, is_keyed=key is not None, code=code)
         self._client = client
         self._cluster = cluster
         self._batches = BatchCatalog(client)
@@ -81,11 +81,11 @@ class BatchStarter:
             client, self._wanted, function, if_changed, self._start_coordinator
         )
         self._key = key
-        self._recognition = InputHasher(key)
+        self._hasher = InputHasher(key)
         self._limit = limit or InputLimit()
         self._added: deque[DigestedInput] = deque()  # by the program's thread
         self._added_bytes = 0
-        self._intake: InputMatcher
+        self._matcher: InputMatcher
         self._found: BatchRecords | None = None
         self._lease: AsyncLease | None = None  # of the draft
         self._draft: BatchRecords | None = None
@@ -115,7 +115,7 @@ class BatchStarter:
         self._lease = AsyncLease(self._client.coordinator.leases, LEASE_S, None)
         await self._lease.begin()
         self._draft = await self._batches.begin_draft(self._lease)
-        self._intake = InputMatcher(
+        self._matcher = InputMatcher(
             self._draft, is_keyed=self._wanted.is_keyed, name=self._wanted.name
         )
 
@@ -129,7 +129,7 @@ class BatchStarter:
 
         This runs code of the user, so blocking programs call it in their own thread.
         """
-        added = self._recognition.digest_input(value)
+        added = self._hasher.digest_input(value)
         self._limit.count(len(added.pickled))
         self._added.append(added)
         self._added_bytes += len(added.pickled)
@@ -153,15 +153,15 @@ class BatchStarter:
         """The progress of the inputs so far."""
         async with self._storing:
             await self._take()
-            await self._intake.end()
-            units = self._intake.units
+            await self._matcher.end()
+            units = self._matcher.units
             if self._found is None:
                 return while_reading(Progress(0, 0, len(units)))
             chains = encode(units) if self._wanted.is_keyed else encode_first(len(units))
             return while_reading(await progress_of(self._found, UnitSelection.decode(chains)))
 
     async def end(self) -> tuple[str, BatchSpec]:
-        """All inputs were added. Returns the identity and the description of the batch.
+        """All inputs were added. Returns the identity and the spec of the batch.
 
         Raises BadArgument if there is a batch of this name with other inputs and no `key`, or with
         answers of other code and `if_changed="raise"`.
@@ -169,14 +169,14 @@ class BatchStarter:
         async with self._storing:
             await self._stop_timer()
             await self._take()
-            await self._intake.end()
+            await self._matcher.end()
             spec = await self._make(is_open=False)
             assert self._found is not None
-            spec = spec or await self._publisher.seal(self._found, self._intake)
+            spec = spec or await self._publisher.seal(self._found, self._matcher)
             await self._wait_for(self._found)
         self._has_ended = True
         if spec.is_keyed:  # see `BatchRecords.read_full_spec`
-            spec = replace(spec, selection=inline_value(encode(self._intake.units)))
+            spec = replace(spec, selection=inline_value(encode(self._matcher.units)))
         return self._found.id, spec
 
     async def close(self) -> None:
@@ -208,21 +208,21 @@ class BatchStarter:
         if self._error is not None:
             raise self._error
         self._added_bytes = 0
-        await self._intake.add_inputs([self._added.popleft() for _ in range(len(self._added))])
+        await self._matcher.add_inputs([self._added.popleft() for _ in range(len(self._added))])
 
     async def _publish(self) -> None:
-        await self._intake.end()
-        if self._intake.added != self._published:
+        await self._matcher.end()
+        if self._matcher.added != self._published:
             is_new = await self._make(is_open=True) is not None
             assert self._found is not None
             if self._reader is None:
                 self._reader = LeasedKey(self._client, READERS, self._found.id)
                 await self._reader.begin()
-            if not is_new and any(self._intake.added):
-                await self._publisher.grow(self._found, self._intake)
+            if not is_new and any(self._matcher.added):
+                await self._publisher.grow(self._found, self._matcher)
             if self._publisher.has_begun:
                 await self._wait_for(self._found)
-            self._published = self._intake.added
+            self._published = self._matcher.added
         if self._timer is not None:
             now = time.monotonic()
             self._due_at = now + min(max((now - self._began_at) / 20, MIN_PUBLISH_S), MAX_PUBLISH_S)
@@ -246,13 +246,13 @@ class BatchStarter:
         while self._found is None:
             draft = self._draft
             assert draft is not None
-            if made := await self._publisher.make(draft, self._intake, is_open=is_open):
+            if made := await self._publisher.make(draft, self._matcher, is_open=is_open):
                 self._found = draft
                 return made
             if await self._find():  # another program was faster
                 async for each in stored_inputs(draft, is_keyed=self._wanted.is_keyed):
-                    await self._intake.add_inputs([each])
-                await self._intake.end()
+                    await self._matcher.add_inputs([each])
+                await self._matcher.end()
         return None
 
     async def _find(self) -> bool:
@@ -263,16 +263,16 @@ class BatchStarter:
             with suppress(BatchDeleted):
                 if self._key is not None:
                     await add_keys(records, self._key)
-                intake = InputMatcher(
+                matcher = InputMatcher(
                     records,
                     is_keyed=self._wanted.is_keyed,
                     name=name,
                     has_other_python=await has_other_python(records),
                 )
-                await intake.begin()
+                await matcher.begin()
                 _, spec = await records.read_spec()  # otherwise some units may have been missing
-                intake.follow(spec)
-                self._found, self._intake = records, intake
+                matcher.follow(spec)
+                self._found, self._matcher = records, matcher
                 return True
         return False
 

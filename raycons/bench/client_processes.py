@@ -37,7 +37,7 @@ EXIT_TIMEOUT_S = 10.0  # for a process to end
 class _ConnectionInfo(NamedTuple):
     """The data with which a process connects to the cluster without Ray."""
 
-    charter: ClusterSpec
+    cluster_spec: ClusterSpec
     members: Mapping[PeerId, Address]
     settings: ClientSettings
 
@@ -50,9 +50,9 @@ async def client_processes(
 
     Raises BadArgument for a cluster without ports, and ClusterError if a process ends early.
     """
-    if cluster.charter.settings.transport != "tcp":
+    if cluster.cluster_spec.settings.transport != "tcp":
         raise BadArgument("processes without Ray connect over TCP: leave out --transport actor")
-    way = _ConnectionInfo(cluster.charter, cluster.client.members, cluster.client.settings)
+    way = _ConnectionInfo(cluster.cluster_spec, cluster.client.members, cluster.client.settings)
     context = get_context("forkserver")
     context.set_forkserver_preload([__name__])
     pipes, running = [], []
@@ -101,7 +101,7 @@ def _process_main(pipe: Connection, way: _ConnectionInfo, part: Workload, client
 async def _run_workload(
     pipe: Connection, way: _ConnectionInfo, part: Workload, clients: int
 ) -> None:
-    async with AsyncCluster(way.charter, await reopen_client(*way)) as cluster:
+    async with AsyncCluster(way.cluster_spec, await reopen_client(*way)) as cluster:
         async with part(cluster, clients) as results:
             pipe.send(None)
             await asyncio.to_thread(pipe.recv)

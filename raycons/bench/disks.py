@@ -11,7 +11,7 @@ from raycons.cluster.supervision.slow_disks import slow_sync_s
 async def warn_of_slow_disks(cluster: AsyncCluster) -> None:
     """Warn if a sync takes too long for elections."""
     status = await cluster.status()
-    settings = cluster.charter.settings
+    settings = cluster.cluster_spec.settings
     sync_s = slow_sync_s(settings, [replica.sync_s for replica in status.replicas])
     if sync_s:
         timeout_s = settings.raft.election_timeout_s

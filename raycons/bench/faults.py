@@ -37,7 +37,7 @@ class LeaderFaultInjector:
         self, cluster: AsyncCluster, kind: FaultKind, replicas: int, nodes: Nodes | None = None
     ) -> None:
         # A member in memory can be killed, too: clients do not wait for the one that replaces it.
-        settings = msgspec.structs.replace(cluster.charter.settings, storage="disk")
+        settings = msgspec.structs.replace(cluster.cluster_spec.settings, storage="disk")
         select_kinds([kind], settings, on_own_nodes=nodes is not None)
         self._cluster = cluster
         self._kind = kind

@@ -131,8 +131,10 @@ async def run_partition(
     async with contextlib.AsyncExitStack() as stack:
         for side in SIDES:
             for level in (WRITES, *read_levels(max_lag_s)):
-                client, transport = await _client(cluster.charter, nearest.get((side, level), 0))
-                handle = await stack.enter_async_context(AsyncCluster(cluster.charter, client))
+                client, transport = await _client(
+                    cluster.cluster_spec, nearest.get((side, level), 0)
+                )
+                handle = await stack.enter_async_context(AsyncCluster(cluster.cluster_spec, client))
                 send = _make_request(handle, side, read_levels(max_lag_s).get(level), writes)
                 await send(boottime())
                 senders.append((side, level, send))
@@ -160,11 +162,11 @@ async def run_partition(
 
 
 async def _client(
-    charter: ClusterSpec, only_member: PeerId
+    cluster_spec: ClusterSpec, only_member: PeerId
 ) -> tuple[AsyncClient, PartitionedClientTransport]:
     """A client, and its connections, which can be cut."""
-    found = await find_live_members(charter)
-    make = await transport_to(charter, found)
+    found = await find_live_members(cluster_spec)
+    make = await transport_to(cluster_spec, found)
     made: list[PartitionedClientTransport] = []
 
     def transport(handler: ClientHandler) -> PartitionedClientTransport:
@@ -175,7 +177,7 @@ async def _client(
         timeout_s=TIMEOUT_S, attempt_timeout_s=ATTEMPT_S, only_member=only_member
     )
     client = AsyncClient(
-        transport, addresses(serving_members(found)), None, settings, cluster=charter.uuid
+        transport, addresses(serving_members(found)), None, settings, cluster=cluster_spec.uuid
     )
     return client, made[0]
 

@@ -162,7 +162,7 @@ async def load_report(
     """Combine a load's figures with the cluster's circumstances."""
     summary = summarize(load)
     status = await cluster.status()
-    roles = cluster.charter.settings.roles
+    roles = cluster.cluster_spec.settings.roles
     return ClusterLoadReport(
         operation=operation,
         operations_per_second=summary.operations_per_second,

@@ -79,7 +79,7 @@ class MembershipChurn:
     async def _is_larger(self) -> bool:
         with contextlib.suppress(RayconsError):
             status = await self._target.status()
-            return len(status.voters) > self._target.charter.settings.replicas
+            return len(status.voters) > self._target.cluster_spec.settings.replicas
         return False
 
     async def heal(self) -> None:
@@ -97,7 +97,7 @@ class MembershipChurn:
 
     async def _remove(self) -> None:
         cluster = self._target.cluster
-        if len(await cluster.members()) > self._target.charter.settings.replicas:
+        if len(await cluster.members()) > self._target.cluster_spec.settings.replicas:
             leaving = member_to_remove(await self._target.status(), self._leaving)
             with contextlib.suppress(NoSuchMember):
                 await cluster.remove_member(leaving, timeout=CHANGE_TIMEOUT_S)

@@ -79,15 +79,15 @@ async def run_chaos(
     """
     kinds = select_kinds(
         plan.kinds,
-        cluster.charter.settings,
+        cluster.cluster_spec.settings,
         on_own_nodes=nodes is not None,
         on_own_hosts=hosts is not None,
         through_gateways=plan.etcd,
     )
     prefix = f"chaos/{uuid.uuid4().hex[:8]}/"
     target = ClusterUnderTest(cluster, nodes, hosts)
-    logged = cluster.charter.settings.protocol in WITH_A_LOG
-    before = await wait_until_healthy(target.status, cluster.charter.settings.size)
+    logged = cluster.cluster_spec.settings.protocol in WITH_A_LOG
+    before = await wait_until_healthy(target.status, cluster.cluster_spec.settings.size)
     async with _heal_on_exit(target), _ledger(target, plan, prefix) as ledger:
         with RecordedClients(
             scratch / "history.jsonl",
@@ -137,7 +137,7 @@ def _ledger(
         from raycons.chaos.etcd_ledger import gateway_ledger  # it imports protobuf
 
         return gateway_ledger(target, WRITERS, prefix)
-    logged = target.charter.settings.protocol in WITH_A_LOG
+    logged = target.cluster_spec.settings.protocol in WITH_A_LOG
     return contextlib.nullcontext((Ledger if logged else RegisterLedger)(WRITERS, prefix))
 
 
@@ -163,7 +163,7 @@ async def _run_rounds_under_load(
     incidents: list[FaultRound] = []
     async with load.running():
         begin = time.monotonic()
-        size = target.charter.settings.size
+        size = target.cluster_spec.settings.size
         carrier = Nemesis(target, load.timeline, begin=begin, size=size)
         await asyncio.sleep(WARM_UP_S)
         for planned in rounds(plan.seed, kinds, EXCLUSIVE_KINDS):

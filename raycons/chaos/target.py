@@ -37,13 +37,13 @@ class ClusterUnderTest:
         self.nodes = nodes
         self.hosts = hosts
         self.cluster = cluster
-        self.charter = cluster.charter
+        self.cluster_spec = cluster.cluster_spec
         self.etcd: EtcdClient | None = None  # if the load goes through the gateways
 
     @property
     def name(self) -> str:
         """The cluster's name."""
-        return self.charter.name
+        return self.cluster_spec.name
 
     def kv(self) -> Any:
         """The store through the current handle; raises Closed while the cluster is stopped."""
@@ -72,13 +72,13 @@ class ClusterUnderTest:
 
     async def stop(self) -> None:
         """Stop all members in order; this closes all handles of this process."""
-        await stop_cluster(self.name, destroy=False, path=self.charter.settings.path)
+        await stop_cluster(self.name, destroy=False, path=self.cluster_spec.settings.path)
 
     async def start(self) -> None:
         """Start the members from their disks, if they do not run, and use a new handle."""
         before = self.cluster
         self.cluster = await start_cluster(
-            self.name, self.charter.settings, timeout_s=START_TIMEOUT_S
+            self.name, self.cluster_spec.settings, timeout_s=START_TIMEOUT_S
         )
         if before is not self._first:
             await before.close()
@@ -87,7 +87,7 @@ class ClusterUnderTest:
         """End the network and disk faults of all members that answer."""
         import ray
 
-        if not self.charter.settings.fault_injection:
+        if not self.cluster_spec.settings.fault_injection:
             return
         with contextlib.suppress(RayconsError):
             for replica in (await self.status()).replicas:

@@ -119,12 +119,12 @@ def _serve(name: str | None, settings: EtcdSettings, form: Format) -> NoReturn:
 
     settings = with_absolute_paths(settings)
     with connected(name) as cluster:
-        charter = background().run(fetch_cluster_spec(cluster.name))
+        cluster_spec = background().run(fetch_cluster_spec(cluster.name))
     _interrupt_at_sigterm()
-    listening = background().run(listen(charter, settings, beside_members=False))
+    listening = background().run(listen(cluster_spec, settings, beside_members=False))
     try:
-        lookout, url = ClusterMonitor(charter, listening.client), listening.gateway.url
-        emit({"name": charter.name, "url": url}, form, lambda: url)
+        lookout, url = ClusterMonitor(cluster_spec, listening.client), listening.gateway.url
+        emit({"name": cluster_spec.name, "url": url}, form, lambda: url)
         while True:
             time.sleep(POLL_S)
             background().run(lookout.poll())

@@ -26,7 +26,7 @@ from raycons.cluster.runtime.ray_record import RECORD, LocalRay, remove_ray_reco
 from raycons.cluster.runtime.tokens import MODE, make_token
 from raycons.errors import ClusterError
 from raycons.store.host import default_root, make_directory, replace_file
-from raycons.store.privacy import FILE, restrict_root
+from raycons.store.permissions import FILE, restrict_root
 from raycons.system.processes import start_time
 from raycons.transport.contract import Address
 

@@ -82,7 +82,7 @@ def forget(context: click.Context, database: str, name: str | None, form: Format
 
 def _show(name: str | None, form: Format, *, resolve: bool) -> None:
     from raycons.databases.listing import transactions as open_transactions
-    from raycons.databases.lockouts import unreachable_warning
+    from raycons.databases.unreachable import unreachable_warning
 
     with connected(name) as cluster:
         found = open_transactions(cluster, resolve=resolve)

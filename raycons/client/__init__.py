@@ -6,7 +6,7 @@ claims/            its leases, and the claims under them
 settings           its limits and timings
 discovery          finds the members' addresses outside the group
 timers             timers for a loop that may be held up
-shared_questions   sends equal questions once
+shared_polls       sends equal questions once
 retrying           calls that wait as long as it takes
 syncing            waits until the archive has what is committed
 names              the names of keys and claims, as bytes

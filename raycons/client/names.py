@@ -11,7 +11,6 @@ from urllib.parse import quote, unquote
 
 from raycons.errors import BadArgument
 from raycons.legible import brief
-from raycons.machines.kv.additions import PushDeduplicated
 from raycons.machines.kv.coordination import (
     Claim,
     GetQueueLengths,
@@ -21,6 +20,7 @@ from raycons.machines.kv.coordination import (
     RetryOrDiscardAll,
     Take,
 )
+from raycons.machines.kv.format3 import PushDeduplicated
 from raycons.machines.kv.formats import AnyOperation, Question
 from raycons.machines.kv.queues.messages import (
     Enqueue,

@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 from raycons import errors
-from raycons.client.claims.coordinator import LeaseManager
+from raycons.client.claims.lease_manager import LeaseManager
 from raycons.client.discovery import Discovery, Rediscover
 from raycons.client.names import check_names
 from raycons.client.not_picklable import NotPicklable
@@ -33,9 +33,9 @@ from raycons.client.requests.core import (
 )
 from raycons.client.requests.follower_reads import SessionPosition, StalenessBound
 from raycons.client.requests.pending import COORDINATION_TYPES
-from raycons.client.requests.recipients import ResultReceiver, complete, range_result
+from raycons.client.requests.receivers import ResultReceiver, complete, range_result
 from raycons.client.settings import ClientSettings
-from raycons.client.shared_questions import SharedLongPolls
+from raycons.client.shared_polls import SharedLongPolls
 from raycons.client.timers import ResettableTimer
 from raycons.machines.kv import commands
 from raycons.machines.kv.coordination import ChangesDone, ChangesPart, GetChanges
@@ -53,7 +53,7 @@ from raycons.member.protocol import (
 )
 from raycons.numeric import real_number
 from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId
-from raycons.transport.late import DeferredClientTransport
+from raycons.transport.deferred_client import DeferredClientTransport
 
 MakeTransport = Callable[[ClientHandler], ClientTransport]
 
@@ -260,7 +260,7 @@ class AsyncClient(NotPicklable):
         """The status of `member` (None: the leader; 0: any member); see `raycons.cluster.status`.
 
         With `digest`, it includes a digest of the member's state. In a cluster of registers,
-        `behind` requests some of the registers after that key (`raycons.member.caspaxos.holdings`).
+        `behind` requests some of the registers after that key (`raycons.member.caspaxos.listing`).
         `copy` requests a piece of a copy of the state instead: the copy's id, and the piece;
         with `history`, it includes that. `archive` is a request about the cluster's archive.
 

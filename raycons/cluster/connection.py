@@ -47,8 +47,8 @@ from raycons.transport.contract import (
     Greeting,
     PeerId,
 )
+from raycons.transport.deferred_client import DeferredClientTransport
 from raycons.transport.fallback_client import FallbackClientTransport
-from raycons.transport.late import DeferredClientTransport
 from raycons.transport.settings import TransportSettings
 from raycons.transport.tcp_client import TcpClientTransport
 from raycons.transport.tls import ray_tls_contexts
@@ -58,7 +58,7 @@ CONNECT_S = 2.0  # a port that has not accepted a connection by then is unreacha
 
 
 async def find_live_members(
-    charter: ClusterSpec, rest_s: float = REPLY_TIMEOUT_S
+    cluster_spec: ClusterSpec, rest_s: float = REPLY_TIMEOUT_S
 ) -> dict[PeerId, FoundMember]:
     """The members of the cluster that answer now; for `rest_s` see `find_members`.
 
@@ -71,56 +71,56 @@ async def find_live_members(
     if await call_in_thread(is_head_down):
         raise silent
     try:
-        ids = await asyncio.wait_for(call_in_thread(running_members, charter.name), RAY_S)
+        ids = await asyncio.wait_for(call_in_thread(running_members, cluster_spec.name), RAY_S)
     except TimeoutError:
         raise silent from None
-    found = await find_members(charter.name, "", ids, rest_s)
-    ours = {id: each for id, each in found.items() if _is_of(charter, each.introduction.uuid)}
+    found = await find_members(cluster_spec.name, "", ids, rest_s)
+    ours = {id: each for id, each in found.items() if _is_of(cluster_spec, each.introduction.uuid)}
     uuids = {without_run(each.introduction.uuid) for each in found.values()}
-    if not ours and charter.cluster_uuid in uuids:
+    if not ours and cluster_spec.cluster_uuid in uuids:
         raise ClusterLost(
-            f"cluster {charter.name!r} has lost the disks of this handle, and continues from its "
-            "archive; writes that `sync` had not confirmed may be missing: "
-            f"connect({charter.name!r}) gives a new handle"
+            f"cluster {cluster_spec.name!r} has lost the disks of this handle, and continues from "
+            "its archive; writes that `sync` had not confirmed may be missing: "
+            f"connect({cluster_spec.name!r}) gives a new handle"
         )
     if found and not ours:
         raise ClusterLost(
-            f"cluster {charter.name!r} of this handle ({charter.uuid}) is gone; another one was "
-            f"started under its name since: connect({charter.name!r}) reaches that one"
+            f"cluster {cluster_spec.name!r} of this handle ({cluster_spec.uuid}) is gone; another "
+            f"one was started under its name since: connect({cluster_spec.name!r}) reaches that one"
         )
-    if not ours and charter.settings.storage == "memory" and not ids:
+    if not ours and cluster_spec.settings.storage == "memory" and not ids:
         raise ClusterLost(
-            f"cluster {charter.name!r} was in memory and has no member left; its data is gone"
+            f"cluster {cluster_spec.name!r} was in memory and has no member left; its data is gone"
         )
     if not ours:
-        raise Unavailable(await _unreachable_reason(charter.name, ids))
+        raise Unavailable(await _unreachable_reason(cluster_spec.name, ids))
     return ours
 
 
-def _is_of(charter: ClusterSpec, uuid: str) -> bool:
+def _is_of(cluster_spec: ClusterSpec, uuid: str) -> bool:
     """Whether a handle may use members with this identity.
 
     A handle that has had a connection stays with its disks, or `sync` would confirm writes that
     were lost with them. One that was pickled has no secret yet, and takes the present disks.
     """
-    return charter.uuid == (uuid if charter.secret else without_run(uuid))
+    return cluster_spec.uuid == (uuid if cluster_spec.secret else without_run(uuid))
 
 
-async def wait_for_member(charter: ClusterSpec, id: PeerId) -> FoundMember | None:
+async def wait_for_member(cluster_spec: ClusterSpec, id: PeerId) -> FoundMember | None:
     """The member, as soon as it answers; None if it has no actor. Raises the same as
     `find_live_members`.
     """
     while not await call_in_thread(is_head_down) and id in await call_in_thread(
-        running_members, charter.name
+        running_members, cluster_spec.name
     ):
-        found = (await find_members(charter.name, "", [id])).get(id)
+        found = (await find_members(cluster_spec.name, "", [id])).get(id)
         if found is None:
             await asyncio.sleep(PAUSE_S)
-        elif _is_of(charter, found.introduction.uuid):
+        elif _is_of(cluster_spec, found.introduction.uuid):
             return found
         else:
             break
-    return (await find_live_members(charter)).get(id)
+    return (await find_live_members(cluster_spec)).get(id)
 
 
 async def _unreachable_reason(name: str, ids: Sequence[PeerId]) -> str:
@@ -171,7 +171,7 @@ def client_settings(member: MemberSettings) -> ClientSettings:
 
 
 async def open_client(
-    charter: ClusterSpec,
+    cluster_spec: ClusterSpec,
     settings: ClientSettings | None = None,
     known: Mapping[PeerId, FoundMember] | None = None,
 ) -> AsyncClient:
@@ -185,16 +185,16 @@ async def open_client(
     stays unreachable for a while.
     """
     if known is None:
-        known = await find_live_members(charter)
-    reach = ClusterLocator(charter, await transport_to(charter, known))
+        known = await find_live_members(cluster_spec)
+    reach = ClusterLocator(cluster_spec, await transport_to(cluster_spec, known))
     if settings is None:
-        settings = client_settings(charter.settings.member)
+        settings = client_settings(cluster_spec.settings.member)
     client = AsyncClient(
         reach.transport,
         addresses(serving_members(known)),
         reach.find_addresses,
         settings,
-        cluster=charter.cluster_uuid,
+        cluster=cluster_spec.cluster_uuid,
         home=local_host(),
     )
     client.companions[ClusterLocator] = reach
@@ -209,9 +209,9 @@ class ClusterLocator:
     session is part of the data: a command that the stop interrupted still takes effect once.
     """
 
-    def __init__(self, charter: ClusterSpec, make: MakeTransport | None = None) -> None:
+    def __init__(self, cluster_spec: ClusterSpec, make: MakeTransport | None = None) -> None:
         """`make`: what creates the first transport; None: the first search chooses it."""
-        self.charter = charter  # of the last start that this client has seen
+        self.cluster_spec = cluster_spec  # of the last start that this client has seen
         self._make = make
         self.asking = asyncio.Lock()  # hold it to leave or join a Ray, which takes no query then
         self._note_ray()
@@ -229,7 +229,7 @@ class ClusterLocator:
         """The members' addresses; raises the same as `find_live_members`."""
         try:
             async with self.asking:
-                found = await find_live_members(self.charter, REST_S)
+                found = await find_live_members(self.cluster_spec, REST_S)
         except (Unavailable, RuntimeError) as error:
             if is_ending():  # Python starts no thread for the search, and Ray ends, too
                 await asyncio.Event().wait()
@@ -237,10 +237,10 @@ class ClusterLocator:
                 raise Unreachable(str(error)) from error
             raise
         self._note_ray()
-        now = cluster_spec_of(self.charter.name, next(iter(found.values())).introduction)
-        if now.secret != self.charter.secret:
+        now = cluster_spec_of(self.cluster_spec.name, next(iter(found.values())).introduction)
+        if now.secret != self.cluster_spec.secret:
             await self._transport.choose(await transport_to(now, found))
-            self.charter = now
+            self.cluster_spec = now
         return addresses(serving_members(found))
 
     async def _is_in_vain(self) -> bool:
@@ -254,13 +254,17 @@ class ClusterLocator:
             return False
         if not ray.is_initialized():
             return True
-        return ray_connection_id() != self._joined and not await cluster_exists(self.charter.name)
+        return ray_connection_id() != self._joined and not await cluster_exists(
+            self.cluster_spec.name
+        )
 
 
-async def transport_to(charter: ClusterSpec, found: Mapping[PeerId, FoundMember]) -> MakeTransport:
+async def transport_to(
+    cluster_spec: ClusterSpec, found: Mapping[PeerId, FoundMember]
+) -> MakeTransport:
     """What creates the transport that reaches the members from here."""
-    over_sockets = charter.settings.transport == "tcp" and await _any_port_open(found)
-    return partial(_fallback_transport if over_sockets else _actor_transport, charter)
+    over_sockets = cluster_spec.settings.transport == "tcp" and await _any_port_open(found)
+    return partial(_fallback_transport if over_sockets else _actor_transport, cluster_spec)
 
 
 def local_host() -> str:
@@ -307,43 +311,43 @@ async def _accepts_connections(at: Address) -> bool:
 
 
 async def reopen_client(
-    charter: ClusterSpec, members: Mapping[PeerId, Address], settings: ClientSettings
+    cluster_spec: ClusterSpec, members: Mapping[PeerId, Address], settings: ClientSettings
 ) -> AsyncClient:
     """A client for a process without Ray, such as a forked child: it uses the known addresses."""
     return AsyncClient(
-        lambda handler: _tcp_transport(charter, handler),
+        lambda handler: _tcp_transport(cluster_spec, handler),
         members,
         None,
         settings,
-        cluster=charter.cluster_uuid,
+        cluster=cluster_spec.cluster_uuid,
     )
 
 
-def _fallback_transport(charter: ClusterSpec, handler: ClientHandler) -> ClientTransport:
+def _fallback_transport(cluster_spec: ClusterSpec, handler: ClientHandler) -> ClientTransport:
     return FallbackClientTransport(
         handler,
-        sockets=lambda way: _tcp_transport(charter, way),
-        calls=lambda way: _actor_transport(charter, way),
+        sockets=lambda way: _tcp_transport(cluster_spec, way),
+        calls=lambda way: _actor_transport(cluster_spec, way),
         takes_connections=_accepts_connections,
     )
 
 
-def _actor_transport(charter: ClusterSpec, handler: ClientHandler) -> ClientTransport:
+def _actor_transport(cluster_spec: ClusterSpec, handler: ClientHandler) -> ClientTransport:
     return ActorClientTransport(
-        _greeting(charter),
+        _greeting(cluster_spec),
         handler,
         MemberCodec(),
-        resolve=member_resolver(charter.name),
+        resolve=member_resolver(cluster_spec.name),
         random=random.Random(),
         group=GROUP,
-        settings=TransportSettings(max_frame_bytes=charter.settings.member.max_frame_bytes),
+        settings=TransportSettings(max_frame_bytes=cluster_spec.settings.member.max_frame_bytes),
     )
 
 
-def _greeting(charter: ClusterSpec) -> Greeting:
+def _greeting(cluster_spec: ClusterSpec) -> Greeting:
     return Greeting(
         versions=SUPPORTED_VERSIONS,
-        cluster=charter.uuid,
+        cluster=cluster_spec.uuid,
         id=0,
         nonce=0,
         incarnation=0,
@@ -352,14 +356,14 @@ def _greeting(charter: ClusterSpec) -> Greeting:
     )
 
 
-def _tcp_transport(charter: ClusterSpec, handler: ClientHandler) -> ClientTransport:
+def _tcp_transport(cluster_spec: ClusterSpec, handler: ClientHandler) -> ClientTransport:
     return TcpClientTransport(
-        _greeting(charter),
-        charter.secret,
+        _greeting(cluster_spec),
+        cluster_spec.secret,
         handler,
         MemberCodec(),
         random=random.Random(),
         group=GROUP,
-        settings=TransportSettings(max_frame_bytes=charter.settings.member.max_frame_bytes),
+        settings=TransportSettings(max_frame_bytes=cluster_spec.settings.member.max_frame_bytes),
         client_context=ray_tls_contexts().client,
     )

@@ -26,23 +26,23 @@ class Connection:
     """A client of a running cluster; `async with` closes it. `raycons.api` makes handles of it."""
 
     def __init__(
-        self, charter: ClusterSpec, client: AsyncClient, found: Mapping[PeerId, FoundMember]
+        self, cluster_spec: ClusterSpec, client: AsyncClient, found: Mapping[PeerId, FoundMember]
     ) -> None:
-        self.charter = charter
+        self.cluster_spec = cluster_spec
         self.client = client
         self.found = found  # the members that answered
 
     @classmethod
     async def open(
         cls,
-        charter: ClusterSpec,
+        cluster_spec: ClusterSpec,
         settings: ClientSettings | None,
         found: Mapping[PeerId, FoundMember] | None = None,
     ) -> Self:
         """`found` are the members that answered just now; None: look for them."""
         if found is None:
-            found = await find_live_members(charter, REST_S)
-        return cls(charter, await open_client(charter, settings, found), found)
+            found = await find_live_members(cluster_spec, REST_S)
+        return cls(cluster_spec, await open_client(cluster_spec, settings, found), found)
 
     async def __aenter__(self) -> Self:
         return self
@@ -68,8 +68,8 @@ async def open_connection(
         if not found:
             advice = f"raycons.start({name!r}) creates it, or resumes it from its stores"
             raise await not_found_error(name, advice)
-        charter = cluster_spec_of(name, next(iter(found.values())).introduction)
-        return await Connection.open(charter, client, found)
+        cluster_spec = cluster_spec_of(name, next(iter(found.values())).introduction)
+        return await Connection.open(cluster_spec, client, found)
 
 
 async def _wait_for_any_member(name: str) -> dict[PeerId, FoundMember]:

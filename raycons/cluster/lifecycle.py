@@ -66,7 +66,7 @@ HALT_S = 30.0  # a supervisor finishes a change in progress first
 Configure = Callable[[Any, float], Awaitable[None]]  # gets the supervisor, and the seconds left
 
 
-class Stopping(NamedTuple):
+class StopHooks(NamedTuple):
     """What the features do during a stop; each gets the cluster's name."""
 
     before_supervisor: Callable[[str], Awaitable[None]]
@@ -162,14 +162,14 @@ async def _start_and_open(
         if machines > 1:
             await wait_for_machines(name, settings, machines, timeout_s)
         supervisor = await call_in_thread(_supervisor, check_name(name), supervisor_class)
-        charter = await _start(supervisor, settings, deadline - loop.time(), asked)
+        cluster_spec = await _start(supervisor, settings, deadline - loop.time(), asked)
         await configure(supervisor, deadline - loop.time())
         await _emit_warnings(supervisor)
         if settings.path is None and settings.storage == "disk" and "RAYCONS_HOME" in os.environ:
             await _warn_of_other_root(name, supervisor)
-        connection = await Connection.open(charter, client)
+        connection = await Connection.open(cluster_spec, client)
         try:
-            await warn_of_shared_hosts(connection.charter, connection.client)
+            await warn_of_shared_hosts(connection.cluster_spec, connection.client)
         except BaseException:
             connection.client.drop()
             raise
@@ -194,13 +194,13 @@ async def restore(
 
     supervisor = await supervisor_with_hosts(name, settings, supervisor_class, machines, timeout_s)
     try:
-        charter = await _await(supervisor.restore.remote(settings, timeout_s, seed))
+        cluster_spec = await _await(supervisor.restore.remote(settings, timeout_s, seed))
     except ray.exceptions.RayTaskError as error:
         raise unwrap_ray_error(error) from None
     except ray.exceptions.RayError as error:
         what = "the supervisor ended while it restored the cluster; restore it again"
         raise ClusterError(f"{what}: {error}") from error
-    return await Connection.open(charter, None)
+    return await Connection.open(cluster_spec, None)
 
 
 async def supervisor_with_hosts(
@@ -243,7 +243,7 @@ async def _start(
     more: tuple[Collection[str], ...] = (asked,)
     for left in reversed(range(CALLS)):
         try:
-            charter: ClusterSpec = await supervisor.start.remote(
+            cluster_spec: ClusterSpec = await supervisor.start.remote(
                 settings, deadline - clock(), *more
             )
         except TypeError:
@@ -261,7 +261,7 @@ async def _start(
             what = "the supervisor ended while it started the cluster"
             raise ClusterError(f"{what}: {error}") from error
         break
-    return charter
+    return cluster_spec
 
 
 async def has_method(supervisor: Any, method: str) -> bool:
@@ -334,7 +334,7 @@ def stop_without_ray(name: str, *, destroy: bool, path: str | None) -> bool:
 
 
 async def stop(
-    name: str, features: Stopping, *, destroy: bool, path: str | None, timeout_s: float
+    name: str, features: StopHooks, *, destroy: bool, path: str | None, timeout_s: float
 ) -> None:
     """End the cluster's actors once everything is on disk; with `destroy`, delete its stores.
 
@@ -348,21 +348,21 @@ async def stop(
         await _stop(name, features, destroy=destroy, path=path)
 
 
-async def _stop(name: str, features: Stopping, *, destroy: bool, path: str | None) -> None:
+async def _stop(name: str, features: StopHooks, *, destroy: bool, path: str | None) -> None:
     await call_in_thread(running_clusters)  # raises if Ray does not answer; then end nothing
     await features.before_supervisor(name)
     ran = await _stop_supervisor(name)
     await features.before_members(name)
-    fleet = await _responsive_members(name)
-    if fleet is not None:
+    actors = await _responsive_members(name)
+    if actors is not None:
         ran = True
-        path = path if path is not None else fleet.charter.settings.path
-        await fleet.refresh()
-        await fleet.close(fleet.ids)
+        path = path if path is not None else actors.cluster_spec.settings.path
+        await actors.refresh()
+        await actors.close(actors.ids)
     ran = await kill_members(name) or ran
-    if destroy or fleet is None:
+    if destroy or actors is None:
         for place in {path} if path is not None else await data_roots(name):
-            found = fleet is None and await _has_data_left(name, place)
+            found = actors is None and await _has_data_left(name, place)
             if destroy:
                 removed = await destroy_everywhere(name, place)
                 log.info("event=cluster-destroyed name=%s removed=%d", name, len(removed))

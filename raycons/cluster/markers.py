@@ -26,7 +26,7 @@ from raycons.errors import StoreError
 from raycons.store import directory
 from raycons.store.failures import store_error
 from raycons.store.host import make_directory, replace_file, sync_directory
-from raycons.store.privacy import restrict_directory
+from raycons.store.permissions import restrict_directory
 
 MARKER = "cluster.json"
 

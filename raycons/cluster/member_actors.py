@@ -83,8 +83,8 @@ class MemberActors:
     `cautions` are warnings for the user who started it.
     """
 
-    def __init__(self, charter: ClusterSpec, cautions: tuple[str, ...] = ()) -> None:
-        self.charter = charter
+    def __init__(self, cluster_spec: ClusterSpec, cautions: tuple[str, ...] = ()) -> None:
+        self.cluster_spec = cluster_spec
         self.cautions = cautions
         self._handles: dict[PeerId, Any] = {}
         self._joined = b""  # the connection to Ray with which the handles were found
@@ -97,7 +97,7 @@ class MemberActors:
     async def refresh(self) -> None:
         """Look up all of the cluster's actors by name."""
         self.forget_old_ray()
-        await self.look_up(await call_in_thread(running_members, self.charter.name))
+        await self.look_up(await call_in_thread(running_members, self.cluster_spec.name))
 
     def forget_old_ray(self) -> None:
         """Forget the actors if they belong to a Ray that this process has left."""
@@ -107,7 +107,7 @@ class MemberActors:
     async def look_up(self, ids: Iterable[PeerId]) -> None:
         """Look up the actors of these members, unless they are known."""
         unknown = [id for id in ids if id not in self._handles]
-        self.add(await find_members(self.charter.name, self.charter.uuid, unknown))
+        self.add(await find_members(self.cluster_spec.name, self.cluster_spec.uuid, unknown))
 
     def add(self, found: Mapping[PeerId, FoundMember]) -> None:
         """Add these actors."""
@@ -121,9 +121,9 @@ class MemberActors:
 
         Raises ClusterError if the actor does not start, or its name is still in use.
         """
-        actor = member_class(member_name(self.charter.name, id), node)
+        actor = member_class(member_name(self.cluster_spec.name, id), node)
         try:
-            handle = actor.remote(self.charter.member_spec(id, duty))
+            handle = actor.remote(self.cluster_spec.member_spec(id, duty))
         except ValueError as error:
             raise ClusterError(f"replica {id} still has an actor under its name") from error
         self._handles[id] = handle
@@ -205,10 +205,12 @@ class MemberActors:
 
         Returns the nodes that did not, with the reasons.
         """
-        settings = self.charter.settings
+        settings = self.cluster_spec.settings
         if settings.storage == "memory":
             return {}  # the cluster ends with its processes, and its name is free again
-        marker = ClusterMarker(name=self.charter.name, uuid=self.charter.uuid, path=settings.path)
+        marker = ClusterMarker(
+            name=self.cluster_spec.name, uuid=self.cluster_spec.uuid, path=settings.path
+        )
         return await write_markers(marker.with_hosts(hosts))
 
     async def send_addresses(self, addresses: dict[PeerId, Address]) -> None:
@@ -225,7 +227,9 @@ class MemberActors:
         try:
             await self._call(member.keep_gateways.remote(order), CLOSE_S, f"replica {id} failed")
         except ClusterError as error:
-            log.warning("event=gateways-not-kept cluster=%s error=%s", self.charter.name, error)
+            log.warning(
+                "event=gateways-not-kept cluster=%s error=%s", self.cluster_spec.name, error
+            )
             return False
         return True
 
@@ -290,7 +294,7 @@ class MemberActors:
         """Wait until Ray has released the names of ended actors. Raises ClusterError at a
         deadline.
         """
-        await wait_for_names_released(self.charter.name)
+        await wait_for_names_released(self.cluster_spec.name)
 
     async def _call(self, reference: Any, seconds: float, failure: str) -> Any:
         import ray
@@ -358,9 +362,9 @@ async def find_member_actors(name: str) -> MemberActors | None:
     found = await find_cluster(name)
     if not found:
         return None
-    fleet = MemberActors(cluster_spec_of(name, next(iter(found.values())).introduction))
-    fleet.add(found)
-    return fleet
+    actors = MemberActors(cluster_spec_of(name, next(iter(found.values())).introduction))
+    actors.add(found)
+    return actors
 
 
 async def find_cluster(name: str, rest_s: float = REPLY_TIMEOUT_S) -> dict[PeerId, FoundMember]:

@@ -127,7 +127,7 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def summarize(
-    charter: ClusterSpec,
+    cluster_spec: ClusterSpec,
     answers: Mapping[PeerId, Mapping[str, Any]],
     notes: tuple[str, ...],
     asked: PeerId = 0,
@@ -147,8 +147,8 @@ def summarize(
     new = {id for id in answers if id >= configuration.next_id}
     ids = sorted(configuration.ids | new)
     return ClusterStatus(
-        name=charter.name,
-        uuid=charter.cluster_uuid,
+        name=cluster_spec.name,
+        uuid=cluster_spec.cluster_uuid,
         leader=int(leader["id"]) if leader is not None and leader["role"] == "leader" else 0,
         term=int(newest["term"]) if newest is not None else 0,
         ballot=str(newest.get("ballot", "")) if newest is not None else "",
@@ -158,16 +158,16 @@ def summarize(
         tolerates=tolerated_in(configuration, serving),
         machines=machine_count(configuration),
         tolerates_machines=tolerated_machines(configuration, serving),
-        storage=charter.settings.storage,
-        protocol=charter.settings.protocol,
+        storage=cluster_spec.settings.storage,
+        protocol=cluster_spec.settings.protocol,
         quorums=str(configuration.shape),
-        transport=charter.settings.transport,
-        reads=charter.settings.reads,
+        transport=cluster_spec.settings.transport,
+        reads=cluster_spec.settings.reads,
         replicas=tuple(_replica(id, configuration, answers.get(id), commit) for id in ids),
         notes=notes,
         asked=asked,
         etcd=gateway_urls({id: answers[id] for id in configuration.ids if id in answers}),
-        fault_injection=charter.settings.fault_injection,
+        fault_injection=cluster_spec.settings.fault_injection,
         archive=_archive_status(answers),
     )
 

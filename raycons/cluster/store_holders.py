@@ -31,7 +31,7 @@ from raycons.errors import BadArgument, ClusterHeld, StoreError
 from raycons.member.runtime.raylet import RAYLET_PID, is_raylet, raylet_of
 from raycons.store.directory import LOCK, default_root, find, replica_path
 from raycons.store.host import make_directory
-from raycons.store.privacy import FILE
+from raycons.store.permissions import FILE
 from raycons.system import processes
 
 END_S = 5.0  # for an orphan to end after it was killed

@@ -3,18 +3,18 @@
 transaction    what users call: `raycons.transaction` and `raycons.aio.transaction`
 participants   the contract of a database that takes part
 postgres       PostgreSQL as a participant
-part           the user's transaction in a PostgreSQL database
-givens         what users pass for a database: connections of drivers, SQLAlchemy and Django
+branch         the user's transaction in a PostgreSQL database
+adapters       what users pass for a database: connections of drivers, SQLAlchemy and Django
 sessions       checks the users' connections, and finds out where they lead to
 drivers        runs commands over them
-together       waits for several databases at the same time
+gathering      waits for several databases at the same time
 conflicts      the errors after which a transaction can run again
 other_clusters the key-value store of another cluster as a participant
 keyvalue       the deciding cluster's own store, which takes part in the entry that decides
 commit         carries out what the pure coordinator requests (`consensus.commitment`)
 registration   announces a process as a coordinator
-introductions  stores how to reach a database, once the resolver has reached it that way
-lockouts       the databases that the resolver no longer reaches
+registry       stores how to reach a database, once the resolver has reached it that way
+unreachable    the databases that the resolver no longer reaches
 passwords      passwords that change: `WithPassword`
 records        what the cluster stores about transactions
 resolver       finishes what lost coordinators have left

@@ -24,6 +24,7 @@ from raycons.consensus.commitment.coordinator import (
     Vote,
 )
 from raycons.consensus.commitment.names import Name, TransactionId
+from raycons.databases.gathering import gather
 from raycons.databases.participants import (
     RETRY_S,
     Away,
@@ -32,7 +33,6 @@ from raycons.databases.participants import (
     retry_until_answered,
 )
 from raycons.databases.registration import CoordinatorRegistration
-from raycons.databases.together import gather
 from raycons.kv.transactions import Condition, Step
 
 log = logging.getLogger(__name__)

@@ -11,7 +11,7 @@ import msgspec
 
 from raycons.api.blocking import Cluster
 from raycons.autostart import NAMESPACE, ray_name
-from raycons.client.claims.coordinator import LeaseOwner
+from raycons.client.claims.lease_manager import LeaseOwner
 from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import began_at, coordinator_of

@@ -16,7 +16,7 @@ import psycopg
 from raycons.consensus.commitment.recovery import Prepared
 from raycons.databases.conninfo import database_address, without_new_options
 from raycons.databases.participants import Away, Participant
-from raycons.databases.reaching import RecoveryConnection, Row
+from raycons.databases.recovery_connection import RecoveryConnection, Row
 
 # Only the role that prepared a transaction may finish it; "" is the role of this connection.
 LIST = """
@@ -33,7 +33,8 @@ class Postgres(Participant):
     commits_alone = True
 
     def __init__(self, conninfo: str, identity: str = "", password: bytes = b"") -> None:
-        """`conninfo` reaches the database `identity` (see `reaching.DATABASE_ID`) from anywhere.
+        """`conninfo` reaches the database `identity` (see `recovery_connection.DATABASE_ID`) from
+        anywhere.
 
         `password` is `WithPassword.pickled`, if the user has given one.
         """

@@ -9,7 +9,7 @@ raycons/transactions/coordinators/ID   a process that coordinates; deleted soon 
 raycons/transactions/databases/ADDRESS how to reach a database: a pickled participant
 raycons/transactions/precedence/ADDRESS
                                        the `precedence` of that participant; absent means ""
-raycons/transactions/unreached/ADDRESS why the resolver does not reach a database (`lockouts`)
+raycons/transactions/unreached/ADDRESS why the resolver does not reach a database (`unreachable`)
 raycons/transactions/marks             the store's revisions at past times, which show how old a
                                        decision is
 raycons/transactions/forgotten         the last transaction whose decision was deleted
@@ -25,7 +25,7 @@ from urllib.parse import quote, unquote
 
 import msgspec
 
-from raycons.client.claims.coordinator import LeaseOwner
+from raycons.client.claims.lease_manager import LeaseOwner
 from raycons.client.shell import AsyncClient
 from raycons.client.syncing import archived
 from raycons.consensus.commitment.coordinator import Outcome

@@ -14,9 +14,9 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.names import CoordinatorId, TransactionId, new_transaction
-from raycons.databases.introductions import DatabaseRegistry, ReachabilityCheck
 from raycons.databases.participants import Participant
 from raycons.databases.records import TransactionRecords
+from raycons.databases.registry import DatabaseRegistry, ReachabilityCheck
 from raycons.errors import RayconsError
 from raycons.locks.lease import AsyncLease
 

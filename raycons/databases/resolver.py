@@ -30,10 +30,10 @@ from raycons.consensus.commitment.recovery import (
     Step,
     Survey,
 )
-from raycons.databases.introductions import ReachabilityCheck
-from raycons.databases.lockouts import UnreachableDatabases
 from raycons.databases.participants import Participant, retry_until_answered
 from raycons.databases.records import COORDINATORS, MARK_EVERY_S, TransactionRecords, participant_of
+from raycons.databases.registry import ReachabilityCheck
+from raycons.databases.unreachable import UnreachableDatabases
 from raycons.errors import ClusterError, RayconsError, Unavailable
 from raycons.forks import without_ray
 

@@ -13,13 +13,13 @@ from weakref import WeakKeyDictionary, WeakSet
 import psycopg
 from psycopg import pq
 
+from raycons.databases.branch import CONNECTED_AT, LIFE, TIMELINE, DatabaseIdentity, PostgresBranch
 from raycons.databases.conninfo import Connection, conninfo_of
 from raycons.databases.drivers import run
+from raycons.databases.gathering import gather
 from raycons.databases.libpq import ConnectionLost
-from raycons.databases.part import CONNECTED_AT, LIFE, TIMELINE, DatabaseIdentity, PostgresBranch
 from raycons.databases.participants import Away
-from raycons.databases.reaching import DATABASE_ID
-from raycons.databases.together import gather
+from raycons.databases.recovery_connection import DATABASE_ID
 from raycons.errors import BadArgument, Unavailable
 
 XID = "raycons"  # for tpc_begin(), after which psycopg refuses the user's commit() and rollback()

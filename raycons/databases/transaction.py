@@ -28,10 +28,7 @@ from raycons.api.handle import AsyncCluster
 from raycons.client.shell import AsyncClient
 from raycons.cluster.settings import check_seconds
 from raycons.consensus.commitment.names import check_participant
-from raycons.databases.commit import TwoPhaseCommit
-from raycons.databases.conflicts import conflict_of
-from raycons.databases.conninfo import note_source, with_password
-from raycons.databases.givens import (
+from raycons.databases.adapters import (
     SUPPORTED_ASYNC,
     ConnectionAdapter,
     driver_connection,
@@ -40,6 +37,9 @@ from raycons.databases.givens import (
     reject_sqlalchemy_url,
     unsupported_connection_error,
 )
+from raycons.databases.commit import TwoPhaseCommit
+from raycons.databases.conflicts import conflict_of
+from raycons.databases.conninfo import note_source, with_password
 from raycons.databases.keyvalue import AsyncKeyValue, KeyValue
 from raycons.databases.other_clusters import OtherCluster
 from raycons.databases.participants import Participant

@@ -14,7 +14,7 @@ class AcceptorActor:
     def __init__(self, spec: SynodSpec, id: int) -> None:
         from raycons.decree.acceptor import AcceptorProcess
         from raycons.member.monitoring.logs import log_to_file
-        from raycons.store.privacy import restrict_new_files
+        from raycons.store.permissions import restrict_new_files
 
         log_to_file(spec.actor(f"a{id}"))
         restrict_new_files()

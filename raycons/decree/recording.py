@@ -18,7 +18,7 @@ import msgspec
 
 from raycons.charts.events import Event, Kind
 from raycons.member.clock import time_of_day
-from raycons.store import privacy
+from raycons.store import permissions
 
 DIRECTORY = "recordings"
 MAX_BYTES = 16 * 2**20  # for each process, about 100,000 events; later ones are not recorded
@@ -40,10 +40,10 @@ class Recording:
         self._file = -1
         self._left_bytes = MAX_BYTES
         with contextlib.suppress(OSError):
-            (directory / DIRECTORY).mkdir(privacy.DIRECTORY, parents=True, exist_ok=True)
+            (directory / DIRECTORY).mkdir(permissions.DIRECTORY, parents=True, exist_ok=True)
             path = directory / DIRECTORY / f"{actor}-{self._process}"
             self._file = os.open(
-                path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, privacy.FILE
+                path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, permissions.FILE
             )
         self.write(Kind.RESTARTED)
 

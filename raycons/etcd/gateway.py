@@ -18,6 +18,7 @@ from raycons.errors import BadArgument, RayconsError
 from raycons.etcd import statuses
 from raycons.etcd.calls import GatewayTasks, RequestStream, abort, parse_message
 from raycons.etcd.health import HEALTH_ROUTES
+from raycons.etcd.http_endpoints import HttpEndpoints
 from raycons.etcd.hub import WatchHub
 from raycons.etcd.identity import GatewayIdentity
 from raycons.etcd.kv import KvService
@@ -25,7 +26,6 @@ from raycons.etcd.leases import LeaseService
 from raycons.etcd.locks import LockService
 from raycons.etcd.maintenance import MaintenanceService
 from raycons.etcd.monitor import LeaderMonitor
-from raycons.etcd.pages import HttpEndpoints
 from raycons.etcd.schema import METHODS, Message
 from raycons.etcd.server.contract import Call, Code, RequestListener, Routes, StatusError
 from raycons.etcd.server.listening import Server, TlsFiles, listen

@@ -32,7 +32,7 @@ from raycons.etcd.events import (
     response_bodies,
     watch_events,
 )
-from raycons.etcd.spans import KeyRange, RangeIndex, covering_range
+from raycons.etcd.range_index import KeyRange, RangeIndex, covering_range
 from raycons.etcd.store import CompactedError, EtcdStore, new_watch_id
 from raycons.machines.kv.mvcc.history_details import Span, in_span
 
@@ -103,7 +103,7 @@ class WatchHub:
         self._late: dict[tuple[Span, WatchOptions, int, int], list[WatchResponseBody]] = {}
         self._asking = asyncio.Semaphore(_ASKING)
         self._hurried = False  # whether somebody waits for the end of this round
-        self._asker = 0  # of the question that waits for news
+        self._poller = 0  # of the question that waits for news
         self._round_ended = asyncio.Event()
 
     # --- watchers ---------------------------------------------------------------------------------
@@ -272,8 +272,8 @@ class WatchHub:
 
     def _request_progress(self, ended: asyncio.Event) -> None:
         if not ended.is_set():
-            if self._asker:
-                self._store.request_progress(self._asker)
+            if self._poller:
+                self._store.request_progress(self._poller)
             asyncio.get_running_loop().call_later(_PROGRESS_RETRY_S, self._request_progress, ended)
 
     def _end_round(self) -> None:
@@ -298,11 +298,11 @@ class WatchHub:
             self._stop()
 
     async def _next_changes(self) -> tuple[list[WatchEvent], int]:
-        self._asker = new_watch_id()
+        self._poller = new_watch_id()
         events, reached, _ = await self._store.events(
-            self._hull, self.revision, waits=not self._hurried, follows=True, asker=self._asker
+            self._hull, self.revision, waits=not self._hurried, follows=True, poller=self._poller
         )
-        self._asker = 0
+        self._poller = 0
         return watch_events(events), max(reached, self.revision)
 
     async def _distribute(self, notices: list[WatchEvent], reached: int) -> None:

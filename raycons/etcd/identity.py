@@ -8,7 +8,7 @@ import hashlib
 
 from raycons.client.shell import AsyncClient
 from raycons.errors import Unavailable
-from raycons.etcd.plain import varint
+from raycons.etcd.fast_path import varint
 from raycons.etcd.schema import message_class
 from raycons.etcd.settings import EtcdSettings
 from raycons.transport.contract import PeerId

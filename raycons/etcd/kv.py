@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from raycons.client.names import INTERNAL
 from raycons.etcd import statuses
 from raycons.etcd.calls import GatewayTasks, parse_message
+from raycons.etcd.fast_path import PutResponder, RangeResponder, parse_simple_key, parse_simple_put
 from raycons.etcd.identity import GatewayIdentity
-from raycons.etcd.plain import PutResponder, RangeResponder, parse_simple_key, parse_simple_put
 from raycons.etcd.ranges import fill_range, query_for
 from raycons.etcd.results import TxnResponseBuilder
 from raycons.etcd.schema import Message, message_class

@@ -67,8 +67,8 @@ class TxnResponseBuilder:
                 for pair in found.pairs:
                     fill_pair(response.prev_kvs.add(), pair)
                 response.deleted += len(found.pairs)
-            elif done.erasure is not None:
-                response.deleted += await self._store.deleted_count(done.erasure)
+            elif done.deletion is not None:
+                response.deleted += await self._store.deleted_count(done.deletion)
             else:
                 response.deleted += done.deleted
         return int(done.revision)

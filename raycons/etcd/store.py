@@ -105,10 +105,10 @@ class EtcdStore:
 
         return await first_completed(self.wait_for_revision(), without_leader())
 
-    async def deleted_count(self, erasure: int) -> int:
+    async def deleted_count(self, deletion: int) -> int:
         """How many keys a long deletion has deleted."""
         counted = await with_deleted_counts(
-            self.client, DeleteDeferred(0, erasure), boottime() + _COUNTING_S
+            self.client, DeleteDeferred(0, deletion), boottime() + _COUNTING_S
         )
         return int(counted.deleted)
 
@@ -207,22 +207,22 @@ class EtcdStore:
     # --- changes ----------------------------------------------------------------------------------
 
     async def events(
-        self, span: Span, after: int, *, waits: bool, follows: bool = False, asker: int = 0
+        self, span: Span, after: int, *, waits: bool, follows: bool = False, poller: int = 0
     ) -> tuple[list[EtcdEvent], int, bool]:
         """The next changes, the revision up to which they are all, and whether there are more.
 
         It asks until a leader answers; see `GetEvents` for the flags. Raises CompactedError.
         """
-        feed, asker = WatchFeed(*span, after), asker or new_watch_id()
+        feed, poller = WatchFeed(*span, after), poller or new_watch_id()
         while True:
             question = GetEvents(
-                **asdict(feed.next_request), waits=waits, follows=follows, asker=asker
+                **asdict(feed.next_request), waits=waits, follows=follows, poller=poller
             )
             try:
                 reply = await self._outcome(self.client.begin_question(question, QUESTION_S))
             except asyncio.CancelledError:
                 if waits:
-                    self.request_progress(asker)  # or the leader keeps the question
+                    self.request_progress(poller)  # or the leader keeps the question
                 raise
             except (errors.NotApplied, errors.OutcomeUnknown):
                 if self.client.closed:
@@ -240,10 +240,10 @@ class EtcdStore:
                     events.sort(key=lambda event: (event.revision, event.place))
                 return events, reply.revision, reply.more
 
-    def request_progress(self, asker: int) -> None:
-        """Let the leader answer the `events` of this asker now; this may get lost."""
+    def request_progress(self, poller: int) -> None:
+        """Let the leader answer the `events` of this poller now; this may get lost."""
         with contextlib.suppress(errors.RayconsError):
-            done = self.client.begin_question(RequestProgress(asker), _HURRY_S).done
+            done = self.client.begin_question(RequestProgress(poller), _HURRY_S).done
             done.add_done_callback(asyncio.Future.exception)
 
     async def _outcome(self, pending: PendingOperation) -> Any:

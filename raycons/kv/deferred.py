@@ -56,8 +56,8 @@ async def with_deleted_counts(client: AsyncClient, done: Any, deadline: float) -
         OutcomeUnknown: they are not known at `deadline`.
     """
     match done:
-        case DeleteDeferred(revision, erasure):
-            return DeleteDone(revision, await _deleted_count(client, erasure, deadline))
+        case DeleteDeferred(revision, deletion):
+            return DeleteDone(revision, await _deleted_count(client, deletion, deadline))
         case TxnDone(_, _, results) if any(
             isinstance(result, DeleteDeferred) for result in results
         ):
@@ -67,12 +67,12 @@ async def with_deleted_counts(client: AsyncClient, done: Any, deadline: float) -
             return done
 
 
-async def _deleted_count(client: AsyncClient, erasure: int, deadline: float) -> int:
+async def _deleted_count(client: AsyncClient, deletion: int, deadline: float) -> int:
     known, idle = -1, 0
     while idle < _IDLE_ANSWERS:
         try:
             left_s = max(deadline - boottime(), _MIN_S)
-            counted = await client.ask(GetDeletedCount(erasure), min(left_s, QUESTION_S))
+            counted = await client.ask(GetDeletedCount(deletion), min(left_s, QUESTION_S))
         except NotApplied as error:
             is_lasting = not is_transient(error) or isinstance(error, Unreachable)
             if is_lasting or not boottime() < deadline < inf:

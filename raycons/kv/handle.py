@@ -20,7 +20,7 @@ from typing import Any, Generic, Literal, TypeVar, overload
 from raycons.client.not_picklable import BY_NAME, HandleOrigin, NotPicklable, not_picklable_error
 from raycons.client.requests import outcome
 from raycons.client.requests.follower_reads import StalenessBound
-from raycons.client.requests.recipients import range_result
+from raycons.client.requests.receivers import range_result
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, OutcomeUnknown, Unsupported
 from raycons.kv.builder import OperationBuilder, check_whole_number, read_level, timeout_seconds

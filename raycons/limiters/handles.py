@@ -3,11 +3,12 @@
     with cluster.limiter("llm", 100, per=1.0):      # among all processes of the Ray cluster
         ask_the_model()
 
-The cluster lends permits to processes (`machines.kv.quotas`), and each takes them from its stock
-(`client.limits`). A limiter itself has no state, so it can be made for each call, and pickled.
+The cluster lends permits to processes (`machines.kv.rate_limits`), and each takes them from its
+pool (`client.limits`). A limiter itself has no state, so it can be made for each call, and pickled.
 """
 
-# ruff: noqa: ASYNC109, D102 - these timeouts leave a defined state; `inherit_docstrings` has docstrings
+# ruff: noqa: ASYNC109, D102 - these timeouts leave a defined state; `inherit_docstrings` has
+# docstrings
 
 from __future__ import annotations
 
@@ -22,7 +23,7 @@ from raycons.errors import BadArgument, NotApplied, Unsupported
 from raycons.kv.builder import check_whole_number, timeout_seconds
 from raycons.legible import brief
 from raycons.limiters.loans import PermitPools, PermitRequest, RateLimitSpec
-from raycons.limiters.stock import PermitReceipt
+from raycons.limiters.permit_pool import PermitReceipt
 from raycons.machines.kv.rate_limits.messages import MAX_PERMITS, MAX_WINDOW_US, RateRule
 from raycons.numeric import real_number
 
@@ -86,10 +87,10 @@ class AsyncLimiter(_Limiter):
         They count from the moment at which this returns, and are not given back; see `reserve`.
 
         Returns False if they are not free and `blocking` is False, or after `timeout` seconds (0:
-        the same as `blocking` False). The caller then has neither permits nor a place in the line.
-        While the cluster does not answer, the caller waits; if `blocking` is False and there is no
-        `timeout`, this raises Unavailable after 10 s. Raises BadArgument if `n` exceeds a limit or
-        burst of the rate limit.
+        the same as `blocking` False). The caller then has neither permits nor a waiter group in the
+        line. While the cluster does not answer, the caller waits; if `blocking` is False and there
+        is no `timeout`, this raises Unavailable after 10 s. Raises BadArgument if `n` exceeds a
+        limit or burst of the rate limit.
         """
         return await self._take(self._check_arguments(n, blocking, timeout))
 

@@ -1,4 +1,4 @@
-"""Connects the pure stocks of permits (`limit_stock`) to an `AsyncClient`.
+"""Connects the pure pools of permits (`limit_stock`) to an `AsyncClient`.
 
 A call takes permits in its own thread, under a mutex: a detour through the client's loop would take
 longer than all the rest. The loop makes the draws, and wakes the calls that wait.
@@ -26,7 +26,7 @@ from raycons import errors
 from raycons.client.background import background
 from raycons.client.timers import ResettableTimer
 from raycons.endings import before_ray_ends, is_ending
-from raycons.limiters.stock import (
+from raycons.limiters.permit_pool import (
     POSTPONED_S,
     RETRY_S,
     SHORT_IDLE_S,
@@ -78,11 +78,11 @@ class PermitRequest:
 
 
 class _PoolState:
-    """A stock, and what the loop keeps for it."""
+    """A pool, and what the loop keeps for it."""
 
     def __init__(self, terms: RateLimitSpec, loop: asyncio.AbstractEventLoop, turn: _Turn) -> None:
         self.terms = terms
-        self.stock = PermitPool(*terms, random.SystemRandom().getrandbits(62))
+        self.pool = PermitPool(*terms, random.SystemRandom().getrandbits(62))
         self.turn = partial(turn, self)
         self.alarm = ResettableTimer(loop, self.turn)
         self.has_turn = False  # whether the loop is about to look at it
@@ -98,7 +98,7 @@ class PermitPools:
         self.inherited = False  # whether this is a forked child; the permits are the parent's
         self._client = client
         self._loop = asyncio.get_running_loop()
-        self._mutex = threading.Lock()  # for the accounts and their stocks
+        self._mutex = threading.Lock()  # for the accounts and their pools
         self._accounts: dict[RateLimitSpec, _PoolState] = {}
         self._last_draws: set[BorrowPermits] = set()  # of removed accounts, until they are answered
         self._is_watched = False  # see `_watch_loop`
@@ -117,7 +117,7 @@ class PermitPools:
         return limits
 
     async def _end_with_client(self, lost: errors.ClusterLost | None) -> None:
-        """End the calls, and give back the stocks, for `RETURN_TIMEOUT_S` at most."""
+        """End the calls, and give back the pools, for `RETURN_TIMEOUT_S` at most."""
         await self.close(lost or errors.Closed("the handle was closed; no permit was taken"))
 
     # --- calls ------------------------------------------------------------------------------------
@@ -172,12 +172,12 @@ class PermitPools:
         self, terms: RateLimitSpec, receipt: PermitReceipt, permits: int, timeout: float | None
     ) -> None:
         """Add permits to those of a call, or remove some; raises the same as any write."""
-        asked = CorrectUsage(*terms, permits, receipt.taker, receipt.used, receipt.lent_us)
+        asked = CorrectUsage(*terms, permits, receipt.borrower, receipt.used, receipt.lent_us)
         timeout = left_s = self._client.settings.timeout_s if timeout is None else timeout
         deadline, pause_s = boottime() + timeout, POSTPONED_S
         while True:
             if permits < 0:
-                self._update(terms, lambda stock: stock.request_report(receipt))
+                self._update(terms, lambda pool: pool.request_report(receipt))
             if not isinstance(await self._client.submit(asked, left_s), BorrowPostponed):
                 break
             await asyncio.sleep(pause_s)
@@ -187,15 +187,15 @@ class PermitPools:
                     f"the cluster did not accept the correction within {timeout:g} s; nothing was"
                     " changed"
                 )
-        self._update(terms, lambda stock: stock.corrected(permits))
+        self._update(terms, lambda pool: pool.corrected(permits))
 
     def _update(self, terms: RateLimitSpec, change: Callable[[PermitPool], None]) -> None:
-        """Change a stock, if there is one, and draw at once if that is due; on the loop."""
+        """Change a pool, if there is one, and draw at once if that is due; on the loop."""
         with self._mutex:
             account = self._accounts.get(terms)
             if account is None:
                 return
-            change(account.stock)
+            change(account.pool)
         self._process(account)
 
     def _try_take(self, terms: RateLimitSpec, request: PermitRequest) -> bool | None:
@@ -204,16 +204,16 @@ class PermitPools:
             account = self._accounts.get(terms)
             if account is None:
                 return None
-            stock, now = account.stock, boottime()
-            if not stock.take(request.permits, now):
+            pool, now = account.pool, boottime()
+            if not pool.take(request.permits, now):
                 return (
                     False
-                    if not request.waits and stock.is_known_exhausted(request.permits, now)
+                    if not request.waits and pool.is_known_exhausted(request.permits, now)
                     else None
                 )
             if request.receipt is not None:
-                stock.fill_receipt(request.receipt)
-            if stock.is_low:
+                pool.fill_receipt(request.receipt)
+            if pool.is_low:
                 self._schedule(account)
             return True
 
@@ -222,7 +222,7 @@ class PermitPools:
             account = self._accounts.get(terms)
             if account is None:
                 account = self._accounts[terms] = _PoolState(terms, self._loop, self._process)
-            account.stock.enqueue(call)
+            account.pool.enqueue(call)
             self._schedule(account)
             return account
 
@@ -235,17 +235,17 @@ class PermitPools:
                 raise type(call.refusal)(*call.refusal.args)  # not one that other calls raise, too
             if call.refusal:
                 return False
-            if not account.stock.claim(call, boottime()):
+            if not account.pool.claim(call, boottime()):
                 return None
             if receipt is not None:
-                account.stock.fill_receipt(receipt)
+                account.pool.fill_receipt(receipt)
             return True
 
     def _dequeue(self, terms: RateLimitSpec, call: PermitWaiter) -> None:
         with self._mutex:
             account = self._accounts.get(terms)
             if account is not None:
-                account.stock.dequeue(call)
+                account.pool.dequeue(call)
                 self._schedule(account)
 
     def _schedule(self, account: _PoolState) -> None:
@@ -259,23 +259,23 @@ class PermitPools:
     # --- on the loop ------------------------------------------------------------------------------
 
     def _process(self, account: _PoolState) -> None:
-        """Wake the calls that the stock can serve, and draw if that is due."""
-        stock, asked = account.stock, None
+        """Wake the calls that the pool can serve, and draw if that is due."""
+        pool, asked = account.pool, None
         with self._mutex:
             account.has_turn = False
             if self._accounts.get(account.terms) is not account:
                 return
             now = boottime()
-            if stock.unused_at <= now:
+            if pool.unused_at <= now:
                 del self._accounts[account.terms]
                 account.alarm.cancel()
                 return
             self._watch_loop()
-            if stock.due_at(now) <= now:
-                asked = stock.next_borrow(now)
-            for call in stock.ready_waiters(now):
+            if pool.due_at(now) <= now:
+                asked = pool.next_borrow(now)
+            for call in pool.ready_waiters(now):
                 call.wake()
-            next_at = min(stock.due_at(now), stock.unused_at)
+            next_at = min(pool.due_at(now), pool.unused_at)
         if next_at < account.alarm.due:
             account.alarm.set(next_at)
         if asked is not None:
@@ -285,16 +285,14 @@ class PermitPools:
         self, account: _PoolState, asked: BorrowPermits, done: asyncio.Future[Any]
     ) -> None:
         with self._mutex:
-            for call in account.stock.answered(
-                asked, done.exception() or done.result(), boottime()
-            ):
+            for call in account.pool.answered(asked, done.exception() or done.result(), boottime()):
                 call.wake()
         self._process(account)
 
     # --- giving back ------------------------------------------------------------------------------
 
     def return_unused(self) -> concurrent.futures.Future[None] | None:
-        """Give back the stocks for which no call waits, from another thread than the loop's."""
+        """Give back the pools for which no call waits, from another thread than the loop's."""
         if self._loop.is_running():
             return asyncio.run_coroutine_threadsafe(self.close(None), self._loop)
         if self._is_watched:
@@ -302,20 +300,20 @@ class PermitPools:
         return None
 
     async def close(self, error: Exception | None) -> None:
-        """Give back all stocks. Without an `error` for them, calls that wait keep theirs."""
+        """Give back all pools. Without an `error` for them, calls that wait keep theirs."""
         with self._mutex:
             for account in [*self._accounts.values()]:
-                if error is not None or not account.stock.has_calls:
+                if error is not None or not account.pool.has_calls:
                     account.alarm.cancel()
                     self._close(account)
-                    for call in [] if error is None else account.stock.fail(error):
+                    for call in [] if error is None else account.pool.fail(error):
                         call.wake()
         await self._send_final_returns(self._client)
 
     def _close(self, account: _PoolState) -> None:
         """Remove an account; call this under the mutex."""
         del self._accounts[account.terms]
-        asked = account.stock.final_return(boottime())
+        asked = account.pool.final_return(boottime())
         if asked is not None:
             self._last_draws.add(asked)
 
@@ -358,11 +356,11 @@ class PermitPools:
         return [
             each
             for each in self._accounts.values()
-            if each.stock.has_unused and (is_over or not each.stock.has_calls)
+            if each.pool.has_unused and (is_over or not each.pool.has_calls)
         ]
 
     async def _close_without_loop(self) -> None:
-        """If the client's loop has stopped, give back its stocks through another client."""
+        """If the client's loop has stopped, give back its pools through another client."""
         with self._mutex:
             if self._loop.is_running():
                 return

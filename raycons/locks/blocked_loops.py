@@ -12,7 +12,7 @@ import warnings
 import weakref
 from typing import Any
 
-from raycons.client.claims.wanted import ClaimRequest
+from raycons.client.claims.claim_request import ClaimRequest
 
 
 class _HoldingTasks(threading.local):

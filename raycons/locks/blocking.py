@@ -20,7 +20,7 @@ from typing import Any, Generic, NamedTuple, Self, TypeVar
 from raycons import errors
 from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.claims.acquiring import OnLost
-from raycons.client.claims.wanted import ClaimRequest
+from raycons.client.claims.claim_request import ClaimRequest
 from raycons.client.forwarding import forward
 from raycons.client.interrupts import Acquisition, PreparedRelease, starts_uninterrupted
 from raycons.client.not_picklable import NotPicklable
@@ -139,7 +139,7 @@ class Lock(_LeaseBacked[AsyncLock]):
         kind = self._kind
         super().__init__(
             client,
-            lambda client, lose: kind(client.coordinator.presence, name, wants, lose),
+            lambda client, lose: kind(client.coordinator.claim_session, name, wants, lose),
             on_lost,
         )
         self.name = name

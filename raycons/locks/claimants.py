@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raycons.client.claims.coordinator import owner_of
+from raycons.client.claims.lease_manager import owner_of
 from raycons.client.names import decode_name
 from raycons.machines.kv.coordination import ClaimRow as Told
 from raycons.machines.kv.coordination import ClaimsListed

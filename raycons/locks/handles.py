@@ -5,7 +5,7 @@
         upload(new, token=lock.token)               # a fencing token for other stores
 
 Each of them is a claim on a name (`machines.kv.coordination`) under the lease of this client
-(`client.presence`). A client that is silent for longer than the lease's time to live loses its
+(`client.claim_session`). A client that is silent for longer than the lease's time to live loses its
 locks, even if it does not notice. The cluster then refuses its writes with `holding=`. A store
 outside raycons is safe only if it refuses tokens lower than the highest that it has seen.
 """
@@ -22,9 +22,9 @@ from typing import Any, Self
 from raycons import errors
 from raycons.client.claims import acquiring
 from raycons.client.claims.acquiring import REPLY_TIMEOUT_S, OnLost
+from raycons.client.claims.claim_request import ClaimRequest
+from raycons.client.claims.claim_session import ClaimHandle, ClaimSession
 from raycons.client.claims.leases import RETRY_S, is_transient
-from raycons.client.claims.presence import ClaimHandle, ClaimSession
-from raycons.client.claims.wanted import ClaimRequest
 from raycons.client.names import name_bytes
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.requests import outcome
@@ -49,12 +49,16 @@ class AsyncLock(NotPicklable, LoopBound):
     holder: object = None  # the handle, which would close the client if nothing referred to it
 
     def __init__(
-        self, presence: ClaimSession, name: str, wanted: ClaimRequest, on_lost: OnLost | None = None
+        self,
+        claim_session: ClaimSession,
+        name: str,
+        wanted: ClaimRequest,
+        on_lost: OnLost | None = None,
     ) -> None:
         super().__init__()
         self.name = name
         self.lost = asyncio.Event()
-        self._presence = presence
+        self._claim_session = claim_session
         self._wanted = wanted
         self._on_lost = on_lost
         self._held: list[ClaimHandle] = []  # a semaphore can have several
@@ -77,7 +81,7 @@ class AsyncLock(NotPicklable, LoopBound):
     @property
     def claim(self) -> HeldClaim:
         """The claim that `holding=` sends with a write; raises LockLost, or NotHeld."""
-        return HeldClaim(self._last().claim, self.name, self._presence.cluster)
+        return HeldClaim(self._last().claim, self.name, self._claim_session.cluster)
 
     async def acquire(self, *, blocking: bool = True, timeout: float | None = None) -> bool:
         """Acquire the lock, or wait for it; first come, first served.
@@ -106,7 +110,7 @@ class AsyncLock(NotPicklable, LoopBound):
                 self._handle_loss(holder, reason)
 
         holder.lost = lose
-        if not await acquiring.acquire(self._presence, holder, self.name, timeout):
+        if not await acquiring.acquire(self._claim_session, holder, self.name, timeout):
             return None
         self.lost.clear()
         self._last_lost = None
@@ -148,7 +152,7 @@ class AsyncLock(NotPicklable, LoopBound):
 
     async def _claim_again(self, lost: ClaimHandle) -> None:
         # If it was given up, it could not be resumed before.
-        is_held = not lost.given_up and await acquiring.resume(self._presence, lost)
+        is_held = not lost.given_up and await acquiring.resume(self._claim_session, lost)
         if self._last_lost is lost:
             self._last_lost = None
         if not is_held:
@@ -161,7 +165,7 @@ class AsyncLock(NotPicklable, LoopBound):
         self.check_loop()
         self._held.remove(holder)
         await self._await_release(
-            asyncio.ensure_future(acquiring.release(self._presence, holder)), timeout
+            asyncio.ensure_future(acquiring.release(self._claim_session, holder)), timeout
         )
 
     async def _await_release(self, ending: asyncio.Future[Any], timeout: float | None) -> None:
@@ -186,7 +190,7 @@ class AsyncLock(NotPicklable, LoopBound):
         except errors.LockLost as error:
             return error
         self._held.remove(lost)
-        return await acquiring.release(self._presence, lost)
+        return await acquiring.release(self._claim_session, lost)
 
     async def locked(self, *, timeout: float = REPLY_TIMEOUT_S) -> bool:
         """Whether any program holds it now; raises the same as `claimants`."""
@@ -221,7 +225,7 @@ class AsyncLock(NotPicklable, LoopBound):
             if not answer.done():
                 answer.set_result(result)
 
-        self._presence.ask(ListClaims(self._wanted.name), tell)
+        self._claim_session.ask(ListClaims(self._wanted.name), tell)
         return answer
 
     async def enter(self, who: object) -> None:

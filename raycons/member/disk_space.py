@@ -24,7 +24,6 @@ import msgspec
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import State
-from raycons.machines.kv.additions import PushDeduplicated
 from raycons.machines.kv.commands import Append, CompareAndSwap, Put, Txn
 from raycons.machines.kv.coordination import (
     DeferredWrite,
@@ -34,8 +33,10 @@ from raycons.machines.kv.coordination import (
     PutAttached,
     WriteWithTtl,
 )
+from raycons.machines.kv.decoding import MALFORMED
 from raycons.machines.kv.deletion_size import deleted_bytes
 from raycons.machines.kv.etcd.messages import EtcdPut, EtcdTxn
+from raycons.machines.kv.format3 import PushDeduplicated
 from raycons.machines.kv.formats import AnyOperations
 from raycons.machines.kv.queues.messages import (
     Enqueue,
@@ -44,10 +45,9 @@ from raycons.machines.kv.queues.messages import (
     SetSchedule,
     Tick,
 )
-from raycons.machines.kv.reading import MALFORMED
 from raycons.machines.sessions import Execute, SessionCommand
 from raycons.member.protocol import DiskFull, RefusalCode, Submit
-from raycons.store.room import MIB
+from raycons.store.free_space import MIB
 
 HEARD_S = 3.0  # how long a notification is valid
 RECORD_BYTES = 4096  # the largest value of such a record

@@ -54,8 +54,8 @@ from raycons.consensus.contract import (
     WriteNumber,
 )
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.machines.bystander import NullMachine
 from raycons.machines.contract import VERSION, Machine, State
+from raycons.machines.null_machine import NullMachine
 from raycons.member.contract import Addresses
 from raycons.member.monitoring.report import RoleChange, RoleHistory, replica_status
 from raycons.member.ports import EnginePorts
@@ -112,16 +112,16 @@ class Engine:
         self.identity = read_identity(store, group)
         protocol = PROTOCOLS[self.identity.protocol]
         self._peer_messages = protocol.messages
-        self._ledger = protocol.ledger(store, group, member)
-        _, configuration = self._ledger.start.configurations[-1]
+        self._storage = protocol.storage(store, group, member)
+        _, configuration = self._storage.start.configurations[-1]
         if configuration.version > version:
             raise OutdatedRelease(configuration.version, version)
-        self.state = self._ledger.state
+        self.state = self._storage.state
         duty = self.identity.duty
         self._machine = make_machine(self.state) if duty.applies else NullMachine()
         self._machine.load()
         self.replica = protocol.replica(
-            self.identity.id, self._ledger.start, raft, random, now, version
+            self.identity.id, self._storage.start, raft, random, now, version
         )
 
         make_service: Callable[..., ClientService] = ClientService
@@ -159,7 +159,7 @@ class Engine:
         self._watches = self._service.watches
         self._bounded = self._service.bounded
         self._applier = Applier(
-            self._ledger,
+            self._storage,
             self._machine,
             self._requests,
             ports,
@@ -212,11 +212,11 @@ class Engine:
         while held and held[0].after <= number:
             send = held.popleft()
             self._ports.send(send.to, send.message)
-        ledger = self._ledger
-        needed_after = self._streams.needed_after(now) if ledger.log_is_long else 0
-        cut = ledger.durable(number, needed_after)
+        storage = self._storage
+        needed_after = self._streams.needed_after(now) if storage.log_is_long else 0
+        cut = storage.durable(number, needed_after)
         if cut is not None:
-            fields = {"through": cut, "log_bytes": self._ledger.log_bytes}
+            fields = {"through": cut, "log_bytes": self._storage.log_bytes}
             self._ports.event("log-compacted", fields)
         return self._has_work()
 
@@ -268,8 +268,8 @@ class Engine:
         """See GroupEngine."""
         for effect in self.replica.drain(now):
             _PERFORM[type(effect)](self, effect, now)
-        if self._ledger.staging and not self.replica.incoming:
-            self._ledger.unstage()
+        if self._storage.staging and not self.replica.incoming:
+            self._storage.unstage()
         applier, requests = self._applier, self._requests
         if applier.waiting and (
             self._disk_idle
@@ -301,7 +301,7 @@ class Engine:
 
     def set_disk_pressure(self, *, scarce: bool) -> None:
         """See GroupEngine: keep a shorter log."""
-        self._ledger.set_disk_pressure(scarce=scarce)
+        self._storage.set_disk_pressure(scarce=scarce)
 
     def shutdown(self) -> None:
         """See GroupEngine: write the state, so that a restart replays almost nothing."""
@@ -312,7 +312,7 @@ class Engine:
 
     def _persist(self, effect: Persist | PersistAccepted, now: float) -> None:
         self._ports.flush()
-        self._ledger.persist(effect)
+        self._storage.persist(effect)
         self._ports.sync(effect.number)
         self._persisted = effect.number
         self._disk_idle = False
@@ -369,7 +369,7 @@ class Engine:
 
     def _stage_chunk(self, effect: StageChunk, now: float) -> None:
         # Writing a piece takes a while, so let other processes on this core commit first.
-        self._ledger.stage(effect, self._ports.flush_and_yield)
+        self._storage.stage(effect, self._ports.flush_and_yield)
         self._streams.received(effect.sequence, len(effect.data))
         self._staged_bytes += len(effect.data)
         if self._staged_bytes >= UNSYNCED_BYTES:
@@ -377,7 +377,7 @@ class Engine:
             self._ports.sync(self._persisted)  # the same number again, for the staged data
 
     def _install_snapshot(self, effect: InstallSnapshot, now: float) -> None:
-        self._ledger.install(effect)
+        self._storage.install(effect)
         self._ports.sync(effect.number)
         self._persisted = effect.number
         self._applier.snapshot_installed()
@@ -398,7 +398,7 @@ class Engine:
                 if self.state.pending_chunks():
                     self._applier.flush_chunk(now)
             if not self.state.pending_chunks():
-                self._streams.open_views(self._ledger.snapshot_meta())
+                self._streams.open_views(self._storage.snapshot_meta())
         task = self._streams.continue_digest()
         if task is not None:
             status = self.status(now)
@@ -466,7 +466,7 @@ class Engine:
             **replica_status(self.replica, now),
             "applied": self.state.applied[0],
             "applied_in_store": self.state.applied_in_store[0],
-            "log_bytes": self._ledger.log_bytes,
+            "log_bytes": self._storage.log_bytes,
             "store_bytes": self._store.size_bytes(),
             "pending_commands": len(self._requests.commands),
             "pending_reads": len(self._requests.reads),

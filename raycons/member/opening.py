@@ -11,7 +11,7 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import Machine, State
 from raycons.machines.kv.settings import KeyValueSettings
 from raycons.member.caspaxos.engine import RegisterEngine
-from raycons.member.caspaxos.ledger import bootstrap as bootstrap_registers
+from raycons.member.caspaxos.register_storage import bootstrap as bootstrap_registers
 from raycons.member.contract import GroupEngine
 from raycons.member.engine import Engine
 from raycons.member.ports import EnginePorts

@@ -8,7 +8,7 @@ from __future__ import annotations
 import msgspec
 
 from raycons.consensus.configuration import Configuration
-from raycons.member.caspaxos.ledger import RegisterStorage
+from raycons.member.caspaxos.register_storage import RegisterStorage
 from raycons.member.protocol import GROUP
 from raycons.member.storage.layout import GroupKeys, read_identity, read_state_header
 from raycons.store.contract import Space, Store

@@ -275,7 +275,7 @@ class GetStatus(_Message, frozen=True):
 
     request: int
     digest: bool = False
-    behind: bytes | None = None  # list the registers after this key (`member.caspaxos.holdings`)
+    behind: bytes | None = None  # list the registers after this key (`member.caspaxos.listing`)
     copy: int = 0
     piece: int = 0
     history: bool = False  # whether the copy includes the history of the keys

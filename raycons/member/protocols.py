@@ -13,9 +13,9 @@ from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import ReplicaId
 from raycons.consensus.raft import messages as raft
 from raycons.consensus.raft.replica import RaftReplica
-from raycons.member.storage.ledger import ReplicaStorage
-from raycons.member.storage.raft_ledger import RaftStorage
-from raycons.member.storage.slot_ledger import MultiPaxosStorage
+from raycons.member.storage.paxos_storage import MultiPaxosStorage
+from raycons.member.storage.raft_storage import RaftStorage
+from raycons.member.storage.replica_storage import ReplicaStorage
 from raycons.store.contract import Store
 
 MakeReplica = Callable[[ReplicaId, Any, RaftSettings, Random, float, int], Replica]
@@ -26,7 +26,7 @@ class ProtocolParts(NamedTuple):
 
     messages: frozenset[type]  # the messages between replicas
     answers: frozenset[type]  # the answers of followers, after which `end_of_turn` may be needless
-    ledger: Callable[[Store, int, MemberSettings], ReplicaStorage]
+    storage: Callable[[Store, int, MemberSettings], ReplicaStorage]
     replica: MakeReplica
 
 

@@ -36,7 +36,7 @@ from raycons.member.storage.kernel_syncer import make_syncer
 from raycons.member.storage.peers import PeerTable
 from raycons.member.storage.syncer import Syncer
 from raycons.store.contract import Store
-from raycons.store.room import FreeSpace, SpaceLevel
+from raycons.store.free_space import FreeSpace, SpaceLevel
 from raycons.transport.contract import Address, ClientId, Greeting, MemberTransport, PeerId
 
 log = logging.getLogger(__name__)

@@ -4,9 +4,9 @@
     async with await queue.take() as item:     # back in the queue if this process dies or raises
         await work_on(item.value)
 
-Like a lock, an item is a claim under the lease of this client (`client.presence`). If a program
-dies after its work but before it has removed the item, the next program repeats the work. Writes
-with `holding=item` are refused once another program has had the item.
+Like a lock, an item is a claim under the lease of this client (`client.claim_session`). If a
+program dies after its work but before it has removed the item, the next program repeats the work.
+Writes with `holding=item` are refused once another program has had the item.
 
     handle     the queue                      builder    checks arguments, and builds operations
     items      items that were taken          taking     their claims

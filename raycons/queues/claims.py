@@ -10,10 +10,10 @@ from typing import Any, NamedTuple, Self
 
 from msgspec.structs import replace
 
-from raycons.client.claims.presence import ClaimHandle, ClaimRelease
-from raycons.machines.kv.additions import TakeAnother
+from raycons.client.claims.claim_session import ClaimHandle, ClaimRelease
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.coordination import CancelTake, ClaimState, Item, Release, Take
+from raycons.machines.kv.format3 import TakeAnother
 from raycons.machines.kv.formats import Coordination
 from raycons.machines.kv.queues.messages import (
     ClaimedMany,
@@ -26,7 +26,7 @@ from raycons.machines.kv.queues.messages import (
 )
 
 
-class ItemEnd(NamedTuple):
+class ItemDisposition(NamedTuple):
     """What becomes of an item when its claim is released."""
 
     ending: Disposition
@@ -36,9 +36,9 @@ class ItemEnd(NamedTuple):
 
 
 DONE, FAILED, DECLINED = (
-    ItemEnd(Disposition.DONE),
-    ItemEnd(Disposition.FAILED),
-    ItemEnd(Disposition.DECLINED),
+    ItemDisposition(Disposition.DONE),
+    ItemDisposition(Disposition.FAILED),
+    ItemDisposition(Disposition.DECLINED),
 )
 
 
@@ -113,7 +113,7 @@ class ItemClaim(ClaimHandle):
         return ItemRelease(numbers, DECLINED if is_declined else FAILED)
 
 
-class ClaimBeside(ItemClaim):
+class AdditionalClaim(ItemClaim):
     """A claim on another item beside `first`, for groups that grant only one in an operation."""
 
     __slots__ = ("_first",)
@@ -133,7 +133,7 @@ class ClaimBeside(ItemClaim):
 class ItemRelease(ClaimRelease, frozen=True):
     """The end of claims on items; see `FinishItems`."""
 
-    end: ItemEnd = FAILED
+    end: ItemDisposition = FAILED
     results: tuple[bytes | None, ...] = ()
 
     def operation(self, lease: int, settled: int, late: tuple[int, ...]) -> Coordination:
@@ -150,9 +150,11 @@ class ItemRelease(ClaimRelease, frozen=True):
     def fallback(self) -> Sequence[ItemRelease]:
         """See ClaimRelease."""
         if self.end.is_final or self.end.after_us:
-            return [ItemRelease(self.numbers, ItemEnd(Disposition.FAILED, self.end.error))]
+            return [ItemRelease(self.numbers, ItemDisposition(Disposition.FAILED, self.end.error))]
         if self._needs_finish:
-            return [ItemRelease((number,), ItemEnd(self.end.ending)) for number in self.numbers]
+            return [
+                ItemRelease((number,), ItemDisposition(self.end.ending)) for number in self.numbers
+            ]
         return [ItemRelease(self.numbers, FAILED)] if self.end == DECLINED else []
 
     def missing(self, result: Any) -> Container[int]:

@@ -17,7 +17,6 @@ from raycons.client.names import decode_name, name_bytes
 from raycons.client.not_picklable import HandleOrigin, NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.legible import brief
-from raycons.machines.kv.additions import PushDeduplicated
 from raycons.machines.kv.coordination import (
     Push,
     Pushed,
@@ -25,6 +24,7 @@ from raycons.machines.kv.coordination import (
     RetryOrDiscardAll,
     Revoked,
 )
+from raycons.machines.kv.format3 import PushDeduplicated
 from raycons.machines.kv.queues.messages import (
     MAX_ITEMS,
     Enqueue,
@@ -145,7 +145,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
         pushed: list[Pushed] = await asyncio.gather(
             *(self._client.submit(push, timeout) for push in pushes)
         )
-        return pushed[0].place
+        return pushed[0].item_id
 
     def ticket(self, id: int) -> AsyncTicket:
         """The ticket of the item with this `id`, which any program may have put."""
@@ -269,7 +269,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
         listed = partial(
             listings.list_items, after=item_id_of(after) if after else 0, timeout=timeout
         )
-        items = listed(self._client, self._builder.label, only_aside=False)
+        items = listed(self._client, self._builder.label, only_dead_letters=False)
         found = await listings.first_of(items, limit)
         return [listings.decode_queued_item(item, self._builder.codec) for item in found]
 
@@ -283,7 +283,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
         listed = partial(
             listings.list_items, after=item_id_of(after) if after else 0, timeout=timeout
         )
-        items = listed(self._client, self._builder.label, only_aside=True)
+        items = listed(self._client, self._builder.label, only_dead_letters=True)
         found = await listings.first_of(items, limit)
         return [listings.decode_failed_item(item, self._builder.codec) for item in found]
 

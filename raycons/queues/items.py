@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, overl
 from raycons import errors
 from raycons.client.claims import acquiring
 from raycons.client.claims.acquiring import REPLY_TIMEOUT_S, OnLost
+from raycons.client.claims.claim_session import ClaimHandle, ClaimSession, ignore
 from raycons.client.claims.leases import Callback
-from raycons.client.claims.presence import ClaimHandle, ClaimSession, ignore
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
@@ -27,7 +27,14 @@ from raycons.kv.fencing import HeldClaim, LoopBound, await_outcome
 from raycons.machines.kv.queues.messages import MAX_US, Disposition
 from raycons.member.clock import boottime
 from raycons.queues.builder import QueueOperationBuilder, checked_count, checked_timeout, error_text
-from raycons.queues.claims import DECLINED, DONE, FAILED, ClaimBeside, ItemClaim, ItemEnd
+from raycons.queues.claims import (
+    DECLINED,
+    DONE,
+    FAILED,
+    AdditionalClaim,
+    ItemClaim,
+    ItemDisposition,
+)
 from raycons.queues.rules import tick_time
 
 if TYPE_CHECKING:
@@ -59,20 +66,20 @@ class AsyncItem(NotPicklable, LoopBound, Generic[V]):
     def __init__(
         self,
         source: ItemSource[V],
-        presence: ClaimSession,
+        claim_session: ClaimSession,
         claim: ItemClaim,
         on_lost: OnLost | None,
     ) -> None:
         super().__init__()
         item = claim.item
-        self.id = item.place  # as in its ticket
+        self.id = item.item_id  # as in its ticket
         self.deliveries = item.deliveries + 1  # including this one
         # The tick of a schedule that has put it, in UTC.
         self.tick: datetime | None = tick_time(item.tick_us) if item.tick_us else None
         self.finished = False  # whether `done` or `give_back` was called
         self.in_doubt = False  # whether that call ended before the cluster had answered
         self._source = source
-        self._presence = presence
+        self._claim_session = claim_session
         self._claim = claim
         self._on_lost = on_lost
         self._is_held = True
@@ -96,7 +103,7 @@ class AsyncItem(NotPicklable, LoopBound, Generic[V]):
     @property
     def claim(self) -> HeldClaim:
         """The claim that `holding=` sends with a write; raises LockLost, or NotHeld."""
-        return HeldClaim(self._held().claim, self._source.builder.name, self._presence.cluster)
+        return HeldClaim(self._held().claim, self._source.builder.name, self._claim_session.cluster)
 
     @property
     def token(self) -> int:
@@ -115,7 +122,9 @@ class AsyncItem(NotPicklable, LoopBound, Generic[V]):
             if self._may_resume:  # another task may have tried meanwhile
                 # If it was given up, an earlier call was cancelled.
                 claim = self._claim
-                self._is_held = not claim.given_up and await acquiring.resume(self._presence, claim)
+                self._is_held = not claim.given_up and await acquiring.resume(
+                    self._claim_session, claim
+                )
                 self._may_resume = False
             self._held()
             self._loss = ""
@@ -197,12 +206,12 @@ class AsyncItem(NotPicklable, LoopBound, Generic[V]):
         """The lease ended before the release arrived; the work counts if the claim is resumed."""
         held: Any = False
         try:
-            if await acquiring.resume(self._presence, self._claim):
-                held = await acquiring.release(self._presence, self._claim)
+            if await acquiring.resume(self._claim_session, self._claim):
+                held = await acquiring.release(self._claim_session, self._claim)
         finally:
             ending.set_result(held)
 
-    async def _release_lost(self, end: ItemEnd, result: bytes | None) -> Any:
+    async def _release_lost(self, end: ItemDisposition, result: bytes | None) -> Any:
         try:
             if end is DONE:
                 await self.resume()
@@ -210,7 +219,7 @@ class AsyncItem(NotPicklable, LoopBound, Generic[V]):
         except errors.RayconsError as error:
             return error
         self._is_held, claim.end, claim.result = False, end, result
-        return await acquiring.release(self._presence, claim)
+        return await acquiring.release(self._claim_session, claim)
 
 
 class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
@@ -226,11 +235,11 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         self._most = most
 
     @overload
-    def __getitem__(self, place: int) -> AsyncItem[V]: ...
+    def __getitem__(self, item_id: int) -> AsyncItem[V]: ...
     @overload
-    def __getitem__(self, place: slice) -> Sequence[AsyncItem[V]]: ...
-    def __getitem__(self, place: int | slice) -> AsyncItem[V] | Sequence[AsyncItem[V]]:
-        return self._items[place]
+    def __getitem__(self, item_id: slice) -> Sequence[AsyncItem[V]]: ...
+    def __getitem__(self, item_id: int | slice) -> AsyncItem[V] | Sequence[AsyncItem[V]]:
+        return self._items[item_id]
 
     def __len__(self) -> int:
         return len(self._items)
@@ -311,52 +320,55 @@ async def take(
 ) -> list[AsyncItem[V]]:
     """Take 1 to `most` items; see `AsyncQueue.take_many`."""
     timeout, most = checked_timeout(timeout), checked_count("most", most)
-    presence, builder = source.client.coordinator.presence, source.builder
+    claim_session, builder = source.client.coordinator.claim_session, source.builder
     try:
-        claims = await _claim(presence, builder, most, blocking, timeout)
+        claims = await _claim(claim_session, builder, most, blocking, timeout)
     except errors.Unsupported:  # by a member of an earlier release
         if most == 1 or builder.delays_us:
             raise
-        claims = await _claim(presence, builder, 1, blocking, timeout)
-        await _claim_one_by_one(presence, builder, claims, most)
-    held = filter(presence.is_held, claims)
-    items = [AsyncItem(source, presence, claim, on_lost) for claim in held]
+        claims = await _claim(claim_session, builder, 1, blocking, timeout)
+        await _claim_one_by_one(claim_session, builder, claims, most)
+    held = filter(claim_session.is_held, claims)
+    items = [AsyncItem(source, claim_session, claim, on_lost) for claim in held]
     if not items:
         raise _lost_error(builder.name, "its lease ended when it was granted")
     return await _decoded(items, builder)
 
 
 async def _claim(
-    presence: ClaimSession,
+    claim_session: ClaimSession,
     builder: QueueOperationBuilder[V],
     most: int,
     blocking: bool,
     timeout: float | None,
 ) -> list[ItemClaim]:
     first = builder.take(most, waits=blocking and timeout != 0)
-    if not await acquiring.acquire(presence, first, builder.name, timeout):
+    if not await acquiring.acquire(claim_session, first, builder.name, timeout):
         raise errors.QueueEmpty(f"queue {builder.name!r} has no free item")
     claims, first.beside = [first, *first.beside], ()
     return claims
 
 
 async def _claim_one_by_one(
-    presence: ClaimSession, builder: QueueOperationBuilder[V], claims: list[ItemClaim], most: int
+    claim_session: ClaimSession,
+    builder: QueueOperationBuilder[V],
+    claims: list[ItemClaim],
+    most: int,
 ) -> None:
     """Add claims to the first, each by an operation of its own; all leave in one frame."""
 
     async def claim() -> None:
         try:
-            other = ClaimBeside(builder.label, claims[0])
-            if await acquiring.acquire(presence, other, builder.name, None):
+            other = AdditionalClaim(builder.label, claims[0])
+            if await acquiring.acquire(claim_session, other, builder.name, None):
                 claims.append(other)
         except errors.Unsupported:
-            claims.extend(await _claim(presence, builder, 1, False, None))
+            claims.extend(await _claim(claim_session, builder, 1, False, None))
 
     try:  # the first item is enough, so errors do not count
         await asyncio.gather(*(claim() for _ in range(most - 1)), return_exceptions=True)
     except asyncio.CancelledError:
-        presence.release_all([(each, ignore) for each in claims])
+        claim_session.release_all([(each, ignore) for each in claims])
         raise
 
 
@@ -415,11 +427,13 @@ async def _finish_and_take(
 # --- finishing ------------------------------------------------------------------------------------
 
 
-def failure_outcome(error: BaseException | str | None) -> ItemEnd:
+def failure_outcome(error: BaseException | str | None) -> ItemDisposition:
     """The end of an item whose attempt has failed with this error."""
     if isinstance(error, errors.RetryAfter):
-        return ItemEnd(Disposition.DECLINED, after_us=round(min(error.seconds * 1e6, MAX_US)))
-    return ItemEnd(Disposition.FAILED, error_text(error), isinstance(error, errors.GiveUp))
+        return ItemDisposition(
+            Disposition.DECLINED, after_us=round(min(error.seconds * 1e6, MAX_US))
+        )
+    return ItemDisposition(Disposition.FAILED, error_text(error), isinstance(error, errors.GiveUp))
 
 
 def stored_result(
@@ -448,11 +462,14 @@ def finished_elsewhere(item: AsyncItem[V]) -> None:
     item.finished, item._may_resume = True, False
     if item._is_held:
         item._is_held = False
-        item._presence.forget(item._claim)
+        item._claim_session.forget(item._claim)
 
 
 async def finish(
-    items: Sequence[AsyncItem[V]], end: ItemEnd, results: Sequence[Any], timeout: float | None
+    items: Sequence[AsyncItem[V]],
+    end: ItemDisposition,
+    results: Sequence[Any],
+    timeout: float | None,
 ) -> None:
     """Delete or return items of one `take`.
 
@@ -462,7 +479,9 @@ async def finish(
     await _await_finish(items, timeout)
 
 
-def begin_finish(items: Sequence[AsyncItem[V]], end: ItemEnd, results: Sequence[Any] = ()) -> None:
+def begin_finish(
+    items: Sequence[AsyncItem[V]], end: ItemDisposition, results: Sequence[Any] = ()
+) -> None:
     """Begin to `finish` items, unless that has begun; none, if a result cannot be encoded.
 
     The operation is submitted before this returns, so the caller can add another to its frame.
@@ -476,7 +495,7 @@ def begin_finish(items: Sequence[AsyncItem[V]], end: ItemEnd, results: Sequence[
     size_bytes = 0
     for item in items:
         if size_bytes >= _RESULTS_BYTES:
-            first._presence.release_all(releases)
+            first._claim_session.release_all(releases)
             releases, size_bytes = [], 0
         result = next(encoded, None)
         size_bytes += len(result or b"")
@@ -487,7 +506,7 @@ def begin_finish(items: Sequence[AsyncItem[V]], end: ItemEnd, results: Sequence[
             releases.append((item._claim, partial(item._released, item._ending)))
         elif item._ending is None:
             item._ending = asyncio.ensure_future(item._release_lost(end, result))
-    first._presence.release_all(releases)
+    first._claim_session.release_all(releases)
 
 
 async def _await_finish(items: Sequence[AsyncItem[V]], timeout: float | None) -> None:

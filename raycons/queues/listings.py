@@ -109,13 +109,18 @@ async def lengths(
 
 
 async def list_items(
-    client: AsyncClient, label: bytes, *, only_aside: bool, timeout: float | None, after: int = 0
+    client: AsyncClient,
+    label: bytes,
+    *,
+    only_dead_letters: bool,
+    timeout: float | None,
+    after: int = 0,
 ) -> AsyncGenerator[ItemRow, None]:
     """The items of a queue in the order in which they were put, read a part at a time."""
-    while part := await _read_page(client, ListItems(label, after, only_aside), timeout):
+    while part := await _read_page(client, ListItems(label, after, only_dead_letters), timeout):
         for item in part:
             yield item
-        after = part[-1].place
+        after = part[-1].item_id
 
 
 async def first_of(items: AsyncGenerator[ItemRow, None], limit: int) -> list[ItemRow]:
@@ -138,13 +143,13 @@ async def _read_page(
     try:
         contents: ItemsListed = await client.ask(asked, timeout)
     except errors.Unsupported:  # by a member of an earlier release
-        if not asked.only_aside:
+        if not asked.only_dead_letters:
             raise
     else:
         return contents.items
     aside: DeadLetters = await client.ask(ListDeadLetters(asked.name, asked.after), timeout)
     return tuple(
-        ItemRow(each.place, ItemState.ASIDE, each.deliveries, each.value, b"", 0, "")
+        ItemRow(each.item_id, ItemState.DEAD_LETTER, each.deliveries, each.value, b"", 0, "")
         for each in aside.items
     )
 
@@ -152,7 +157,7 @@ async def _read_page(
 def decode_failed_item(item: ItemRow, codec: ValueCodec[V]) -> FailedItem[V]:
     """A failed item in readable form."""
     made = FailedItem(codec.decode(item.value), item.deliveries)
-    made.id, made.error = item.place, item.error
+    made.id, made.error = item.item_id, item.error
     return made
 
 
@@ -163,7 +168,7 @@ def decode_queued_item(item: ItemRow, codec: ValueCodec[V]) -> Queued[V]:
         codec.decode(item.value),
         decode_name(item.key) or None,
     )
-    return Queued(item.place, state, value, item.priority, key, item.deliveries, item.error)
+    return Queued(item.item_id, state, value, item.priority, key, item.deliveries, item.error)
 
 
 def queue_name(label: bytes) -> str:

@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 class TickerService(Service):
     """Runs a `ScheduleTicker` with the supervisor's client, until that is closed."""
 
-    def __init__(self, cluster: str, fleet: Callable[[], MemberActors | None]) -> None:
+    def __init__(self, cluster: str, actors: Callable[[], MemberActors | None]) -> None:
         self._client: AsyncClient | None = None
         self._task: asyncio.Task[None] | None = None
 

@@ -8,7 +8,7 @@ from typing import Literal
 
 import msgspec
 
-from raycons.client.claims.coordinator import owner_of
+from raycons.client.claims.lease_manager import owner_of
 from raycons.client.names import text_bytes
 from raycons.client.paging import page_limit
 from raycons.client.shell import AsyncClient

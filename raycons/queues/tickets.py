@@ -18,7 +18,7 @@ from raycons.queues.builder import checked_timeout
 from raycons.serialization.codecs import ValueCodec
 
 _FAILURES = {
-    ItemState.ASIDE: "has failed",
+    ItemState.DEAD_LETTER: "has failed",
     ItemState.EXPIRED: "has expired",
     ItemState.DISCARDED: "was discarded",
 }
@@ -88,7 +88,7 @@ class AsyncTicket(BaseTicket):
         match tracked.stage:
             case ItemState.DONE:
                 return None if tracked.result is None else self._codec.decode(tracked.result)
-            case ItemState.ASIDE | ItemState.EXPIRED | ItemState.DISCARDED:
+            case ItemState.DEAD_LETTER | ItemState.EXPIRED | ItemState.DISCARDED:
                 last = f"; its last error: {tracked.error}" if tracked.error else ""
                 raise errors.ItemFailed(f"{item} {_FAILURES[tracked.stage]}{last}")
             case ItemState.UNKNOWN:

@@ -30,7 +30,7 @@ from raycons.numeric import whole_number
 from raycons.queues import listings
 from raycons.queues.builder import QueueOperationBuilder, checked_count, checked_timeout, error_text
 from raycons.queues.calls import Calls
-from raycons.queues.claims import DECLINED, DONE, ItemEnd
+from raycons.queues.claims import DECLINED, DONE, ItemDisposition
 from raycons.queues.items import (
     AsyncItem,
     AsyncItems,
@@ -323,11 +323,16 @@ class WorkerSlot(Generic[V]):
         worker, unreadable = self._worker, 0
         if worker.has_decoded:
             return False
-        items = listings.list_items(client, worker.builder.label, only_aside=False, timeout=None)
+        items = listings.list_items(
+            client, worker.builder.label, only_dead_letters=False, timeout=None
+        )
         with suppress(errors.NotApplied, errors.Unsupported):
             async with aclosing(items):
                 async for item in items:
-                    if item.place == self.batches[-1][0].id or item.stage is ItemState.ASIDE:
+                    if (
+                        item.item_id == self.batches[-1][0].id
+                        or item.stage is ItemState.DEAD_LETTER
+                    ):
                         continue
                     with suppress(Exception):
                         worker.builder.codec.decode(item.value)
@@ -343,7 +348,7 @@ class WorkerSlot(Generic[V]):
         _log.warning("item %d of queue %r failed: %s", item.id, name, text, exc_info=error)
 
 
-async def _give_back(items: Items, end: ItemEnd) -> None:
+async def _give_back(items: Items, end: ItemDisposition) -> None:
     with suppress(errors.LockLost, errors.OutcomeUnknown):  # they have returned, or will
         await finish(items, end, (), REPLY_TIMEOUT_S)
 

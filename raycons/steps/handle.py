@@ -185,7 +185,7 @@ class AsyncOnce(NotPicklable):
                 return found.value()
             if any(run.name == name for run in outer):
                 await check_not_own_result(self._client, name, outer)
-            lock = AsyncLock(self._client.coordinator.presence, name, step_lock(name))
+            lock = AsyncLock(self._client.coordinator.claim_session, name, step_lock(name))
             if actor.get():
                 await warn_of_wait(lock, actor.get())
             failed: RayconsError | None = None
@@ -222,14 +222,14 @@ class AsyncOnce(NotPicklable):
 
 async def check_not_own_result(client: AsyncClient, name: str, runs: RunningSteps) -> None:
     """Raise Deadlock if code that runs in a step asks for the result of that step."""
-    presence = client.coordinator.presence
-    claimants = await AsyncLock(presence, name, step_lock(name)).claimants()
-    check_deadlock(presence.cluster, name, claimants, runs)
+    claim_session = client.coordinator.claim_session
+    claimants = await AsyncLock(claim_session, name, step_lock(name)).claimants()
+    check_deadlock(claim_session.cluster, name, claimants, runs)
 
 
 async def warn_of_step_wait(client: AsyncClient, name: str, waiting: str) -> None:
     """See `warn_of_wait`."""
-    await warn_of_wait(AsyncLock(client.coordinator.presence, name, step_lock(name)), waiting)
+    await warn_of_wait(AsyncLock(client.coordinator.claim_session, name, step_lock(name)), waiting)
 
 
 def step_lock(name: str) -> Any:

@@ -50,8 +50,8 @@ from raycons.store.host import (
     replace_file,
     sync_directory,
 )
-from raycons.store.openings import OWN
-from raycons.store.privacy import DIRECTORY, FILE, restrict_directory
+from raycons.store.incarnations import OWN
+from raycons.store.permissions import DIRECTORY, FILE, restrict_directory
 from raycons.store.rocks import RocksStore, preallocate_log
 
 __all__ = [

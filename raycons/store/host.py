@@ -11,7 +11,7 @@ import platformdirs
 
 from raycons.errors import BadArgument
 from raycons.store.failures import store_error
-from raycons.store.privacy import DIRECTORY, SHARED_FILE, is_shared, private_opener
+from raycons.store.permissions import DIRECTORY, SHARED_FILE, is_shared, private_opener
 from raycons.system import disks
 
 HOST_ID = "host-id"

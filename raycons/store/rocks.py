@@ -42,7 +42,7 @@ from raycons.store import wal
 from raycons.store.contract import DELETE, PUT, Batch, Operation, Space
 from raycons.store.failures import store_error
 from raycons.store.garbage import GarbageTracker, LargeDeletions
-from raycons.store.privacy import DIRECTORY
+from raycons.store.permissions import DIRECTORY
 from raycons.store.tuning import (
     BLOCK_CACHE_BYTES,
     MIB,

@@ -48,7 +48,7 @@ import msgspec
 from raycons.errors import StoreCorrupt
 from raycons.store.contract import Operation
 from raycons.store.host import sync_directory, write_synced
-from raycons.store.privacy import DIRECTORY, FILE
+from raycons.store.permissions import DIRECTORY, FILE
 from raycons.system.disks import sync_data
 
 SEGMENT_BYTES = 4 * 1024 * 1024

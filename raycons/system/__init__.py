@@ -7,7 +7,7 @@
     notices     data that a process shows to its user's other processes while it lives
 
 Some shortcuts exist only on Linux, and are left out elsewhere: io_uring (`member.kernel_syncer`),
-and abstract sockets (`transport.local`, `transport.lifeline`). `chaos.namespaces` needs Linux.
+and abstract sockets (`transport.local`, `transport.liveness`). `chaos.namespaces` needs Linux.
 """
 
 import sys

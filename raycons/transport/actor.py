@@ -20,8 +20,14 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from raycons.transport.actor_channel import (
+    LISTEN_S,
+    ActorChannel,
+    ActorMethods,
+    Reply,
+    encode_reply,
+)
 from raycons.transport.actor_clients import ActorClients
-from raycons.transport.actor_line import LISTEN_S, ActorChannel, ActorMethods, Reply, encode_reply
 from raycons.transport.contract import (
     Address,
     ClientHandler,
@@ -32,10 +38,10 @@ from raycons.transport.contract import (
     MemberHandler,
     PeerId,
 )
-from raycons.transport.gate import NetworkFilter
-from raycons.transport.greeting import RejectionReason, decode_greeting, encode_greeting
-from raycons.transport.inlet import Deliver, FrameReceiver, TransportContext
+from raycons.transport.frame_receiver import Deliver, FrameReceiver, TransportContext
+from raycons.transport.handshake import RejectionReason, decode_greeting, encode_greeting
 from raycons.transport.links import same_incarnation
+from raycons.transport.network_filter import NetworkFilter
 from raycons.transport.settings import TransportSettings
 from raycons.transport.turn import TurnBatcher
 from raycons.transport.versions import common_version, mismatch_reason
@@ -49,7 +55,7 @@ class _Sender(NamedTuple):
     """An admitted peer, and the handler of its frames."""
 
     greeting: Greeting
-    inlet: FrameReceiver
+    receiver: FrameReceiver
 
 
 class ActorMemberTransport:
@@ -116,7 +122,7 @@ class ActorMemberTransport:
         self._common.turn.flush()
 
     def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:
-        """Keep lines to these peers, and close all others; only the ids matter."""
+        """Keep channels to these peers, and close all others; only the ids matter."""
         known = frozenset(addresses) - {self._greeting.id}
         for id in self._known - known:
             self._senders.pop(id, None)
@@ -127,7 +133,7 @@ class ActorMemberTransport:
         self._known = known
 
     async def close(self) -> None:
-        """Close all lines; the handler is not called after this."""
+        """Close all channels; the handler is not called after this."""
         if not self._closing.done():
             self._closing.set_result(None)
         for line in self._lines.values():
@@ -146,7 +152,7 @@ class ActorMemberTransport:
             return self._reply(sender)
         if frames:
             try:
-                sender.inlet.feed(frames)
+                sender.receiver.feed(frames)
             except Malformed as error:
                 self.counters.reject("rejected_malformed", str(error), "a peer")
                 # The member may have removed this peer already, while it handled earlier frames.
@@ -179,13 +185,13 @@ class ActorMemberTransport:
         return self._verify_peer(greeting)
 
     def channel_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
-        """The line to a peer is up."""
+        """The channel to a peer is up."""
         self._connected.add(id)
         self._handler.connected(id, greeting)
         return partial(self._handler.received, id)
 
     def channel_closed(self, id: PeerId, reason: str) -> None:
-        """A peer's line broke, or could not be made."""
+        """A peer's channel broke, or could not be made."""
         if id in self._connected:
             self._connected.discard(id)
             self._handler.lost(id)
@@ -219,9 +225,9 @@ class ActorMemberTransport:
             self.counters.reject(refusal.counter, refusal.reason, f"member {greeting.id}")
             return refusal.reason
         if sender is not None:
-            sender.inlet.stop()
+            sender.receiver.stop()
         sender = _Sender(greeting, FrameReceiver(self._common))
-        sender.inlet.open(greeting.id, version, partial(self._handler.received, greeting.id))
+        sender.receiver.open(greeting.id, version, partial(self._handler.received, greeting.id))
         self._senders[greeting.id] = sender
         line = self._channel(greeting.id)
         if line.greeting is not None and not same_incarnation(line.greeting, greeting):
@@ -316,7 +322,7 @@ class ActorClientTransport:
         """Do nothing: calls leave at the end of the turn, and one call is better than several."""
 
     def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:
-        """Keep lines to these members, and close all others; only the ids matter."""
+        """Keep channels to these members, and close all others; only the ids matter."""
         for id in self._lines.keys() - addresses.keys():
             self._lines.pop(id).stop()
             self._reasons.pop(id, None)
@@ -325,7 +331,7 @@ class ActorClientTransport:
             self._lines[id] = ActorChannel(id, self, connect, self._common, self._random)
 
     async def close(self) -> None:
-        """Close all lines; the handler is not called after this."""
+        """Close all channels; the handler is not called after this."""
         for line in self._lines.values():
             line.stop()
         self._lines.clear()
@@ -347,7 +353,7 @@ class ActorClientTransport:
         return None
 
     def channel_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
-        """The line to a member is up."""
+        """The channel to a member is up."""
         self._reasons.pop(id, None)
         self._handler.connected(id)
         received = self._handler.received
@@ -358,7 +364,7 @@ class ActorClientTransport:
         return deliver
 
     def channel_closed(self, id: PeerId, reason: str) -> None:
-        """A member's line broke, or could not be made; reported once until it is up again."""
+        """A member's channel broke, or could not be made; reported once until it is up again."""
         first = id not in self._reasons
         self._reasons[id] = reason
         if first:

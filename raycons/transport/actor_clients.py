@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from raycons.transport import files
-from raycons.transport.actor_line import LISTEN_S, Reply, encode_reply
+from raycons.transport.actor_channel import LISTEN_S, Reply, encode_reply
 from raycons.transport.clients import next_client_id, too_many_clients_message
 from raycons.transport.contract import (
     ClientId,
@@ -24,9 +24,9 @@ from raycons.transport.contract import (
     MemberHandler,
     MemberTransport,
 )
-from raycons.transport.gate import CLIENTS
-from raycons.transport.greeting import decode_greeting
-from raycons.transport.inlet import FrameReceiver, TransportContext
+from raycons.transport.frame_receiver import FrameReceiver, TransportContext
+from raycons.transport.handshake import decode_greeting
+from raycons.transport.network_filter import CLIENTS
 from raycons.transport.versions import common_version, mismatch_reason
 from raycons.transport.wire import encode_frame
 
@@ -37,9 +37,9 @@ MAX_CLIENTS = 4000  # each keeps one call waiting at the actor
 class _Client:
     """The state of the client with one token."""
 
-    def __init__(self, id: ClientId, inlet: FrameReceiver) -> None:
+    def __init__(self, id: ClientId, receiver: FrameReceiver) -> None:
         self.id = id
-        self.inlet = inlet
+        self.receiver = receiver
         self.gathered: list[bytes] = []
         self.gathered_bytes = 0
         self.collecting: asyncio.Future[None] | None = None  # of the waiting `collect`
@@ -72,7 +72,7 @@ class ActorClients:
             return self._reply(client)
         if frames:
             try:
-                client.inlet.feed(frames)
+                client.receiver.feed(frames)
             except Malformed as error:
                 self._common.counters.reject("rejected_malformed", str(error), "a client")
                 self._drop(token)
@@ -129,7 +129,7 @@ class ActorClients:
             return
         if not state.gathered:
             common.turn.flush_later(state)
-        frame = encode_frame(state.inlet.version, kind, group, 0, body)
+        frame = encode_frame(state.receiver.version, kind, group, 0, body)
         state.gathered.append(frame)
         state.gathered_bytes += len(frame)
 
@@ -163,7 +163,7 @@ class ActorClients:
         if refusal is not None:
             return refusal
         client = _Client(next_client_id(), FrameReceiver(self._common))
-        client.inlet.open(CLIENTS, version, partial(self._handler.client_received, client.id))
+        client.receiver.open(CLIENTS, version, partial(self._handler.client_received, client.id))
         self._clients[token] = client
         self._tokens[client.id] = token
         self._common.counters["connections_opened"] += 1
@@ -199,7 +199,7 @@ class ActorClients:
         if client is None:
             return
         del self._tokens[client.id]
-        client.inlet.stop()
+        client.receiver.stop()
         client.flush()
         if client.gone_timer is not None:
             client.gone_timer.cancel()

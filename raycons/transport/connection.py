@@ -19,8 +19,8 @@ from typing import Protocol, cast
 from raycons.system.processes import has_ended
 from raycons.system.sockets import keep_alive, peer_process
 from raycons.transport.contract import Greeting, Malformed, PeerId
-from raycons.transport.greeting import Handshake, HandshakeRejected
-from raycons.transport.inlet import Deliver, FrameReceiver, TransportContext
+from raycons.transport.frame_receiver import Deliver, FrameReceiver, TransportContext
+from raycons.transport.handshake import Handshake, HandshakeRejected
 from raycons.transport.versions import common_version
 from raycons.transport.wire import HEADER, HEADER_BYTES, FrameTooLarge
 
@@ -63,7 +63,7 @@ class Connection(asyncio.Protocol):
         self._owner = owner
         self._common = common
         self._counters = common.counters
-        self._inlet = FrameReceiver(common)
+        self._receiver = FrameReceiver(common)
         self._their_incarnation = 0
         self._handshake: Handshake | None = handshake
         self._deadline: asyncio.TimerHandle | None = None
@@ -125,7 +125,7 @@ class Connection(asyncio.Protocol):
             if self._handshake is not None:
                 self._greet(self._handshake, data)
             else:
-                self._inlet.feed(data)
+                self._receiver.feed(data)
         except HandshakeRejected as rejection:
             self._send_rejection(rejection)
         except FrameTooLarge as error:
@@ -180,11 +180,11 @@ class Connection(asyncio.Protocol):
         deliver = self._owner.opened(self, peer)
         if deliver is None or self.ended_by_us:
             return
-        self._inlet.open(peer.id, version, deliver)
+        self._receiver.open(peer.id, version, deliver)
         self._counters["connections_opened"] += 1
         rest = handshake.trailing_bytes
         if rest:
-            self._inlet.feed(rest)
+            self._receiver.feed(rest)
 
     def _greeting_overdue(self) -> None:
         self.reject("rejected_deadline", "it did not authenticate in time")
@@ -255,7 +255,7 @@ class Connection(asyncio.Protocol):
     def _end(self) -> None:
         """Neither send nor receive any more."""
         self.ended_by_us = True
-        self._inlet.stop()
+        self._receiver.stop()
 
     def _describe(self) -> str:
         if self.peer is None:

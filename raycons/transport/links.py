@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from raycons.transport.connection import Connection
 from raycons.transport.contract import Greeting
-from raycons.transport.lifeline import LivenessWatch
+from raycons.transport.liveness import LivenessWatch
 
 
 def same_incarnation(one: Greeting, other: Greeting) -> bool:
@@ -24,15 +24,15 @@ def same_incarnation(one: Greeting, other: Greeting) -> bool:
 class PeerLink:
     """The live connections with one incarnation of one peer."""
 
-    __slots__ = ("accepted", "dialed", "greeting", "grip", "pipe")
+    __slots__ = ("accepted", "dialed", "greeting", "liveness_watch", "pipe")
 
     def __init__(self) -> None:
         self.greeting: Greeting | None = None  # of the incarnation that is connected, or was last
         self.dialed: Connection | None = None
         self.accepted: Connection | None = None
         self.pipe: Connection | None = None  # the connection to send on; None: not connected
-        self.grip: LivenessWatch | None = (
-            None  # watches that incarnation's lifeline, while connected
+        self.liveness_watch: LivenessWatch | None = (
+            None  # watches that incarnation's liveness socket, while connected
         )
 
     def is_duplicate(self, greeting: Greeting) -> bool:
@@ -84,9 +84,9 @@ class PeerLink:
         return live
 
     def _release(self) -> None:
-        if self.grip is not None:
-            self.grip.release()
-            self.grip = None
+        if self.liveness_watch is not None:
+            self.liveness_watch.release()
+            self.liveness_watch = None
 
     def _choose_pipe(self, connection: Connection) -> None:
         self.greeting = connection.peer

@@ -34,12 +34,12 @@ from raycons.transport.contract import (
     PeerId,
 )
 from raycons.transport.dialer import Dialer
-from raycons.transport.gate import CLIENTS, NetworkFilter
-from raycons.transport.greeting import Handshake, HandshakeRejected, RejectionReason
-from raycons.transport.inlet import Deliver, TransportContext
-from raycons.transport.lifeline import LivenessSocket, LivenessWatch
+from raycons.transport.frame_receiver import Deliver, TransportContext
+from raycons.transport.handshake import Handshake, HandshakeRejected, RejectionReason
 from raycons.transport.links import PeerLink
+from raycons.transport.liveness import LivenessSocket, LivenessWatch
 from raycons.transport.local import listen_locally
+from raycons.transport.network_filter import CLIENTS, NetworkFilter
 from raycons.transport.ports import BACKLOG, listen_on_first_free, wildcard_host
 from raycons.transport.settings import TransportSettings
 from raycons.transport.tcp_client import TcpClientTransport
@@ -85,7 +85,7 @@ class TcpMemberTransport:
         self.counters = self.common.counters
         self._server: asyncio.Server | None = None
         self._local_server: asyncio.Server | None = None
-        self._lifeline: LivenessSocket | None = None
+        self._liveness_socket: LivenessSocket | None = None
         self._known: dict[PeerId, Address] = {}
         self._links: dict[PeerId, PeerLink] = {}
         self._dialers: dict[PeerId, Dialer] = {}
@@ -206,8 +206,8 @@ class TcpMemberTransport:
             await asyncio.wait(ended, timeout=self._settings.connect_timeout_s)
             for connection in connections:
                 connection.abort()
-        if self._lifeline is not None:
-            self._lifeline.close()
+        if self._liveness_socket is not None:
+            self._liveness_socket.close()
 
     # --- connections ------------------------------------------------------------------------------
 
@@ -233,7 +233,7 @@ class TcpMemberTransport:
         self.address = Address(advertised_host, self._server.sockets[0].getsockname()[1])
         self._greeting = msgspec.structs.replace(self._greeting, address=tuple(self.address))
         # peers look for it right after the greeting
-        self._lifeline = LivenessSocket(self._greeting.opening)
+        self._liveness_socket = LivenessSocket(self._greeting.opening)
         await self._server.start_serving()
         local = listen_locally(self.address, backlog) if context is None else None
         if local is not None:
@@ -369,6 +369,6 @@ class TcpMemberTransport:
             if not connection.dialed:
                 dialer.retry_now()
         if not was_connected:
-            link.grip = LivenessWatch(peer.opening, partial(self._died, peer.id))
+            link.liveness_watch = LivenessWatch(peer.opening, partial(self._died, peer.id))
             self._handler.connected(peer.id, peer)
         return partial(self._handler.received, peer.id)

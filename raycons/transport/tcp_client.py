@@ -15,9 +15,9 @@ from typing import Any
 from raycons.transport.connection import Connection
 from raycons.transport.contract import Address, ClientHandler, Codec, Greeting, PeerId
 from raycons.transport.dialer import Dialer
-from raycons.transport.gate import NetworkFilter
-from raycons.transport.greeting import Handshake, RejectionReason
-from raycons.transport.inlet import Deliver, TransportContext
+from raycons.transport.frame_receiver import Deliver, TransportContext
+from raycons.transport.handshake import Handshake, RejectionReason
+from raycons.transport.network_filter import NetworkFilter
 from raycons.transport.settings import TransportSettings
 from raycons.transport.turn import TurnBatcher
 

@@ -84,12 +84,12 @@ class Copy:
     def __init__(self, disk: Disk) -> None:
         disk.epoch += 1
         self.disk, self.epoch = disk, disk.epoch
-        self.shelf = maps.MapCache(disk, LIMITS.max_value_bytes)
+        self.cache = maps.MapCache(disk, LIMITS.max_value_bytes)
         self.inbox: deque[ActorCall] = deque()
         self.arrived: set[CallId] = set()
         self.under_way: ActorCommit | None = None
-        maps.install_cache(self.shelf)
-        self.actor = ActorCore(Ledger, PREFIX, self.shelf, LIMITS)
+        maps.install_cache(self.cache)
+        self.actor = ActorCore(Ledger, PREFIX, self.cache, LIMITS)
         fields = {key[13:].decode(): disk.pairs[key] for key in disk.below(PREFIX + b"fields/")}
         if fields:
             pages = [
@@ -103,7 +103,7 @@ class Copy:
         assert disk.commit(self.epoch, batch)
 
     def run(self) -> None:
-        maps.install_cache(self.shelf)
+        maps.install_cache(self.cache)
         self.actor.run(self.inbox.popleft())
 
 
@@ -240,9 +240,9 @@ class Cached:
 
 def test_a_failed_calls_changes_to_a_map_are_undone_in_restored_fields() -> None:
     disk = Disk()
-    shelf = maps.MapCache(disk, LIMITS.max_value_bytes)
-    maps.install_cache(shelf)
-    actor = ActorCore(Cached, PREFIX, shelf, LIMITS)
+    cache = maps.MapCache(disk, LIMITS.max_value_bytes)
+    maps.install_cache(cache)
+    actor = ActorCore(Cached, PREFIX, cache, LIMITS)
     assert disk.commit(disk.epoch, actor.create((), {}))
 
     def call(method: str, *arguments: Any) -> ActorCall:
@@ -260,7 +260,7 @@ def test_a_failed_calls_changes_to_a_map_are_undone_in_restored_fields() -> None
 
 
 @pytest.fixture(autouse=True)
-def _no_shelf_remains() -> Iterator[None]:
+def _no_cache_remains() -> Iterator[None]:
     yield
     maps._cache = None
 
@@ -285,7 +285,7 @@ def test_every_call_counts_once_whatever_is_lost(first_seed: int) -> None:
         lambda actor: setattr(actor.answers, "find", lambda id: None),
         lambda actor: setattr(actor._fields, "undo_changes", lambda: False),
         lambda actor: setattr(
-            actor._shelf, "accept_changes", lambda changes: actor._shelf.drop_loaded()
+            actor._cache, "accept_changes", lambda changes: actor._cache.drop_loaded()
         ),
     ],
     ids=["answers are forgotten", "nothing is taken back", "uncommitted entries are forgotten"],

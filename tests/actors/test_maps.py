@@ -52,14 +52,14 @@ class Actor:
 
     def __init__(self) -> None:
         self.disk = Committed()
-        self.shelf = MapCache(self.disk, max_value_bytes=1000)
-        maps.install_cache(self.shelf)
+        self.cache = MapCache(self.disk, max_value_bytes=1000)
+        maps.install_cache(self.cache)
         self.map: Map[Any, Any] = Map()
         self.under_way: deque[Changes] = deque()
 
     def end_call(self) -> Changes:
-        changes = self.shelf.changes()
-        self.shelf.accept_changes(changes)
+        changes = self.cache.changes()
+        self.cache.accept_changes(changes)
         self.under_way.append(changes)
         return changes
 
@@ -67,7 +67,7 @@ class Actor:
         while self.under_way:
             changes = self.under_way.popleft()
             self.disk.commit(changes)
-            self.shelf.committed(changes)
+            self.cache.committed(changes)
 
 
 def test_a_call_costs_what_it_touches() -> None:
@@ -77,8 +77,8 @@ def test_a_call_costs_what_it_touches() -> None:
     actor.end_call()
     actor.commit()
     assert actor.disk.reads == 0
-    actor.shelf = MapCache(actor.disk, max_value_bytes=1000)
-    maps.install_cache(actor.shelf)
+    actor.cache = MapCache(actor.disk, max_value_bytes=1000)
+    maps.install_cache(actor.cache)
     restored = pickle.loads(pickle.dumps(actor.map))
     assert len(restored) == 1000
     restored[7].append("more")
@@ -102,13 +102,13 @@ def test_what_a_map_cannot_store_is_named() -> None:
         actor.map[1.5] = 1
     actor.map["large"] = bytes(2000)
     with pytest.raises(BadArgument, match="value of 'large' in a Map has 20"):
-        actor.shelf.changes()
+        actor.cache.changes()
     actor.map["large"] = (each for each in "generator")
     with pytest.raises(BadArgument, match="value of 'large' in a Map cannot be stored"):
-        actor.shelf.changes()
+        actor.cache.changes()
     actor.map["large"] = [Map()]
     with pytest.raises(BadArgument, match=r"'large' in a Map cannot .* use tuples as keys"):
-        actor.shelf.changes()
+        actor.cache.changes()
 
 
 def test_a_map_is_of_no_use_elsewhere(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,7 +158,7 @@ class LikeADict(RuleBasedStateMachine):
         self.actor.end_call()
         self.actor.map["b/c"] = [1]
         self.actor.map.pop(1, None)
-        self.actor.shelf.drop_loaded()
+        self.actor.cache.drop_loaded()
         self.actor.map = pickle.loads(before)
         assert dict(self.actor.map) == saved
 
@@ -170,8 +170,8 @@ class LikeADict(RuleBasedStateMachine):
     @rule()
     def restart(self) -> None:
         self.commit()
-        self.actor.shelf = MapCache(self.actor.disk, max_value_bytes=1000)
-        maps.install_cache(self.actor.shelf)
+        self.actor.cache = MapCache(self.actor.disk, max_value_bytes=1000)
+        maps.install_cache(self.actor.cache)
 
     @invariant()
     def they_are_equal(self) -> None:

@@ -60,9 +60,9 @@ STEP = b"\x94\xd9$tests.programs.released.Account.look\xc46" + OPEN + b"\x00\x00
 def test_a_stored_actor_opens_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = Disk()
     disk.pairs = {PREFIX + f"maps/{MAP}/stea".encode(): OPEN}
-    shelf = maps.MapCache(disk, 10**6)
-    monkeypatch.setattr(maps, "_cache", shelf)
-    actor = ActorCore(Account, PREFIX, shelf, ClientSettings())
+    cache = maps.MapCache(disk, 10**6)
+    monkeypatch.setattr(maps, "_cache", cache)
+    actor = ActorCore(Account, PREFIX, cache, ClientSettings())
     head = msgspec.msgpack.decode(HEAD, type=ActorMetadata)
     assert (head.kind, head.version) == (class_label(Account), 1)
     page = msgspec.msgpack.decode(ANSWERS, type=ResultPage)

@@ -35,9 +35,9 @@ class Program:
         assert self.disk.commit(0, self.actor.create(arguments, {}))
 
     def open(self) -> ActorCore:
-        shelf = maps.MapCache(self.disk, 10**6)
-        maps.install_cache(shelf)
-        return ActorCore(self.kind, PREFIX, shelf, ClientSettings())
+        cache = maps.MapCache(self.disk, 10**6)
+        maps.install_cache(cache)
+        return ActorCore(self.kind, PREFIX, cache, ClientSettings())
 
     def call(self, method: str, *arguments: Any) -> Any:
         call = ActorCall(CallId("a", 1), method, arguments, {})
@@ -69,7 +69,7 @@ class Program:
 
 
 @pytest.fixture(autouse=True)
-def _no_shelf_remains() -> Iterator[None]:
+def _no_cache_remains() -> Iterator[None]:
     yield
     maps._cache = None
 

@@ -142,7 +142,7 @@ def test_a_status_does_not_wait_for_a_ray_that_has_ended(
     members = fakes.Cluster()
     members.alive.clear()
     with handle_on(members) as cluster:
-        cluster._cluster._fleet._handles[1] = None
+        cluster._cluster._actors._handles[1] = None
         for _ in range(2):  # also when the handle knows no member any more
             with pytest.raises(errors.Unavailable, match="its head does not answer"):
                 cluster.status(timeout=20)

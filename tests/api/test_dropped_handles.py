@@ -23,8 +23,8 @@ ROOT = Path(__file__).parents[2]
 
 
 async def opened(members: fakes.Cluster) -> AsyncCluster:
-    charter = ClusterSpec(name="prod", uuid="1", secret=b"", settings=ClusterSettings())
-    return AsyncCluster(charter, AsyncClient(members.transport, fakes.ADDRESSES))
+    cluster_spec = ClusterSpec(name="prod", uuid="1", secret=b"", settings=ClusterSettings())
+    return AsyncCluster(cluster_spec, AsyncClient(members.transport, fakes.ADDRESSES))
 
 
 def handle_on(members: fakes.Cluster) -> Cluster:

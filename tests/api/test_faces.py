@@ -28,7 +28,16 @@ from raycons.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
 from raycons.queues.blocking import Item, Items, Queue, Ticket
 
 # What other modules of the package use of the asyncio handle; no user has a need for it.
-INTERNAL = {"open", "check_open", "client_settings", "passport", "reduce_kv", "reduce_ticket"}
+INTERNAL = {
+    "open",
+    "check_open",
+    "client_settings",
+    "cluster_ref",
+    "passport",
+    "charter",
+    "reduce_kv",
+    "reduce_ticket",
+}
 
 
 def signature(function: Callable[..., Any]) -> inspect.Signature:

@@ -68,8 +68,8 @@ def test_a_handle_that_comes_back_closed_knows_the_write_too(cluster: Cluster) -
             there.kv().put("closed", b"yes")
         return there
 
-    before = cluster._cluster.passport().mark.revision
-    assert ray.get(work.remote(cluster))._cluster.passport().mark.revision > before
+    before = cluster._cluster.cluster_ref().mark.revision
+    assert ray.get(work.remote(cluster))._cluster.cluster_ref().mark.revision > before
 
 
 def test_a_forked_child_passes_on_what_it_has_written(cluster: Cluster) -> None:
@@ -159,7 +159,7 @@ def test_a_client_that_another_thread_adds_meanwhile_is_kept(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     spares: list[Any] = []
-    late = SimpleNamespace(stranded=False, fits=lambda passport: True, take=lambda: None)
+    late = SimpleNamespace(stranded=False, fits=lambda cluster_ref: True, take=lambda: None)
 
     class Early:
         @property
@@ -169,7 +169,7 @@ def test_a_client_that_another_thread_adds_meanwhile_is_kept(
 
     spares.append(Early())
     monkeypatch.setattr(shared_clients, "_pool", spares)
-    monkeypatch.setattr(shared_clients, "PooledClient", lambda passport: None)
+    monkeypatch.setattr(shared_clients, "PooledClient", lambda cluster_ref: None)
     shared_clients.client_for(Any)
     assert spares == [late]
 

@@ -25,8 +25,8 @@ def handles(monkeypatch: pytest.MonkeyPatch) -> Any:
 def test_handles_of_an_earlier_release_load(handles: Any) -> None:
     assert [*map(type, handles)] == [passing.UnpickledCluster, passing.UnpickledKv, Cluster, Kv]
     for handle in handles:
-        passport = handle.__reduce__()[1][0]
-        assert (passport.charter.name, passport.mark.revision) == ("prod", 7)
+        cluster_ref = handle.__reduce__()[1][0]
+        assert (cluster_ref.cluster_spec.name, cluster_ref.mark.revision) == ("prod", 7)
 
 
 def test_pickles_name_only_remakers_that_an_earlier_release_has(handles: Any) -> None:

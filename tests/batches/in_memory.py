@@ -12,7 +12,7 @@ import msgspec
 from raycons.batches.code.functions import serialize_function
 from raycons.batches.core.planner import RunPlanner
 from raycons.batches.inputs.digests import InputHasher
-from raycons.batches.inputs.intake import InputMatcher
+from raycons.batches.inputs.matching import InputMatcher
 from raycons.batches.running.worker import BatchWorker
 from raycons.batches.starting import BatchStarter
 from raycons.batches.storage.catalogue import BatchCatalog
@@ -50,12 +50,10 @@ def in_memory_client(**settings: Any) -> Iterator[BlockingClient]:
         client.close()
 
 
-def serialized_function(
-    function: Callable[[Any], Any], description: BatchSpec | None = None
-) -> bytes:
+def serialized_function(function: Callable[[Any], Any], spec: BatchSpec | None = None) -> bytes:
     """A function without the text of all tests, which this process has imported."""
     with mock.patch("raycons.batches.code.functions._user_modules", tuple):
-        return serialize_function(function, (), description).data
+        return serialize_function(function, (), spec).data
 
 
 def create_batch(
@@ -76,15 +74,13 @@ def create_batch(
         async with AsyncLease(client.coordinator.leases, 10.0, None) as lease:
             draft = await batches.begin_draft(lease)
             await draft.put_throughput(Throughput())
-            intake, recognition = InputMatcher(draft, is_keyed=False), InputHasher(None)
+            matcher, hasher = InputMatcher(draft, is_keyed=False), InputHasher(None)
             for first in range(0, len(inputs), per_key):
-                await intake.add_inputs(
-                    map(recognition.digest_input, inputs[first : first + per_key])
-                )
-                await intake.end()
+                await matcher.add_inputs(map(hasher.digest_input, inputs[first : first + per_key]))
+                await matcher.end()
             packed = await draft.pack_separately(code)
-            description = msgspec.structs.replace(wanted, function=packed)
-            assert await batches.commit_draft(draft, description)
+            spec = msgspec.structs.replace(wanted, function=packed)
+            assert await batches.commit_draft(draft, spec)
             return draft.id
 
     return client.run(store)
@@ -103,24 +99,24 @@ def run_all(client: BlockingClient, id: str, total: int) -> None:
     missing = UnitSelection([(0, total)]).without(
         {page: each.recorded for page, each in pages.items()}
     )
-    _, description = client.run(lambda client: BatchRecords(client, id).read_spec())
-    planner, worker = RunPlanner(description.run_options, slots=1), BatchWorker(client, id)
-    planner.replan(missing, description.run_options)
+    _, spec = client.run(lambda client: BatchRecords(client, id).read_spec())
+    planner, worker = RunPlanner(spec.run_options, slots=1), BatchWorker(client, id)
+    planner.replan(missing, spec.run_options)
     while run := planner.next_run(0.0):
         planner.finished(run, worker.execute(run), 0.0)
     assert planner.is_done
 
 
 def results(client: BlockingClient, id: str) -> list[Any]:
-    """What the units returned or raised, up to the first one without an answer."""
+    """What the units returned or raised, up to the first one without a result."""
 
     async def read(client: AsyncClient) -> list[Any]:
         records = BatchRecords(client, id)
         found: list[Any] = []
         while some := await records.results_from(len(found)):
-            for answer in [answer for record in some for answer in record.answers]:
-                decode = decode_failure if answer.failed else decode_result
-                found.append(decode(await records.unpack(answer.data)))
+            for result in [result for record in some for result in record.results]:
+                decode = decode_failure if result.failed else decode_result
+                found.append(decode(await records.unpack(result.data)))
         return found
 
     return client.run(read)

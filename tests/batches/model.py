@@ -13,8 +13,8 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import NamedTuple
 
-from raycons.batches.core.bitmaps import PAGE, places_of
-from raycons.batches.core.blame import Cause, Death, History
+from raycons.batches.core.bitmaps import PAGE, offsets_of
+from raycons.batches.core.blame import AttemptHistory, DeathCause, WorkerDeath
 from raycons.batches.core.checkpoint import Checkpoint, after_save
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.execution import Call, RunExecution, StoreResults, UnitResult
@@ -69,7 +69,7 @@ class ModelStore:
     def __init__(self, batch: Batch) -> None:
         self.revision = 0
         self.done = batch.done
-        self.answers: dict[int, UnitResult] = {}
+        self.results: dict[int, UnitResult] = {}
         self.records: list[tuple[int, int]] = []  # the first unit and the one after the last
         self.pages: defaultdict[int, tuple[int, DoneBitmap]] = defaultdict(
             lambda: (0, DoneBitmap())
@@ -87,15 +87,15 @@ class ModelStore:
         """Carry out the worker's transaction; returns whether its condition held."""
         if self.pages[page][0] != version:
             return False
-        for first, answers in change.records:
-            for unit, answer in enumerate(answers, first):
-                assert unit >= self.done and unit not in self.answers, (
+        for first, results in change.records:
+            for unit, result in enumerate(results, first):
+                assert unit >= self.done and unit not in self.results, (
                     f"unit {unit} has two answers"
                 )
-                assert answer.failed or answer.data == b"%d" % unit, "the answer of another unit"
-                self.answers[unit] = answer
-            self.records.append((first, first + len(answers)))
-        self.pages[page] = version + 1, change.coverage
+                assert result.failed or result.data == b"%d" % unit, "the answer of another unit"
+                self.results[unit] = result
+            self.records.append((first, first + len(results)))
+        self.pages[page] = version + 1, change.bitmap
         return True
 
     def save(self, unit: int, epoch: int, run: Run) -> None:
@@ -105,8 +105,8 @@ class ModelStore:
             self.checkpoints[unit], self.saved_by[unit] = saved, run.number
 
     def recorded(self) -> dict[int, int]:
-        """The units with answers, by page."""
-        return {page: coverage.recorded for page, (_, coverage) in self.pages.items()}
+        """The units with results, by page."""
+        return {page: bitmap.recorded for page, (_, bitmap) in self.pages.items()}
 
 
 class Task:
@@ -114,16 +114,16 @@ class Task:
 
     def __init__(self, worker: Worker, run: Run, *, alone: bool) -> None:
         self.worker, self.world, self.run, self.alone = worker, worker.world, run, alone
-        self.version, coverage = self.world.shelf.pages[run.page]
+        self.version, bitmap = self.world.shelf.pages[run.page]
         options = self.world.batch.options
-        self.execution = RunExecution(run, coverage, options, now=self.world.now)
+        self.execution = RunExecution(run, bitmap, options, now=self.world.now)
         self.calls: dict[Call, int] = {}  # with the next epoch of a training
         self.change: StoreResults | None = None  # on its way to the store
         self.is_stuck = False
 
     def units(self, call: Call) -> set[int]:
         """The units of a call."""
-        return {self.run.page * PAGE + place for place in call.places}
+        return {self.run.page * PAGE + offset for offset in call.offsets}
 
     def steps(self) -> list[Step]:
         """What it can do now."""
@@ -178,11 +178,13 @@ class Task:
             self.execution.raised(call, FAILURE, world.now)
         else:
             del self.calls[call]
-            answers = [UnitResult(b"%d" % (self.run.page * PAGE + place)) for place in call.places]
-            self.execution.returned(call, answers, world.now)
+            results = [
+                UnitResult(b"%d" % (self.run.page * PAGE + offset)) for offset in call.offsets
+            ]
+            self.execution.returned(call, results, world.now)
 
     def store(self) -> None:
-        """Send a change, or get its answer: calls go on between the two."""
+        """Send a change, or get its result: calls go on between the two."""
         if (change := self.change) is None:
             self.change = self.execution.next_store()
             return
@@ -191,8 +193,8 @@ class Task:
             self.version += 1
             self.execution.stored(change, self.world.now)
         else:
-            self.version, coverage = self.world.shelf.pages[self.run.page]
-            self.execution.store_rejected(coverage)
+            self.version, bitmap = self.world.shelf.pages[self.run.page]
+            self.execution.store_rejected(bitmap)
 
     def abandon(self, call: Call) -> None:
         self.execution.abandon(call, FAILURE, self.world.now)
@@ -257,11 +259,14 @@ class Coordinator:
         self.live = LiveRuns()
         self.workers = [Worker(self) for _ in range(world.slots)]
         self.waiting: list[Run] = []
-        plans = {n: PagePlan(History.decode(data), runs) for n, (data, runs) in shelf.plans.items()}
+        plans = {
+            n: PagePlan(AttemptHistory.decode(data), runs)
+            for n, (data, runs) in shelf.plans.items()
+        }
         runs = self.planner.restore_deaths(plans, missing)
         self.planner.replan(missing, options)
         for run in runs:
-            self.end(run, Cause.LOST)
+            self.end(run, DeathCause.LOST)
 
     def dispatch(self) -> None:
         """Start the runs for which there is room, and end the workers that are silent."""
@@ -295,13 +300,13 @@ class Coordinator:
         """One of the workers has died; `is_asked`: for a time limit."""
         self.workers[self.workers.index(worker)] = Worker(self)
         for task in worker.tasks:
-            cause = Cause.OVERDUE if is_asked else Cause.CRASH
+            cause = DeathCause.OVERDUE if is_asked else DeathCause.CRASH
             is_blamed = not is_asked or self.live.was_silent(task.run)
             is_shared = len(worker.tasks) > 1
-            self.end(task.run, (Cause.SHARED if is_shared else cause) if is_blamed else None)
+            self.end(task.run, (DeathCause.SHARED if is_shared else cause) if is_blamed else None)
             self.live.remove(task.run)
 
-    def end(self, run: Run, cause: Cause | None) -> None:
+    def end(self, run: Run, cause: DeathCause | None) -> None:
         """A run has ended without its report."""
         planner, shelf, now = self.planner, self.world.shelf, self.world.now
         if status := shelf.statuses.get(run.number):
@@ -310,10 +315,10 @@ class Coordinator:
         if cause is None:
             planner.finished(run, RunReport(recorded, 0, 0, 0.0), now)
             return
-        place = planner.suspect_of(run, recorded)
-        saved = None if place is None else shelf.checkpoints.get(run.page * PAGE + place)
+        offset = planner.suspect_of(run, recorded)
+        saved = None if offset is None else shelf.checkpoints.get(run.page * PAGE + offset)
         has_saved = saved is not None and saved.is_new_in(run.number)
-        planner.died(run, recorded, Death("killed", cause, has_saved), now)
+        planner.died(run, recorded, WorkerDeath("killed", cause, has_saved), now)
 
 
 class World:
@@ -329,7 +334,7 @@ class World:
         self.alone: Counter[int] = Counter()  # of them, those in a call of their own
         self.epochs: Counter[int] = Counter()
         self.attempts: dict[int, int] = {}  # the highest of each unit
-        self.repeated: list[int] = []  # units that ran again although they had an answer
+        self.repeated: list[int] = []  # units that ran again although they had a result
         self.given_up: list[int] = []
         self.late: list[tuple[int, int, StoreResults]] = []  # changes on their way, of dead workers
         self.orphans: list[Worker] = []  # workers whose coordinator has died
@@ -351,7 +356,7 @@ class World:
         assert len(units) <= (self.batch.batch_size or 1)
         self.executions.update(units)
         self.alone.update(units if len(units) == 1 else ())
-        self.repeated += [unit for unit in units if unit in self.shelf.answers]
+        self.repeated += [unit for unit in units if unit in self.shelf.results]
         for unit in units:
             attempt = run.tries.get(unit % PAGE, 0) + 1
             self.attempts[unit] = max(self.attempts.get(unit, 0), attempt)
@@ -398,13 +403,13 @@ class World:
             self.shelf.store(*self.late.pop())
 
     def finish(self) -> None:
-        """Go on until every coordinator is done, and check the answers."""
+        """Go on until every coordinator is done, and check the results."""
         for _ in range(3000):
             if self.is_done:
                 break
             self.step()
         else:
-            raise AssertionError(f"the batch does not end: {len(self.shelf.answers)} answers")
+            raise AssertionError(f"the batch does not end: {len(self.shelf.results)} answers")
         self.check()
         self.deliver()
         for _ in range(100):
@@ -415,14 +420,14 @@ class World:
 
     def check(self) -> None:
         """Each unit has one answer, which is right, and the records follow one another."""
-        batch, answers = self.batch, self.shelf.answers
-        assert len(answers) == batch.total - batch.done
-        failed = {unit for unit in range(batch.done, batch.total) if answers[unit].failed}
+        batch, results = self.batch, self.shelf.results
+        assert len(results) == batch.total - batch.done
+        failed = {unit for unit in range(batch.done, batch.total) if results[unit].failed}
         assert failed == batch.bad, "other units have failed than the bad ones"
         covered = sorted(self.shelf.records)
         assert [first for first, _ in covered] == [0, *(end for _, end in covered[:-1])]
         assert failed == {
-            page * PAGE + place
-            for page, (_, coverage) in self.shelf.pages.items()
-            for place in places_of(coverage.failed)
+            page * PAGE + offset
+            for page, (_, bitmap) in self.shelf.pages.items()
+            for offset in offsets_of(bitmap.failed)
         }

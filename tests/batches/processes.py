@@ -89,14 +89,14 @@ class DelayingTransport(FakeTransport):
             self.loop.call_at(self.arrives_at, self._carry_out, member, message)
 
     def _carry_out(self, member: PeerId, message: Any) -> None:
-        answer = self.cluster.carry_out(member, message)
-        if answer is not None:
+        result = self.cluster.carry_out(member, message)
+        if result is not None:
             self.answers_at = self.process.world.delivery(self.answers_at)
-            self.loop.call_at(self.answers_at, self._answer, member, answer)
+            self.loop.call_at(self.answers_at, self._answer, member, result)
 
-    def _answer(self, member: PeerId, answer: Any) -> None:
+    def _answer(self, member: PeerId, result: Any) -> None:
         if not self.process.is_dead:
-            super()._answer(member, answer)
+            super()._answer(member, result)
 
 
 class Process:
@@ -138,10 +138,10 @@ class ProcessExecutor:
         self.has_single_calls = False
         self.free = asyncio.Semaphore(2)
 
-    async def slots(self, description: BatchSpec) -> int:
+    async def slots(self, spec: BatchSpec) -> int:
         return 2
 
-    def ask_for(self, slots: int, description: BatchSpec) -> None:
+    def ask_for(self, slots: int, spec: BatchSpec) -> None:
         """There is no autoscaler."""
 
     def has_begun(self, run: Run) -> None:
@@ -150,12 +150,12 @@ class ProcessExecutor:
     def kill(self, run: Run) -> None:
         raise AssertionError("there is no time limit")
 
-    async def execute(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+    async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
         async with self.free:
             worker = Process(self.world)
             self.workers.append(worker)
             self.world.workers.append(worker)
-            done = worker.start(work(worker, self.id, run, description))
+            done = worker.start(work(worker, self.id, run, spec))
             await asyncio.wait([done])  # a coordinator that is killed leaves its workers alone
             self.workers.remove(worker)
             self.world.workers.remove(worker)
@@ -169,13 +169,13 @@ class ProcessExecutor:
             worker.kill()
 
 
-async def work(process: Process, id: str, run: Run, description: BatchSpec) -> RunReport:
+async def work(process: Process, id: str, run: Run, spec: BatchSpec) -> RunReport:
     """What `worker.Worker` does, for asyncio."""
     records, now = BatchRecords(process.client, id), time.monotonic
     fence = CodeVersionFence(records)
     _, code = await retry_until_served(fence.function)
     page = await retry_until_served(partial(records.page, run.page))
-    execution = RunExecution(run, page.coverage, description.run_options, now=now())
+    execution = RunExecution(run, page.bitmap, spec.run_options, now=now())
     while not execution.is_over:
         if status := execution.next_status(now()):
             await retry_until_served(partial(records.put_status, run.number, status))
@@ -187,12 +187,12 @@ async def work(process: Process, id: str, run: Run, description: BatchSpec) -> R
             if stored:
                 execution.stored(change, now())
             else:
-                execution.store_rejected(page.coverage)
+                execution.store_rejected(page.bitmap)
         elif call := execution.next_call(now()):
-            unit = run.page * PAGE + call.places[0]
+            unit = run.page * PAGE + call.offsets[0]
             (packed,) = await retry_until_served(partial(records.inputs, unit, unit + 1))
-            answer = await process.world.answer(loads(inlined_value(packed) or b""), code)
-            execution.returned(call, [answer], now())
+            result = await process.world.answer(loads(inlined_value(packed) or b""), code)
+            execution.returned(call, [result], now())
     return execution.report(0.0)
 
 
@@ -203,18 +203,16 @@ async def coordinate(process: Process) -> None:
     process.start(retry_until_served(batches.keep_deleting_drafts))
     while True:
         present = await retry_until_served(batches.all)
-        for id, description in present.items():
+        for id, spec in present.items():
             if id not in known:
-                conductor = BatchScheduler(
-                    process.client, id, description, ProcessExecutor(world, id)
-                )
-                process.start(conductor.run())
-            elif known[id][1] != description:
-                conductor = known[id][0]
-                conductor.update(description)
+                scheduler = BatchScheduler(process.client, id, spec, ProcessExecutor(world, id))
+                process.start(scheduler.run())
+            elif known[id][1] != spec:
+                scheduler = known[id][0]
+                scheduler.update(spec)
             else:
                 continue
-            known[id] = conductor, description
+            known[id] = scheduler, spec
         await asyncio.sleep(world.draw.random())
 
 
@@ -274,9 +272,9 @@ class World:
         await self.start(client, some, self.draw.choice(CODES), self.draw.choice(IF_CHANGED))
 
     async def retry(self, client: AsyncClient) -> None:
-        id, description = await find_batch(client)
+        id, spec = await find_batch(client)
         records = BatchRecords(client, id)
-        await retry_failures(BatchCatalog(client), records, await records.selection(description))
+        await retry_failures(BatchCatalog(client), records, await records.selection(spec))
 
     async def cancel(self, client: AsyncClient) -> None:
         id, _ = await find_batch(client)
@@ -313,16 +311,16 @@ class World:
         """Run the present list to its end, and check each answer."""
         await asyncio.sleep(2 * SLOW_S)  # the last change of a killed program arrives
         code, if_changed = self.draw.choice(CODES), self.draw.choice(IF_CHANGED[:2])
-        id, description, stale = await self.start(client, self.pages, code, if_changed)
+        id, spec, stale = await self.start(client, self.pages, code, if_changed)
         records = BatchRecords(client, id)
-        selection = await records.selection(description)
-        found = await answers(OrderedReader(records, description))
+        selection = await records.selection(spec)
+        found = await results(OrderedReader(records, spec))
         assert [each[:2] for each in found] == [(page, is_bad(page)) for page in self.pages]
-        assert sorted(await answers(AsCompletedReader(records, description))) == sorted(found)
+        assert sorted(await results(AsCompletedReader(records, spec))) == sorted(found)
         others = [has_failed for _, has_failed, by in found if by != code]
         assert not (others and if_changed == "redo")
         assert stale.results == others.count(False)
-        if not description.retried:  # otherwise some may have been on their way out
+        if not spec.retried:  # otherwise some may have been on their way out
             assert stale.failures == others.count(True)
         self.fails = False
         program = Process(self)
@@ -330,11 +328,11 @@ class World:
         await asyncio.sleep(self.draw.choice([0.0, 0.02, 5.0]) * self.draw.random())
         program.kill()
         await asyncio.wait([retrying])
-        if (await records.read_spec())[1].retried == description.retried:
+        if (await records.read_spec())[1].retried == spec.retried:
             await self.retry(client)
         while await list_failures(records, selection):  # noqa: ASYNC110
             await asyncio.sleep(0.5)
-        found = await answers(OrderedReader(records, description))
+        found = await results(OrderedReader(records, spec))
         assert [each[:2] for each in found] == [(page, False) for page in self.pages]
         *_, stale = await self.start(client, self.pages, code, "keep")
         assert stale == (sum(by != code for *_, by in found), 0)
@@ -346,17 +344,17 @@ class World:
         kv, records = AsyncKv(client), BatchRecords(client, id)
         drafts = {entry.key.split(b"/")[3] async for entry in kv.scan(DRAFTS)}
         assert {entry.key.split(b"/")[3] async for entry in kv.scan(DATA)} <= {id.encode(), *drafts}
-        for page, coverage in (await records.pages()).items():
+        for page, bitmap in (await records.pages()).items():
             recorded = failed = 0
             async for _, record in records.results_of(page):
-                inputs = await records.inputs(record.first, record.first + len(record.answers))
-                for place, answer in enumerate(record.answers, record.first % PAGE):
-                    assert not recorded >> place & 1, "a unit has two answers"
-                    recorded |= 1 << place
-                    failed |= answer.failed << place
-                    page_then = loads(inputs[place - record.first % PAGE][1:])
-                    assert answer.failed or decode_result(answer.data[1:])[0] == page_then
-            assert (recorded, failed) == coverage
+                inputs = await records.inputs(record.first, record.first + len(record.results))
+                for offset, result in enumerate(record.results, record.first % PAGE):
+                    assert not recorded >> offset & 1, "a unit has two answers"
+                    recorded |= 1 << offset
+                    failed |= result.failed << offset
+                    page_then = loads(inputs[offset - record.first % PAGE][1:])
+                    assert result.failed or decode_result(result.data[1:])[0] == page_then
+            assert (recorded, failed) == bitmap
 
 
 def is_bad(page: Page) -> bool:
@@ -372,19 +370,19 @@ async def find_batch(client: AsyncClient) -> tuple[str, BatchSpec]:
 
 
 async def unless_refused(deed: Coroutine[Any, Any, Any]) -> None:
-    """A program may find that another one has deleted its batch, or get no answer."""
+    """A program may find that another one has deleted its batch, or get no result."""
     with suppress(RayconsError):
         await deed
 
 
-async def answers(reading: ResultReader) -> list[tuple[Page, bool, bytes]]:
+async def results(reading: ResultReader) -> list[tuple[Page, bool, bytes]]:
     """For each answer its input, whether it is a failure, and the version of the function."""
     found = []
     while some := await reading.next():
-        for _, answer in some:
-            data = answer.data[1:]
-            page, code = decode_failure(data).args if answer.failed else decode_result(data)
-            found.append((page, answer.failed, code))
+        for _, result in some:
+            data = result.data[1:]
+            page, code = decode_failure(data).args if result.failed else decode_result(data)
+            found.append((page, result.failed, code))
     return found
 
 

@@ -39,11 +39,11 @@ def test_options_of_ray_are_kept_however_they_were_given() -> None:
     for code in (lambda text: text.count("") - 1, Embedder):
         task: Any = ray.remote(memory=1, num_cpus=2)(code)
         for given, cpus in ((task, 2), (task.options(num_cpus=3), 3)):
-            description, stored = build_batch_spec("a", given, None, 1, 0)
-            assert pickle.loads(description.options) == {"memory": 1, "num_cpus": cpus}
-            assert description.is_class == (code is Embedder)
+            spec, stored = build_batch_spec("a", given, None, 1, 0)
+            assert pickle.loads(spec.options) == {"memory": 1, "num_cpus": cpus}
+            assert spec.is_class == (code is Embedder)
             function = load_function(stored)
-            assert (function() if description.is_class else function)("abc") == 3
+            assert (function() if spec.is_class else function)("abc") == 3
 
 
 def test_only_a_class_whose_instances_can_be_called_stays_loaded() -> None:

@@ -58,17 +58,17 @@ def finished(client: BlockingClient, pages: Sequence[Page]) -> list[Page]:
     """Start a batch with these pages, run it to its end, and return its results."""
 
     async def conduct(client: AsyncClient) -> list[Page]:
-        task = asyncio.create_task(BatchScheduler(client, id, description, hands).run())
+        task = asyncio.create_task(BatchScheduler(client, id, spec, executor).run())
         results: list[Page] = []
         async with asyncio.timeout(20):
-            reading = OrderedReader(BatchRecords(client, id), description)
+            reading = OrderedReader(BatchRecords(client, id), spec)
             while answers := await reading.next():
-                results += [loads(answer.data[1:]) for _, answer in answers]
+                results += [loads(result.data[1:]) for _, result in answers]
         task.cancel()
         return results
 
-    id, description = client.run(lambda client: start(client, pages))
-    hands = Threads(client, id, lambda: None)
+    id, spec = client.run(lambda client: start(client, pages))
+    executor = Threads(client, id, lambda: None)
     return client.run(conduct)
 
 
@@ -172,10 +172,10 @@ def test_readers_learn_that_their_inputs_have_vanished(monkeypatch: pytest.Monke
     pages = [(f"page {n}", n) for n in range(5)]
 
     async def scenario(client: AsyncClient) -> None:
-        id, description = await start(client, pages[:4])
+        id, spec = await start(client, pages[:4])
         records = BatchRecords(client, id)
         readings = [
-            asyncio.create_task(units_of(kind(records, description)))
+            asyncio.create_task(units_of(kind(records, spec)))
             for kind in (OrderedReader, AsCompletedReader)
         ]
         await start(client, pages[::-1])  # has the others, too
@@ -195,9 +195,9 @@ def test_a_long_selection_is_stored_apart_and_replaced() -> None:
         for seed in range(3):
             random.Random(seed).shuffle(pages)
             id, _ = await start(client, pages)
-        _, description = await BatchRecords(client, id).read_spec()
-        assert len(description.selection) < 100
-        selection = await BatchRecords(client, id).selection(description)
+        _, spec = await BatchRecords(client, id).read_spec()
+        assert len(spec.selection) < 100
+        selection = await BatchRecords(client, id).selection(spec)
         assert sorted(selection.units) == [*range(1000)]
         long = AsyncKv(client).scan(DATA + id.encode() + b"/long/")
         return len({entry.key.split(b"/")[5] async for entry in long})

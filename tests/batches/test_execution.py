@@ -1,4 +1,4 @@
-"""A worker stores its answers in time, and none that another worker has stored before."""
+"""A worker stores its results in time, and none that another worker has stored before."""
 
 from __future__ import annotations
 
@@ -46,11 +46,11 @@ def store(run: RunExecution, now: float = 0.0) -> StoreResults:
 
 def test_the_answers_of_a_quick_run_are_stored_together_and_without_a_status() -> None:
     run = execution(range_bitmap(0, 5), recorded=0b100)
-    for place in (0, 1, 3, 4):
+    for offset in (0, 1, 3, 4):
         assert not run.has_store(0.1)
         call = begin(run, 0.1)
-        assert call.places == [place]
-        run.returned(call, [BAD if place == 1 else GOOD], 0.2)
+        assert call.offsets == [offset]
+        run.returned(call, [BAD if offset == 1 else GOOD], 0.2)
     records = [ResultRecord(2 * PAGE, [GOOD, BAD]), ResultRecord(2 * PAGE + 3, [GOOD, GOOD])]
     assert store(run, 0.3) == StoreResults(DoneBitmap(0b11111, 0b10), records)
     assert run.is_over
@@ -62,7 +62,7 @@ def test_answers_are_stored_while_a_call_goes_on() -> None:
     run = execution(0b11)
     run.returned(begin(run), [GOOD], 0.0)
     begin(run)
-    assert store(run, STORE_EVERY_S).coverage == DoneBitmap(0b1)
+    assert store(run, STORE_EVERY_S).bitmap == DoneBitmap(0b1)
 
 
 @pytest.mark.parametrize(("now", "size"), [(UNSTORED_S, 0), (0.0, RECORD_BYTES)])
@@ -77,7 +77,7 @@ def test_the_next_call_waits_for_old_or_large_answers(now: float, size: int) -> 
 def test_one_transaction_has_few_large_answers() -> None:
     run = execution(range_bitmap(0, 8), batch_size=8)
     run.returned(begin(run), [UnitResult(bytes(RECORD_BYTES // 2))] * 8, 0.0)
-    assert [len(store(run).records[0].answers) for _ in range(4)] == [2, 2, 2, 2]
+    assert [len(store(run).records[0].results) for _ in range(4)] == [2, 2, 2, 2]
 
 
 def test_a_run_that_takes_too_long_gives_back_the_rest() -> None:
@@ -99,7 +99,7 @@ def test_what_another_worker_has_stored_is_left_to_it() -> None:
     assert store(run, STORE_EVERY_S) == StoreResults(
         DoneBitmap(0b111, 0b100), [ResultRecord(2 * PAGE + 1, [GOOD])]
     )
-    assert begin(run).places == [3]
+    assert begin(run).offsets == [3]
 
 
 def test_an_answer_whose_store_had_an_unknown_outcome_is_not_stored_again() -> None:
@@ -132,4 +132,4 @@ def test_a_run_begins_no_unit_after_max_failed() -> None:
     run = execution(range_bitmap(0, 9), max_failed=2)
     while call := run.next_call(0.0):
         run.raised(call, BAD, 0.0)
-    assert store(run).coverage == DoneBitmap(0b11, 0b11)
+    assert store(run).bitmap == DoneBitmap(0b11, 0b11)

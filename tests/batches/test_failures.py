@@ -42,7 +42,7 @@ async def retry(client: AsyncClient, id: str) -> int:
 
 def failed(client: BlockingClient, id: str) -> list[int]:
     found = client.run(lambda client: list_failures(BatchRecords(client, id), ALL))
-    return [each.place for each in found]
+    return [each.offset for each in found]
 
 
 def test_failed_units_run_again_and_no_others() -> None:
@@ -77,7 +77,7 @@ def test_failures_are_those_of_the_present_inputs() -> None:
         found = client.run(
             lambda client: list_failures(BatchRecords(client, id), UnitSelection([(3, 2), (0, 1)]))
         )
-        assert [(each.place, each.unit) for each in found] == [(0, 3)]
+        assert [(each.offset, each.unit) for each in found] == [(0, 3)]
 
 
 def test_a_late_release_changes_nothing() -> None:
@@ -108,12 +108,12 @@ def test_a_retry_that_was_killed_goes_on(released: int, monkeypatch: pytest.Monk
 
     async def conduct(client: AsyncClient) -> None:
         records = BatchRecords(client, id)
-        _, description = await records.read_spec()
-        task = asyncio.create_task(BatchScheduler(client, id, description, hands).run())
+        _, spec = await records.read_spec()
+        task = asyncio.create_task(BatchScheduler(client, id, spec, executor).run())
         async with asyncio.timeout(20):
             while await list_failures(records, ALL):  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-            await units_of(OrderedReader(records, description))
+            await units_of(OrderedReader(records, spec))
         task.cancel()
 
     ran.clear()
@@ -127,7 +127,7 @@ def test_a_retry_that_was_killed_goes_on(released: int, monkeypatch: pytest.Monk
             patch.setattr(module, "_remove_from_record", release)
             with pytest.raises(Killed):
                 client.run(lambda client: retry(client, id))
-        hands = Threads(client, id, lambda: None)
+        executor = Threads(client, id, lambda: None)
         client.run(conduct)
         assert results(client, id) == [*range(TOTAL)]
     assert sum(ran.values()) == TOTAL + 4

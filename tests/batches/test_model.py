@@ -10,7 +10,7 @@ import pytest
 
 from raycons.batches.core import checkpoint
 from raycons.batches.core.bitmaps import PAGE
-from raycons.batches.core.blame import MAX_LOSSES, MIN_DEATHS, History
+from raycons.batches.core.blame import MAX_LOSSES, MIN_DEATHS, AttemptHistory
 from raycons.batches.core.execution import RunExecution
 from raycons.batches.core.live_runs import LiveRuns
 from raycons.batches.core.planner import MAX_S, RunPlanner
@@ -172,7 +172,7 @@ def test_a_unit_that_never_returns_holds_back_only_its_call(batch: Batch) -> Non
         world = World(batch._replace(hanging={PAGE - 10}), seed)
         for _ in range(300):
             world.step()
-        assert batch.total - batch.done - len(world.shelf.answers) <= (batch.batch_size or 1)
+        assert batch.total - batch.done - len(world.shelf.results) <= (batch.batch_size or 1)
 
 
 @pytest.mark.parametrize("batch", [BATCH, CONCURRENT])
@@ -187,8 +187,8 @@ def test_a_death_after_a_new_checkpoint_does_not_count(batch: Batch) -> None:
 PLANTED_BUGS: dict[str, tuple[Any, str, str, Callable[[], None]]] = {
     "a list that raises is not halved": (
         RunExecution.raised,
-        "self._halves += call.places[half:], call.places[:half]",
-        "self._raised += call.places",
+        "self._halves += call.offsets[half:], call.offsets[:half]",
+        "self._raised += call.offsets",
         lambda: test_a_unit_that_raises_has_all_its_attempts_alone(LISTS),
     ),
     "a death in company is blamed on the first unit": (
@@ -200,13 +200,13 @@ PLANTED_BUGS: dict[str, tuple[Any, str, str, Callable[[], None]]] = {
     "answers that arrive during a store are dropped": (
         RunExecution.stored,
         "self._stored_at = now",
-        "self._stored_at = now; self._answers = {}",
+        "self._stored_at = now; self._results = {}",
         lambda: test_each_unit_runs_once(CONCURRENT),
     ),
     "a time limit is blamed on all units of a list": (
         RunExecution.abandon,
-        "self._overdue += call.places",
-        "self._raised += call.places",
+        "self._overdue += call.offsets",
+        "self._raised += call.offsets",
         lambda: test_an_overdue_unit_costs_its_neighbours_no_attempt(LISTS, "hanging"),
     ),
     "nobody times a worker from outside": (
@@ -234,7 +234,7 @@ PLANTED_BUGS: dict[str, tuple[Any, str, str, Callable[[], None]]] = {
         lambda: test_the_coordinator_dies_at_any_step(EVENTFUL["checkpoints"], orphans=True),
     ),
     "a death counts although the unit has saved": (
-        History.blame,
+        AttemptHistory.blame,
         "not death.has_saved",
         "True",
         lambda: test_a_death_after_a_new_checkpoint_does_not_count(BATCH),

@@ -1,4 +1,4 @@
-"""The planner learns the pace, keeps the slots busy, and hands out the first units first."""
+"""The planner learns the throughput, keeps the slots busy, and hands out the first units first."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raycons.batches.core.bitmaps import PAGE, range_bitmap, to_bytes
-from raycons.batches.core.blame import Cause, Death
+from raycons.batches.core.blame import DeathCause, WorkerDeath
 from raycons.batches.core.planner import (
     DRAIN_S,
     JITTER,
@@ -25,7 +25,7 @@ from raycons.batches.core.runs import RunOptions, RunStatus
 from raycons.batches.storage.selection import UnitSelection
 from tests.work import counted_calls
 
-KILLED, OUT_OF_MEMORY = Death("killed"), Death("out of memory", Cause.SHARED)
+KILLED, OUT_OF_MEMORY = WorkerDeath("killed"), WorkerDeath("out of memory", DeathCause.SHARED)
 
 
 def planned(total: int, slots: int, random: Random | None = None, **options: Any) -> RunPlanner:
@@ -49,7 +49,7 @@ def finish(planner: RunPlanner, run: Run, unit_s: float, now: float = 0.0) -> No
 
 
 def paced(unit_s: float, total: int, slots: int = 1) -> RunPlanner:
-    """A planner that knows the pace, and has one run less than it may have."""
+    """A planner that knows the throughput, and has one run less than it may have."""
     planner = planned(total, slots=slots)
     first, *_ = handed_out(planner)
     planner.finished(first, RunReport(0, 0, 1, unit_s), 0.0)
@@ -229,7 +229,7 @@ def test_the_loss_of_a_host_costs_no_attempt() -> None:
     for _ in range(5):
         (run,) = handed_out(planner)
         assert (run.tries, run.given_up) == ({}, "")
-        planner.died(run, 0, Death("preempted", Cause.LOST), 0.0)
+        planner.died(run, 0, WorkerDeath("preempted", DeathCause.LOST), 0.0)
 
 
 def test_runs_consist_of_whole_lists() -> None:

@@ -59,10 +59,10 @@ def test_full_disks_are_shown_although_they_accept_no_pace(monkeypatch: pytest.M
 
 @pytest.mark.parametrize("run_s", [0.05, 1.0, 3600.0])
 def test_the_rate_is_steady_between_runs_and_follows_a_change(run_s: float) -> None:
-    speedometer, now = RateMeter(0.0), 0.0
+    rate_meter, now = RateMeter(0.0), 0.0
     for units in (1, 7):
         for _ in range(1000):
             now += run_s
-            speedometer.record(units, now)
+            rate_meter.record(units, now)
         for later in (now, now + 0.9 * run_s):
-            assert speedometer.units_per_s(later) == pytest.approx(units / run_s, rel=0.05)
+            assert rate_meter.units_per_s(later) == pytest.approx(units / run_s, rel=0.05)

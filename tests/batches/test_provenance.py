@@ -1,4 +1,4 @@
-"""Each start knows how many answers are of other code, whoever stores them or dies."""
+"""Each start knows how many results are of other code, whoever stores them or dies."""
 
 from __future__ import annotations
 
@@ -186,7 +186,7 @@ def test_a_change_survives_the_death_of_its_program_at_each_write(
                     patch.setattr(BatchRecords, name, dying(getattr(BatchRecords, name)))
                 with pytest.raises(Killed):
                     program.start("b", range(total), if_changed)
-            program.call(finish_code_change)  # as the conductor does
+            program.call(finish_code_change)  # as the scheduler does
             kept = PAGE + 1 if if_changed == "keep" else 0
             assert program.run(total) == ["a"] * kept + ["b"] * (total - kept)
             assert program.start("b", range(total)) == (kept, 0)
@@ -220,11 +220,9 @@ def test_a_worker_stores_only_while_its_function_is_the_present_one(program: Pro
 
     async def store(records: BatchRecords) -> None:
         is_stored, page = False, await records.page(0)
-        answers = {page.coverage.recorded.bit_length(): UnitResult(b"=" + pickle.dumps("a"))}
+        answers = {page.bitmap.recorded.bit_length(): UnitResult(b"=" + pickle.dumps("a"))}
         while not is_stored:
-            is_stored, page = await fence.store(
-                0, page, store_effect_for(0, page.coverage, answers)
-            )
+            is_stored, page = await fence.store(0, page, store_effect_for(0, page.bitmap, answers))
 
     program.start("a", range(3))
     fence = program.call(loaded)
@@ -271,10 +269,10 @@ def test_another_python_compares_the_text_and_the_data() -> None:
 
 def test_a_reader_gets_the_new_result_if_a_redo_has_removed_a_long_one(program: Program) -> None:
     async def begin(records: BatchRecords) -> Results[str]:
-        _, description = await records.read_spec()
+        _, spec = await records.read_spec()
         progress: Any = None
         found = Results[str](
-            OrderedReader(records, description), records, "raise", ProgressBar("", None), progress
+            OrderedReader(records, spec), records, "raise", ProgressBar("", None), progress
         )
         assert await anext(found) == "a"
         return found

@@ -88,8 +88,8 @@ class Scene:
 
     async def results(self, kind: Any = OrderedReader, into: list[int] | None = None) -> list[int]:
         reading, found = kind(*await self.batch()), [] if into is None else into
-        while answers := await reading.next():
-            found += [loads(answer.data[1:]) for _, answer in answers]
+        while results := await reading.next():
+            found += [loads(result.data[1:]) for _, result in results]
         return found
 
 

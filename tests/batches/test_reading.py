@@ -1,4 +1,4 @@
-"""Readers get the answer of each input once, however the answers were stored."""
+"""Readers get the result of each input once, however the results were stored."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ TEN = BatchSpec("squares", 10)
 
 
 async def store(records: BatchRecords, first: int, end: int, *failed: int) -> None:
-    """Store the answers of some units together."""
+    """Store the results of some units together."""
     state = await records.page(0)
-    answers = {unit: UnitResult(b"=", unit in failed) for unit in range(first, end)}
-    assert (await records.store(0, state, store_effect_for(0, state.coverage, answers)))[0]
+    results = {unit: UnitResult(b"=", unit in failed) for unit in range(first, end)}
+    assert (await records.store(0, state, store_effect_for(0, state.bitmap, results)))[0]
 
 
 def test_a_reader_goes_on_in_the_middle_of_a_record() -> None:
@@ -71,16 +71,16 @@ def test_any_selection_is_read_in_its_order(monkeypatch: pytest.MonkeyPatch) -> 
 def test_the_outlook_is_bad_for_a_cancelled_or_deleted_batch() -> None:
     async def scenario(client: AsyncClient) -> None:
         batches, records = BatchCatalog(client), BatchRecords(client, id)
-        outlook = LivenessCheck(records, UnitSelection([(0, 10)]))
-        await outlook.check()
+        liveness = LivenessCheck(records, UnitSelection([(0, 10)]))
+        await liveness.check()
         await batches.update(id, lambda now: msgspec.structs.replace(now, is_cancelled=True))
         with pytest.raises(Cancelled):
-            await outlook.check()
+            await liveness.check()
         await store(records, 0, 10)
-        await outlook.check()  # all answers are there
+        await liveness.check()  # all results are there
         await batches.delete("squares", id)
         with pytest.raises(Deleted):
-            await outlook.check()
+            await liveness.check()
 
     with in_memory_client() as client:
         id = create_batch(client, "squares", square, range(10))

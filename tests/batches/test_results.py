@@ -19,16 +19,16 @@ from raycons.serialization.pickles import dumps
 class Read:
     """Answers, between which the cluster has problems."""
 
-    def __init__(self, *answers: int | Exception) -> None:
-        self._answers = [*answers]
+    def __init__(self, *results: int | Exception) -> None:
+        self._results = [*results]
 
     async def next(self) -> list[tuple[int, UnitResult]]:
-        if not self._answers:
+        if not self._results:
             return []
-        answer = self._answers.pop(0)
-        if isinstance(answer, Exception):
-            raise answer
-        return [(answer, UnitResult(inline_value(dumps(answer))))]
+        result = self._results.pop(0)
+        if isinstance(result, Exception):
+            raise result
+        return [(result, UnitResult(inline_value(dumps(result))))]
 
 
 def test_results_go_on_after_a_time_without_a_leader(monkeypatch: pytest.MonkeyPatch) -> None:

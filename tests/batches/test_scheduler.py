@@ -1,4 +1,4 @@
-"""A conductor runs its batch to the end, whatever happens to the processes that do the work."""
+"""A scheduler runs its batch to the end, whatever happens to the processes that do the work."""
 
 from __future__ import annotations
 
@@ -38,17 +38,17 @@ class Threads:
         self._worker = BatchWorker(client, id)
         self._refuse = refuse
 
-    async def slots(self, description: BatchSpec) -> int:
+    async def slots(self, spec: BatchSpec) -> int:
         return 2
 
-    async def execute(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+    async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
         self._refuse()
         try:
             return await asyncio.to_thread(self._worker.execute, run)
         except Killed:
             raise WorkerDied("out of memory") from None
 
-    def ask_for(self, slots: int, description: BatchSpec) -> None:
+    def ask_for(self, slots: int, spec: BatchSpec) -> None:
         """There is no autoscaler."""
 
     def has_begun(self, run: Run) -> None:
@@ -78,18 +78,18 @@ def conducted(
     function: Callable[[int], int] = square,
     refuse: Callable[[], None] = lambda: None,
 ) -> list[Any]:
-    """Conduct a batch during a story; returns its answers."""
+    """Conduct a batch during a story; returns its results."""
     with in_memory_client() as client:
         id = create_batch(client, "squares", function, range(TOTAL))
-        hands = Threads(client, id, refuse)
+        executor = Threads(client, id, refuse)
 
         async def scenario(client: AsyncClient) -> None:
             records = BatchRecords(client, id)
-            conductor = BatchScheduler(client, id, SQUARES, hands)
-            task = asyncio.create_task(conductor.run())
+            scheduler = BatchScheduler(client, id, SQUARES, executor)
+            task = asyncio.create_task(scheduler.run())
             try:
                 async with asyncio.timeout(20):
-                    await story(client, records, conductor)
+                    await story(client, records, scheduler)
             finally:
                 task.cancel()
 
@@ -104,8 +104,8 @@ async def units_of(reading: ResultReader) -> list[int]:
     return units
 
 
-async def read(client: AsyncClient, records: BatchRecords, conductor: BatchScheduler) -> None:
-    """Read all answers while they come, in both orders."""
+async def read(client: AsyncClient, records: BatchRecords, scheduler: BatchScheduler) -> None:
+    """Read all results while they come, in both orders."""
     in_order, as_they_come = await asyncio.gather(
         units_of(OrderedReader(records, SQUARES)), units_of(AsCompletedReader(records, SQUARES))
     )
@@ -114,7 +114,7 @@ async def read(client: AsyncClient, records: BatchRecords, conductor: BatchSched
     assert (
         sorted(await units_of(AsCompletedReader(records, SQUARES))) == in_order
     )  # now all are there
-    assert conductor.trouble == ""
+    assert scheduler.blocked_reason == ""
 
 
 def test_a_batch_runs_to_its_end() -> None:
@@ -152,7 +152,7 @@ def test_readers_learn_why_a_batch_waits(
     def never() -> None:
         raise ModuleNotFoundError("no module named 'torch'")
 
-    async def story(client: AsyncClient, records: BatchRecords, conductor: BatchScheduler) -> None:
+    async def story(client: AsyncClient, records: BatchRecords, scheduler: BatchScheduler) -> None:
         reading = asyncio.create_task(units_of(OrderedReader(records, SQUARES)))
         while "raycons.batches.liveness" not in {each.name for each in caplog.records}:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
@@ -164,19 +164,19 @@ def test_readers_learn_why_a_batch_waits(
 
 @pytest.mark.parametrize("stopped", [{"is_cancelled": True}, {"paused": "it was restored"}])
 def test_a_cancelled_or_paused_batch_stops_until_it_goes_on(stopped: dict[str, Any]) -> None:
-    async def story(client: AsyncClient, records: BatchRecords, conductor: BatchScheduler) -> None:
-        conductor.update(msgspec.structs.replace(SQUARES, **stopped))
+    async def story(client: AsyncClient, records: BatchRecords, scheduler: BatchScheduler) -> None:
+        scheduler.update(msgspec.structs.replace(SQUARES, **stopped))
         await asyncio.sleep(0.05)
         assert await records.pages() == {}
-        conductor.update(SQUARES)
-        await read(client, records, conductor)
+        scheduler.update(SQUARES)
+        await read(client, records, scheduler)
 
     assert len(conducted(story)) == TOTAL
 
 
 def test_a_pause_leaves_no_runs_that_the_next_coordinator_would_count_as_lost() -> None:
     class Hanging(Threads):
-        async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+        async def carry_out(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
             return await asyncio.Future()
 
     async def scenario(client: AsyncClient) -> None:
@@ -204,7 +204,7 @@ def test_a_cancelled_batch_begins_no_run_that_waited() -> None:
         free = asyncio.Lock()
         stopped = asyncio.Event()
 
-        async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+        async def carry_out(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
             async with self.free:
                 self.began += 1
                 await self.stopped.wait()
@@ -214,20 +214,20 @@ def test_a_cancelled_batch_begins_no_run_that_waited() -> None:
             self.stopped.set()
 
     async def scenario(client: AsyncClient) -> None:
-        conductor = BatchScheduler(client, id, SQUARES, hands)
-        task = asyncio.create_task(conductor.run())
+        scheduler = BatchScheduler(client, id, SQUARES, executor)
+        task = asyncio.create_task(scheduler.run())
         async with asyncio.timeout(20):
-            while not hands.began:  # noqa: ASYNC110
+            while not executor.began:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-        conductor.update(msgspec.structs.replace(SQUARES, is_cancelled=True))
+        scheduler.update(msgspec.structs.replace(SQUARES, is_cancelled=True))
         await asyncio.sleep(0.05)
-        assert hands.began == 1
-        assert conductor.trouble == ""
+        assert executor.began == 1
+        assert scheduler.blocked_reason == ""
         task.cancel()
 
     with in_memory_client() as client:
         id = create_batch(client, "squares", square, range(TOTAL))
-        hands = Instance(client, id, lambda: None)
+        executor = Instance(client, id, lambda: None)
         client.run(scenario)
 
 
@@ -239,15 +239,15 @@ def test_a_full_disk_is_shown_and_the_work_goes_on(monkeypatch: pytest.MonkeyPat
         if is_full:
             raise NoRoom("the disks are full")
 
-    async def story(client: AsyncClient, records: BatchRecords, conductor: BatchScheduler) -> None:
+    async def story(client: AsyncClient, records: BatchRecords, scheduler: BatchScheduler) -> None:
         nonlocal is_full
         retried = msgspec.structs.replace(SQUARES, retried=1)
-        conductor.update(retried)
-        while conductor.trouble != "the disks are full":  # noqa: ASYNC110
+        scheduler.update(retried)
+        while scheduler.blocked_reason != "the disks are full":  # noqa: ASYNC110
             await asyncio.sleep(0.01)
-        assert (await records.throughput()).trouble == "the disks are full"
+        assert (await records.throughput()).blocked_reason == "the disks are full"
         is_full = False
-        await read(client, records, conductor)
+        await read(client, records, scheduler)
 
     monkeypatch.setattr(module, "clear_failures", release)
     assert conducted(story) == [square(n) for n in range(TOTAL)]
@@ -256,7 +256,7 @@ def test_a_full_disk_is_shown_and_the_work_goes_on(monkeypatch: pytest.MonkeyPat
 def test_readers_of_a_deleted_batch_get_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raycons.batches.storage.records.CHECK_S", 0.05)
 
-    async def story(client: AsyncClient, records: BatchRecords, conductor: BatchScheduler) -> None:
+    async def story(client: AsyncClient, records: BatchRecords, scheduler: BatchScheduler) -> None:
         readings = [
             asyncio.create_task(units_of(kind(records, SQUARES)))
             for kind in (OrderedReader, AsCompletedReader)
@@ -278,33 +278,33 @@ def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
         hanging: Run | None = None
         released = asyncio.Event()
 
-        async def slots(self, description: BatchSpec) -> int:
-            return description.parallel or 4
+        async def slots(self, spec: BatchSpec) -> int:
+            return spec.parallel or 4
 
-        async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+        async def carry_out(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
             self.hanging = self.hanging or run
-            if description.attempts == 1:
+            if spec.attempts == 1:
                 await self.released.wait()
-            return await super().carry_out(run, description, alone=alone)
+            return await super().carry_out(run, spec, alone=alone)
 
     async def scenario(client: AsyncClient) -> None:
         records, two = BatchRecords(client, id), msgspec.structs.replace(SQUARES, parallel=2)
-        conductor = BatchScheduler(client, id, two, hands)
-        task = asyncio.create_task(conductor.run())
+        scheduler = BatchScheduler(client, id, two, executor)
+        task = asyncio.create_task(scheduler.run())
         async with asyncio.timeout(20):
-            while hands.hanging is None:  # noqa: ASYNC110
+            while executor.hanging is None:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-            assert len(conductor._live._runs) == 2  # `parallel` is a limit
-            conductor.update(msgspec.structs.replace(SQUARES, attempts=2))
+            assert len(scheduler._live._runs) == 2  # `parallel` is a limit
+            scheduler.update(msgspec.structs.replace(SQUARES, attempts=2))
             await records.wait_for_result(TOTAL - 1)
             assert await records.pages()
-            hands.released.set()
-            await read(client, records, conductor)
+            executor.released.set()
+            await read(client, records, scheduler)
         task.cancel()
 
     with in_memory_client() as client:
         id = create_batch(client, "squares", square, range(TOTAL))
-        hands = OneHangs(client, id, lambda: None)
+        executor = OneHangs(client, id, lambda: None)
         client.run(scenario)
 
 
@@ -315,25 +315,25 @@ def test_a_unit_is_given_up_although_each_death_ends_the_conductor(death: type[W
         has_died = False
         ended: asyncio.Event
 
-        async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+        async def carry_out(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
             if self.has_died:
                 self.ended.set()
                 await asyncio.Event().wait()
             try:
-                return await super().carry_out(run, description, alone=alone)
+                return await super().carry_out(run, spec, alone=alone)
             except WorkerDied:
                 self.deaths += 1
                 self.has_died = True
                 raise death("out of memory") from None
 
-    async def conduct_until_failed(client: AsyncClient, description: BatchSpec) -> None:
+    async def conduct_until_failed(client: AsyncClient, spec: BatchSpec) -> None:
         records = BatchRecords(client, id)
-        reading = asyncio.create_task(units_of(OrderedReader(records, description)))
+        reading = asyncio.create_task(units_of(OrderedReader(records, spec)))
         while not reading.done():
-            assert hands.deaths <= 1 + MIN_DEATHS  # the first one does not show the unit
-            hands.has_died, hands.ended = False, asyncio.Event()
-            task = asyncio.create_task(BatchScheduler(client, id, description, hands).run())
-            ended = asyncio.create_task(hands.ended.wait())
+            assert executor.deaths <= 1 + MIN_DEATHS  # the first one does not show the unit
+            executor.has_died, executor.ended = False, asyncio.Event()
+            task = asyncio.create_task(BatchScheduler(client, id, spec, executor).run())
+            ended = asyncio.create_task(executor.ended.wait())
             await asyncio.wait([reading, ended], return_when=asyncio.FIRST_COMPLETED)
             task.cancel()
             ended.cancel()
@@ -342,16 +342,16 @@ def test_a_unit_is_given_up_although_each_death_ends_the_conductor(death: type[W
         records, one = BatchRecords(client, id), msgspec.structs.replace(SQUARES, parallel=1)
         async with asyncio.timeout(60):
             await conduct_until_failed(client, one)
-            assert hands.deaths == 1 + MIN_DEATHS
-            hands.deaths, until = 0, await records.revision()
+            assert executor.deaths == 1 + MIN_DEATHS
+            executor.deaths, until = 0, await records.revision()
             await clear_failures(records, until)
             await conduct_until_failed(client, msgspec.structs.replace(one, retried=until))
-            assert hands.deaths == MIN_DEATHS  # `retry` counts anew
+            assert executor.deaths == MIN_DEATHS  # `retry` counts anew
 
     with in_memory_client() as client:
         id = create_batch(client, "squares", square_or_die, range(TOTAL))
-        hands = Deadly(client, id, lambda: None)
-        hands.slots = lambda _: asyncio.sleep(0, 1)  # type: ignore[method-assign, assignment]
+        executor = Deadly(client, id, lambda: None)
+        executor.slots = lambda _: asyncio.sleep(0, 1)  # type: ignore[method-assign, assignment]
         client.run(scenario)
         failed = [n for n, each in enumerate(results(client, id)) if isinstance(each, UnitFailed)]
         assert failed == [7]

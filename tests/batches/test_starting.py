@@ -46,10 +46,10 @@ async def start(client: AsyncClient, inputs: Iterable[Sequence[Any]]) -> tuple[s
     try:
         for some in inputs:
             await add_inputs(starting, some)
-        id, description = await starting.end()
+        id, spec = await starting.end()
     finally:
         await starting.close()
-    return id, description.total
+    return id, spec.total
 
 
 def started(client: BlockingClient, *inputs: Sequence[Any]) -> tuple[str, int]:
@@ -169,9 +169,9 @@ def test_a_changed_function_runs_the_units_that_are_left() -> None:
         )
         await starting.begin()
         await add_inputs(starting, [1, 2])
-        _, description = await starting.end()
+        _, spec = await starting.end()
         await starting.close()
-        return description.code
+        return spec.code
 
     with in_memory_client() as client:
         id, total = started(client, [1, 2])

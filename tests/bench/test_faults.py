@@ -19,7 +19,7 @@ class Leaderless:
     """A cluster whose client asks one member until that restarts, and then the next."""
 
     name = "leaderless"
-    charter = SimpleNamespace(name=name, settings=ClusterSettings(protocol="caspaxos"))
+    cluster_spec = SimpleNamespace(name=name, settings=ClusterSettings(protocol="caspaxos"))
 
     def __init__(self) -> None:
         self.asked = 1

@@ -27,7 +27,7 @@ class FakeCluster:
         self._is_lost = is_lost  # the answer to adding, or the question; None: neither
         self._adding_fails = adding_fails
         self._removals_fail = removals_fail
-        self.cluster = self.charter = self
+        self.cluster = self.cluster_spec = self
         self.settings = ClusterSettings()
 
     async def members(self) -> tuple[int, ...]:

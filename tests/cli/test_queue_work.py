@@ -116,7 +116,7 @@ def test_a_paused_schedule_is_resumed_once(
     machine = program.office.key_value
     for key, record in [*machine._state.scan(Table.CURRENT, b"", b"\xff")]:
         machine._state.put(Table.CURRENT, key, schedules.pause_record(key, record))
-    machine._timetable.load()
+    machine._schedule_table.load()
     cluster = SimpleNamespace(queue=lambda name, codec: program.queue(codec))
     monkeypatch.setattr(queue, "connected", lambda name: nullcontext(cluster))
     for code in (0, 1):

@@ -255,9 +255,9 @@ class Weather:
 
     def check_places(self) -> None:
         """Every operation that has not ended is in one queue or one call, and counted there."""
-        gathering, outbox = self.core._gathering, self.core._outbox
+        pending_ops, outbox = self.core._pending_ops, self.core._outbox
         places: Counter[int] = Counter()
-        for queue in (gathering.writes, *gathering.queries.values()):
+        for queue in (pending_ops.writes, *pending_ops.queries.values()):
             waiting = [pending for pending in queue.members if pending.done is not None]
             assert all(pending.call is None for pending in waiting)
             assert len(queue) == len(waiting)
@@ -273,7 +273,7 @@ class Weather:
         alive = [pending for pending in self.pending.values() if pending.done is not None]
         assert places == Counter(map(id, alive))
         assert self.core.in_flight == len(alive)
-        assert gathering.size_bytes == sum(pending.size_bytes for pending in alive)
+        assert pending_ops.size_bytes == sum(pending.size_bytes for pending in alive)
 
     def check_outcomes(self) -> None:
         """What was told agrees with what was done."""

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from raycons.client.claims.presence import LEARN_S
-from raycons.client.claims.wanted import ClaimRequest
+from raycons.client.claims.claim_request import ClaimRequest
+from raycons.client.claims.claim_session import LEARN_S
 from raycons.client.settings import ClientSettings
 from raycons.errors import LockLost, NotHeld, OutcomeUnknown, QueueEmpty, Unsupported
 from raycons.locks.handles import AsyncLock
@@ -19,7 +19,7 @@ from raycons.queues import AsyncItem, AsyncQueue
 from raycons.queues.builder import QueueOperationBuilder
 from raycons.queues.claims import ItemClaim
 from raycons.serialization.codecs import codec_named
-from tests.client.test_presence import TTL_S, Client
+from tests.client.test_claim_session import TTL_S, Client
 from tests.locks.test_locks import LocalCluster, on_a_loop
 
 AGAIN_S = 0.5
@@ -151,7 +151,7 @@ async def test_ending_many_items_can_be_repeated_after_a_timeout() -> None:
 async def test_a_block_that_released_its_lock_does_not_raise() -> None:
     local_cluster = LocalCluster()
     client = Worker(local_cluster, 1)
-    lock = AsyncLock(client.presence, "reindex", ClaimRequest(b"lock/reindex"))
+    lock = AsyncLock(client.claim_session, "reindex", ClaimRequest(b"lock/reindex"))
 
     async def work() -> None:
         async with lock:
@@ -182,13 +182,13 @@ def test_an_item_that_no_program_has_seen_is_not_set_aside(
     client = kind(local_cluster, 1)
     attempts = 5 if kind is Worker else 0
     *abandoned, holder = (ItemClaim.of(b"queue/jobs", attempts=attempts) for _ in range(6))
-    client.presence.claim(ClaimRequest(b"lock/any").new_handle())  # for the lease
+    client.claim_session.claim(ClaimRequest(b"lock/any").new_handle())  # for the lease
     local_cluster.run(1.0)
     local_cluster.group.do(Push(b"queue/jobs", b"work"))
     for each in abandoned:
-        client.presence.claim(each)
-        client.presence.release(each, lambda _: None)
+        client.claim_session.claim(each)
+        client.claim_session.release(each, lambda _: None)
         local_cluster.run(0.1)
-    client.presence.claim(holder)
+    client.claim_session.claim(holder)
     local_cluster.run(0.1)
     assert holder.item.deliveries == counted

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.client.claims.coordinator import LeaseOwner
+from raycons.client.claims.lease_manager import LeaseOwner
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, RayconsError
 from raycons.kv.handle import AsyncKv
@@ -33,7 +33,9 @@ for _ in range(100_000):
 
 
 def lock(client: AsyncClient, name: str, kind: str = "lock") -> AsyncLock:
-    return AsyncLock(client.coordinator.presence, name, lock_claim_request(kind, name, 1, 1, None))
+    return AsyncLock(
+        client.coordinator.claim_session, name, lock_claim_request(kind, name, 1, 1, None)
+    )
 
 
 def queue(client: AsyncClient, name: str, codec: str = "cloudpickle") -> AsyncQueue[Any]:

@@ -528,7 +528,7 @@ def test_work_between_two_operations_takes_no_time_from_the_second(
                 await kv.put("a", b"1")
                 work.worked_s += 60.0
                 pending = client.begin(commands.Put(b"a", b"2"), timeout_s)
-                assert pending.cohort.deadline > work() + 4.9
+                assert pending.deadline_group.deadline > work() + 4.9
                 work.worked_s += 60.0  # before the turn ends
                 monkeypatch.setattr(cluster.transports[0], "send", lambda *_: None)
                 await asyncio.sleep(0.001)

@@ -41,7 +41,7 @@ from raycons.steps.handle import AsyncOnce
 from tests.api.test_deadlines import BOUNDED, HANDLES
 from tests.client import cluster as fakes
 
-CHARTER = ClusterSpec(name="prod", uuid="1", secret=b"", settings=ClusterSettings())
+CLUSTER_SPEC = ClusterSpec(name="prod", uuid="1", secret=b"", settings=ClusterSettings())
 SETTINGS = ClientSettings(timeout_s=0.5)  # of a request without a timeout of its own
 TIMEOUT_S = 1.5
 LATEST_S = 8.0  # the limits of parts, which a call must not wait for, are 10 s and more
@@ -164,7 +164,7 @@ def test_no_call_is_missing() -> None:
 async def prepared(members: fakes.Cluster) -> Handles:
     members.version = VERSION
     client = AsyncClient(members.transport, fakes.ADDRESSES, settings=SETTINGS)
-    cluster = AsyncCluster(CHARTER, client)
+    cluster = AsyncCluster(CLUSTER_SPEC, client)
     held, lease, queue = cluster.lock("held"), cluster.lease(), cluster.queue("a")
     await queue.put_all([1, 2], timeout=60)
     ticket = await queue.put(3, timeout=60)
@@ -269,12 +269,12 @@ def test_connect_waits_for_a_member_that_is_paused(
             paused[1] = SimpleNamespace(introduction=said)
         return [1]
 
-    async def opened(charter: ClusterSpec, *_: object) -> ClusterSpec:
-        return charter
+    async def opened(cluster_spec: ClusterSpec, *_: object) -> ClusterSpec:
+        return cluster_spec
 
     monkeypatch.setattr(member_actors, "running_members", running_members)
     monkeypatch.setattr(joining.Connection, "open", opened)
-    assert asyncio.run(joining.open_connection("prod", timeout_s=100)) == CHARTER
+    assert asyncio.run(joining.open_connection("prod", timeout_s=100)) == CLUSTER_SPEC
 
 
 def test_the_timeout_of_a_command_is_also_for_its_connection(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raycons.client.requests.searching import PATIENCE
+from raycons.client.requests.discovery_schedule import PATIENCE
 from raycons.client.settings import ClientSettings
 from raycons.machines import sessions
 from raycons.machines.kv.coordination import GetChanges, GrantLease, RenewLeases

@@ -45,7 +45,7 @@ class LocalCluster:
 
     def lock(self, kind: str) -> AsyncLock:
         return AsyncLock(
-            self.client.coordinator.presence, "a", lock_claim_request(kind, "a", 1, 1, None)
+            self.client.coordinator.claim_session, "a", lock_claim_request(kind, "a", 1, 1, None)
         )
 
     def queue(self) -> AsyncQueue[bytes]:

@@ -31,8 +31,8 @@ def test_a_broken_replica_says_why_and_goes_on_from_its_store(
         def tick(now: float) -> None:
             raise ZeroDivisionError("planted")
 
-        sys.modules["raycons.member.process.hosting"].BROKE_AGAIN_S = 4.0  # type: ignore[attr-defined]
-        member._hosting.shell.engine.tick = tick
+        sys.modules["raycons.member.process.lifecycle"].BROKE_AGAIN_S = 4.0  # type: ignore[attr-defined]
+        member._member_process.shell.engine.tick = tick
 
     actor = ray.get_actor(member_name(cluster.name, victim.id), namespace=NAMESPACE)
     ray.get(actor.__ray_call__.remote(break_down))

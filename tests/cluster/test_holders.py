@@ -238,12 +238,12 @@ def test_a_restarted_supervisor_keeps_other_rays_away_also_if_a_start_reached_it
 
     monkeypatch.setenv("RAYCONS_HOME", str(tmp_path))
     monkeypatch.setattr(SupervisorLoop, "_check_all_members", look)
-    charter = ClusterSpec(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
+    cluster_spec = ClusterSpec(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
 
     async def supervise() -> None:
         supervisor = SupervisorLoop("prod")
         supervisor._task.cancel()
-        supervisor._fleet = MemberActors(charter)  # the start has found it
+        supervisor._actors = MemberActors(cluster_spec)  # the start has found it
         await supervisor._check_members()
         assert lock_cluster("prod") is None  # the lock is taken
         assert supervisor._lock is not None

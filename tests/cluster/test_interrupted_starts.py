@@ -24,7 +24,7 @@ from raycons.store import directory
 from tests.cluster.cluster_factory import ClusterFactory, serving_voters
 from tests.recording import Recordings
 
-CHARTER = ClusterSpec(name="prod", uuid="u", secret=b"", settings=ClusterSettings(replicas=3))
+CLUSTER_SPEC = ClusterSpec(name="prod", uuid="u", secret=b"", settings=ClusterSettings(replicas=3))
 UNTOLD = HostReport(host="h1", node="n1", hostname="one", root="/data", remembers=True)
 UNABLE = HostReport(host="h1", node="n1", hostname="one", root="/data", remembers=False)
 TOLD = HostReport(
@@ -65,7 +65,7 @@ DAMAGED = HostReport(
 def test_only_what_cannot_have_served_is_begun_anew(
     host: HostReport, states: dict[int, str], expected: bool
 ) -> None:
-    assert never_served(CHARTER, states, [host]) is expected
+    assert never_served(CLUSTER_SPEC, states, [host]) is expected
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test_no_founder_begins_if_a_reachable_host_could_not_be_marked(
     monkeypatch.setattr(creation, "discard_cluster", nothing)
     refused = nullcontext() if begins else pytest.raises(ClusterError, match="no space left")
     with refused:
-        asyncio.run(creation.create_cluster(CHARTER, [host]))
+        asyncio.run(creation.create_cluster(CLUSTER_SPEC, [host]))
     assert bool(begun) is begins
 
 
@@ -153,8 +153,8 @@ def test_a_start_without_any_settings_clears_no_cluster_that_may_have_served(
 
     async def nothing(*asked: object) -> None: ...
 
-    async def found_cluster(charter: ClusterSpec, *asked: object) -> MemberActors:
-        return MemberActors(charter)
+    async def found_cluster(cluster_spec: ClusterSpec, *asked: object) -> MemberActors:
+        return MemberActors(cluster_spec)
 
     for module in (hosts, lost_settings):
         monkeypatch.setattr(module, "on_every_node", on_every_node)
@@ -174,7 +174,7 @@ def test_a_start_without_any_settings_clears_no_cluster_that_may_have_served(
         assert (tmp_path / "prod/replica-2").is_dir()
         assert (tmp_path / "prod/cluster.json").is_file()
     else:
-        assert asyncio.run(start()).charter.uuid != "u"
+        assert asyncio.run(start()).cluster_spec.uuid != "u"
         assert not (tmp_path / "prod").exists()
 
 
@@ -196,7 +196,7 @@ def test_members_that_begin_during_the_look_at_the_hosts_stay(
     monkeypatch.setattr(MemberActors, "statuses", statuses)
     monkeypatch.setattr(interrupted_start, "inspect_hosts", look)
     monkeypatch.setattr(interrupted_start, "discard_cluster", clear_away)
-    assert not asyncio.run(interrupted_start.clear_interrupted_start(MemberActors(CHARTER)))
+    assert not asyncio.run(interrupted_start.clear_interrupted_start(MemberActors(CLUSTER_SPEC)))
 
 
 class _Killed(BaseException):
@@ -217,11 +217,11 @@ def found_until(
 
     async def story() -> None:
         hosts = await inspect_hosts(cluster_factory.name, settings)
-        charter = ClusterSpec(
+        cluster_spec = ClusterSpec(
             name=cluster_factory.name, uuid=member_actors.new_uuid(), secret=b"s", settings=settings
         )
         with pytest.raises(_Killed):
-            await creation.create_cluster(charter, hosts)
+            await creation.create_cluster(cluster_spec, hosts)
 
     with patch.context() as patched:
         patched.setattr(MemberActors, step, last)

@@ -165,7 +165,7 @@ def test_stop_keeps_the_data_and_start_resumes_it(
     resumed = cluster_factory.start(transport=transport)
     assert resumed.uuid == cluster.uuid
     # so handles of other processes can connect again, even if they have lost their Ray
-    assert resumed._cluster.charter.secret == cluster._cluster.charter.secret
+    assert resumed._cluster.cluster_spec.secret == cluster._cluster.cluster_spec.secret
     after = resumed.kv().range(prefix="key/")
     assert list(after) == list(before)
     assert after.revision == before.revision

@@ -17,7 +17,7 @@ from raycons.cluster.supervision import creation
 from raycons.errors import ClusterError, StoreError
 from raycons.member.spec import MemberInfo, MemberState
 
-CHARTER = ClusterSpec(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
+CLUSTER_SPEC = ClusterSpec(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
 BEFORE, AFTER, LATE, SOUND = "before", "after", "late", "sound"
 
 
@@ -77,7 +77,7 @@ class FakeMember:
 
 def made(member: FakeMember, monkeypatch: pytest.MonkeyPatch) -> MemberInfo:
     monkeypatch.setattr(member_actors, "PAUSE_S", 0.0)
-    one = MemberActors(CHARTER)
+    one = MemberActors(CLUSTER_SPEC)
     one._handles[1] = member
     return asyncio.run(one.create_store(1))
 

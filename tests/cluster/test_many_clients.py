@@ -8,7 +8,7 @@ import ray
 
 from raycons.cluster import connection
 from raycons.member.runtime.lookup import member_resolver
-from raycons.transport.greeting import encode_greeting
+from raycons.transport.handshake import encode_greeting
 from tests.cluster.cluster_factory import ClusterFactory
 
 
@@ -17,8 +17,8 @@ def test_clients_that_wait_by_actor_calls_leave_room_for_others(
 ) -> None:
     """Ray runs a thousand calls of an actor at once, unless told otherwise."""
     cluster = cluster_factory.start(storage="memory", replicas=1)
-    charter = cluster._cluster.charter
-    greeting = encode_greeting(connection._greeting(charter))
+    cluster_spec = cluster._cluster.cluster_spec
+    greeting = encode_greeting(connection._greeting(cluster_spec))
     member = member_resolver(cluster_factory.name)(1)
     tokens = [os.urandom(16) for _ in range(1100)]
     ray.get([member.collect.remote(token, greeting) for token in tokens])  # who leads

@@ -52,7 +52,7 @@ def test_what_is_advised_for_slow_disks_is_enough() -> None:
 
 
 def slow_down(cluster: Cluster, delay_s: float) -> None:
-    found = background().run(find_live_members(cluster._cluster.charter))
+    found = background().run(find_live_members(cluster._cluster.cluster_spec))
     ray.get([each.handle.slow_disk.remote(delay_s) for each in found.values()])
 
 

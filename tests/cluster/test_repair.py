@@ -263,11 +263,11 @@ def test_a_member_moves_only_to_a_living_host_that_may_hold_it(
     keeper._hosts = [HostReport(host=host, node=host, hostname=host, root="/") for host in "abcd"]
     keeper._surveyed_at, keeper._leader, keeper._inspect_hosts = float("-inf"), 1, survey
     keeper._moves = Rebalancer()
-    fleet = SimpleNamespace(charter=SimpleNamespace(settings=ClusterSettings()))
+    actors = SimpleNamespace(cluster_spec=SimpleNamespace(settings=ClusterSettings()))
     nodes = [{"NodeID": node, "Alive": node in alive} for node in "abcd"]
     monkeypatch.setattr(supervising, "ray_nodes", lambda: nodes)
     monkeypatch.setattr(supervising, "excluded_nodes", excluded_nodes)
-    spreading = keeper._rebalance(fleet, configuration(*homes), dict(enumerate(homes, 1)))
+    spreading = keeper._rebalance(actors, configuration(*homes), dict(enumerate(homes, 1)))
     planned, notes = asyncio.run(spreading)
     assert (
         "moves now" if planned.steps else "moves in 30 s" if planned.notes else "stays"

@@ -41,7 +41,7 @@ def stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     (root / "prod/replica-1/settings.json").write_bytes(hosts.encode_settings(FIVE))
     assert write_marker(ClusterMarker(name="prod", uuid="u", path=str(root))) == ""
 
-    async def resume_members(fleet: MemberActors, reports: Sequence[HostReport]) -> None: ...
+    async def resume_members(actors: MemberActors, reports: Sequence[HostReport]) -> None: ...
 
     async def on_every_node(function: Any, arguments: Sequence[Any]) -> dict[str, Any]:
         return {"n1": function(*arguments, "n1")}
@@ -63,7 +63,7 @@ def resume(**arguments: Any) -> ClusterSettings:
         reports = await hosts.inspect_hosts("prod", settings)
         return await opening.create_or_resume("prod", settings, reports, asked)
 
-    return asyncio.run(story()).charter.settings
+    return asyncio.run(story()).cluster_spec.settings
 
 
 def test_a_start_without_settings_takes_what_there_is(stopped: Path) -> None:

@@ -54,8 +54,8 @@ def test_what_is_sent_is_the_whole_package(tmp_path: Path) -> None:
     content = shipping._zipped()
     assert content == shipping._zipped()  # Ray keeps one of each
     zipfile.ZipFile(BytesIO(content)).extractall(tmp_path)
-    load = "import raycons.member.process.hosting as it; print(it.__file__)"
-    assert run_bare(load, tmp_path) == str(tmp_path / "raycons" / "member/process/hosting.py")
+    load = "import raycons.member.process.lifecycle as it; print(it.__file__)"
+    assert run_bare(load, tmp_path) == str(tmp_path / "raycons" / "member/process/lifecycle.py")
     assert (tmp_path / "raycons" / "runtime-env.yaml").exists()
 
 

@@ -34,7 +34,7 @@ from tests.cluster.cluster_factory import ClusterFactory, is_healthy
 from tests.recording import Recordings
 from tests.waiting import eventually
 
-CHARTER = ClusterSpec(name="c", uuid="u", secret=b"s", settings=ClusterSettings())
+CLUSTER_SPEC = ClusterSpec(name="c", uuid="u", secret=b"s", settings=ClusterSettings())
 THREE = Configuration(
     peers=tuple(Peer(id, 100 + id, Role.VOTER, host=f"h{id}") for id in (1, 2, 3)), next_id=4
 )
@@ -68,7 +68,7 @@ def away(id: int, state: str) -> dict[str, Any]:
 
 def test_a_healthy_cluster() -> None:
     answers = {1: serving(1, role="leader"), 2: serving(2), 3: serving(3, commit=30)}
-    status = summarize(CHARTER, answers, ())
+    status = summarize(CLUSTER_SPEC, answers, ())
     assert (status.leader, status.term, status.commit) == (1, 5, 40)
     assert status.voters == (1, 2, 3)
     assert status.tolerates == 1
@@ -83,7 +83,7 @@ def test_a_healthy_cluster() -> None:
 
 def test_kinds_of_losses_are_distinguished() -> None:
     answers = {1: serving(1, role="leader"), 2: away(2, "unreachable"), 4: away(4, "vacant")}
-    status = summarize(CHARTER, answers, ("a note",))
+    status = summarize(CLUSTER_SPEC, answers, ("a note",))
     assert status.tolerates == -1  # one of three
     states = {replica.id: (replica.state, replica.listed) for replica in status.replicas}
     assert states == {
@@ -127,7 +127,7 @@ def test_the_status_is_available_without_any_proposer() -> None:
         3: {**serving(3), "duty": "acceptor", **told},
         4: {**away(4, "vacant"), "duty": "all"},
     }
-    status = summarize(CHARTER, answers, ())
+    status = summarize(CLUSTER_SPEC, answers, ())
     assert (status.leader, status.commit, status.tolerates) == (0, 40, -1)
     assert [one.duty for one in status.replicas] == ["proposer", "proxy", "acceptor", "replica"]
 
@@ -136,16 +136,16 @@ def test_a_removed_replica_is_not_shown_though_it_has_an_actor() -> None:
     two = Configuration(tuple(peer for peer in THREE.peers if peer.id != 2), next_id=4)
     told = {"configuration": msgspec.to_builtins(two)}
     answers = {id: serving(id, role="leader") | told for id in (1, 3)} | {2: away(2, "retired")}
-    assert [each.id for each in summarize(CHARTER, answers, ()).replicas] == [1, 3]
+    assert [each.id for each in summarize(CLUSTER_SPEC, answers, ()).replicas] == [1, 3]
 
 
 def test_without_anybody() -> None:
-    status = summarize(CHARTER, {}, ())
+    status = summarize(CLUSTER_SPEC, {}, ())
     assert (status.leader, status.replicas, status.tolerates) == (0, (), -1)
 
 
 def test_while_nobody_answers_the_last_known_members_are_listed() -> None:
-    status = summarize(CHARTER, {1: away(1, "unreachable")}, (), known=ONE_EACH)
+    status = summarize(CLUSTER_SPEC, {1: away(1, "unreachable")}, (), known=ONE_EACH)
     assert [each.state for each in status.replicas] == ["unreachable", "gone", "gone", "gone"]
     assert (status.leader, status.voters, status.tolerates) == (0, (3,), -1)
 
@@ -199,7 +199,7 @@ def test_a_machine_takes_all_its_members_along(hosts: str, machines: int, surviv
         id: {**serving(id, role="leader"), "configuration": msgspec.to_builtins(members)}
         for id in members.ids
     }
-    status = summarize(CHARTER, answers, ())
+    status = summarize(CLUSTER_SPEC, answers, ())
     assert (status.machines, status.tolerates_machines) == (machines, survived)
     told = shared_host_warning("prod", members)
     assert bool(told) == (survived < status.tolerates)

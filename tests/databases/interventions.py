@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from raycons.consensus.commitment.coordinator import Request
+from raycons.databases.branch import PostgresBranch
 from raycons.databases.commit import TwoPhaseCommit
-from raycons.databases.part import PostgresBranch
 from raycons.databases.participants import Participant
 from raycons.databases.records import TransactionRecords
 

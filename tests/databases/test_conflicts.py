@@ -17,7 +17,7 @@ import sqlalchemy
 import raycons
 from raycons import aio
 from raycons.api.blocking import Cluster
-from raycons.databases import part
+from raycons.databases import branch
 from raycons.databases.conflicts import conflict_of
 from raycons.databases.interface import MAX_BACKOFF_S, backoff_delays
 from raycons.errors import Conflict, Refused
@@ -123,7 +123,7 @@ def test_a_deferred_constraint_stops_waiting_before_the_commit_does(
 def test_a_deadlock_that_no_database_sees(
     cluster: Cluster, bank: Bank, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(part, "LOCK_S", 0.5)
+    monkeypatch.setattr(branch, "LOCK_S", 0.5)
     both_hold_a_lock = threading.Barrier(2)
     attempts = []
 

@@ -17,9 +17,9 @@ from raycons import aio
 from raycons.api.blocking import Cluster
 from raycons.bench.postgres import PostgresServer
 from raycons.cli.main import run
+from raycons.databases.branch import PostgresBranch
 from raycons.databases.interface import TIMEOUT_S
 from raycons.databases.listing import forget_database, transactions
-from raycons.databases.part import PostgresBranch
 from raycons.databases.participants import Participant, Prepared
 from raycons.databases.records import TransactionRecords
 from raycons.errors import BadArgument, CommitUnfinished, Conflict, PartlyCommitted, Refused

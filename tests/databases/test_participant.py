@@ -12,8 +12,8 @@ import pytest
 
 from raycons.bench.postgres import PostgresServer
 from raycons.client.shell import AsyncClient
+from raycons.databases.branch import DatabaseIdentity, PostgresBranch
 from raycons.databases.other_clusters import OtherCluster
-from raycons.databases.part import DatabaseIdentity, PostgresBranch
 from raycons.databases.participants import Away, EndedOtherwise
 from raycons.databases.postgres import Postgres
 from raycons.databases.sessions import identify_databases, participants_of

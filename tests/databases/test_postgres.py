@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from raycons.databases.givens import driver_connection
+from raycons.databases.adapters import driver_connection
 
 
 def test_the_connection_inside_one_of_sqlalchemy_for_asyncio() -> None:

@@ -10,7 +10,7 @@ import pytest
 
 import raycons
 from raycons.api.blocking import Cluster
-from raycons.databases.part import PostgresBranch
+from raycons.databases.branch import PostgresBranch
 from raycons.errors import Refused
 from tests.databases.bank import START, Bank, move
 from tests.databases.interventions import intervene

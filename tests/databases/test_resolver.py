@@ -12,11 +12,11 @@ from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import Name
 from raycons.consensus.commitment.recovery import Prepared
-from raycons.databases.lockouts import TTL_S, UnreachableDatabases
 from raycons.databases.participants import Participant
 from raycons.databases.postgres import Postgres
 from raycons.databases.records import TransactionRecords
 from raycons.databases.resolver import RecoveryRounds
+from raycons.databases.unreachable import TTL_S, UnreachableDatabases
 from tests.client.cluster import ADDRESSES, Cluster
 from tests.databases.interventions import add_database
 

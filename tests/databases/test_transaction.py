@@ -16,8 +16,8 @@ import raycons
 from raycons import aio
 from raycons.api.blocking import Cluster
 from raycons.bench.transfers import TransferReport, transfer_report
+from raycons.databases.branch import PostgresBranch
 from raycons.databases.other_clusters import OtherCluster
-from raycons.databases.part import PostgresBranch
 from raycons.databases.participants import Away
 from tests.databases.bank import START, Bank, move
 from tests.waiting import eventually

@@ -25,7 +25,7 @@ IMPORTED = (
     "ray._common.usage.usage_lib",
     "ray._private.arrow_serialization",
     "raycons.member.process.actor",
-    "raycons.member.process.hosting",
+    "raycons.member.process.lifecycle",
     "uvloop",
 )
 

@@ -1,4 +1,4 @@
-"""A small world for quotas: the shipped state machine and stocks, on a virtual clock.
+"""A small world for rate limits: the shipped state machine and pools, on a virtual clock.
 
 The world has true time, which nothing else in it can read. Every process and every leader has a
 clock with an origin and a rate of its own. Each permit is noted with the true time of its use.
@@ -19,7 +19,7 @@ import msgspec
 
 from raycons import errors
 from raycons.limiters.handles import rate_limit_spec
-from raycons.limiters.stock import PermitPool, PermitReceipt, PermitWaiter
+from raycons.limiters.permit_pool import PermitPool, PermitReceipt, PermitWaiter
 from raycons.machines.contract import VERSION, Command
 from raycons.machines.kv import KeyValueMachine
 from raycons.machines.kv.formats import AnyResults
@@ -148,7 +148,7 @@ class World:
 
 
 class Process:
-    """A stock, driven as `raycons.limiters.loans` does it."""
+    """A pool, driven as `raycons.limiters.loans` does it."""
 
     def __init__(
         self, world: World, limit: int, per: float = 1.0, burst: int | None = None
@@ -156,8 +156,8 @@ class Process:
         self.world = world
         self.name, self.rules = rate_limit_spec("llm", limit, per, burst)
         self.refusals: list[Exception | bool] = []
-        self.waits = 0  # calls that the stock did not serve at once
-        self._stock: PermitPool | None = None
+        self.waits = 0  # calls that the pool did not serve at once
+        self._pool: PermitPool | None = None
         self._origin = world.random.uniform(-1e5, 1e5)
         self._rate = world.random.choice([0.91, 1.0, 1.05]) if world.faults else 1.0
         self._paused_until = 0.0
@@ -198,20 +198,20 @@ class Process:
         `surplus`: it gives so many of them back later.
         """
         world, since = self.world, self.world.now
-        if self._stock is None:
-            self._stock = PermitPool(self.name, self.rules, world.random.getrandbits(62))
-        stock = self._stock
+        if self._pool is None:
+            self._pool = PermitPool(self.name, self.rules, world.random.getrandbits(62))
+        pool = self._pool
 
         def note_use() -> None:
             world.uses.append(Use(world.now, permits, self, since))
             if surplus:
-                stock.fill_receipt(receipt := PermitReceipt())
+                pool.fill_receipt(receipt := PermitReceipt())
                 refund = partial(self._refund, len(world.uses) - 1, surplus, receipt)
                 self.after(world.random.uniform(0, 1.5e-6 * self.rules[0].per_us), refund)
 
-        if stock.take(permits, self.now):
+        if pool.take(permits, self.now):
             note_use()
-            if stock.is_low:
+            if pool.is_low:
                 self._schedule()
             then()
             return
@@ -223,19 +223,19 @@ class Process:
                 return
             if call.refusal:
                 self.refusals.append(call.refusal)
-            elif stock.claim(call, self.now):
+            elif pool.claim(call, self.now):
                 note_use()
             elif not gives_up:
                 return
             ended.append(True)
-            stock.dequeue(call)
+            pool.dequeue(call)
             self._schedule()
             then()
 
         call = PermitWaiter(
             permits, self.now, timeout != 0, lambda: self.after(world.delay_s() / 10, look)
         )
-        stock.enqueue(call)
+        pool.enqueue(call)
         self._schedule()
         if timeout:
             self.after(timeout, partial(look, gives_up=True))
@@ -246,15 +246,15 @@ class Process:
         def answered(result: object) -> None:
             if isinstance(result, BorrowPostponed) and attempts:
                 self.after(0.02, partial(self._refund, use, surplus, receipt, attempts - 1))
-            elif self._stock is not None:
-                self._stock.corrected(-surplus)
+            elif self._pool is not None:
+                self._pool.corrected(-surplus)
                 self._turn()
 
         uses = self.world.uses
         if attempts == 5:
             uses[use] = uses[use]._replace(permits=uses[use].permits - surplus)
-        if self._stock is not None:
-            self._stock.request_report(receipt)
+        if self._pool is not None:
+            self._pool.request_report(receipt)
             self._turn()
         asked = CorrectUsage(self.name, self.rules, -surplus, *astuple(receipt))
         self._send(asked, lambda result: self._run(partial(answered, result)))
@@ -266,7 +266,7 @@ class Process:
             self.take(permits, lambda: self.after(gap_s + 1e-5, again))
 
     def close(self) -> None:
-        asked = None if self._stock is None else self._stock.final_return(self.now)
+        asked = None if self._pool is None else self._pool.final_return(self.now)
         if asked is not None:
             self._send(asked, lambda _: None)
         self.kill()
@@ -280,19 +280,19 @@ class Process:
 
     def _turn(self) -> None:
         self._has_turn = False
-        stock, now = self._stock, self.now
-        if stock is None or stock.unused_at <= now:
-            self._stock = None
+        pool, now = self._pool, self.now
+        if pool is None or pool.unused_at <= now:
+            self._pool = None
             return
-        if stock.due_at(now) <= now:
-            asked = stock.next_borrow(now)
-            answered = partial(self._answered, stock, asked)
+        if pool.due_at(now) <= now:
+            asked = pool.next_borrow(now)
+            answered = partial(self._answered, pool, asked)
             self._send(asked, lambda result: self._run(partial(answered, result)))
             if self.world.faults:
                 self.after(TIMEOUT_S, partial(answered, errors.OutcomeUnknown()))
-        for call in stock.ready_waiters(now):
+        for call in pool.ready_waiters(now):
             call.wake()
-        next_at = min(stock.due_at(now), stock.unused_at)
+        next_at = min(pool.due_at(now), pool.unused_at)
         if next_at < self._alarm:
             self._alarm = next_at
             self.after((next_at - now) / self._rate + 1e-4, partial(self._ring, next_at))
@@ -306,8 +306,8 @@ class Process:
         if not self.world.loses():
             self.world.after(self.world.delay_s(), partial(self.world.request, asked, answer))
 
-    def _answered(self, stock: PermitPool, asked: BorrowPermits, result: object) -> None:
-        for call in stock.answered(asked, result, self.now):
+    def _answered(self, pool: PermitPool, asked: BorrowPermits, result: object) -> None:
+        for call in pool.answered(asked, result, self.now):
             call.wake()
         self._turn()
 
@@ -315,7 +315,7 @@ class Process:
 def run_with_faults(seed: int, *, refunds: bool = False) -> tuple[World, tuple[RateRule, ...]]:
     """Run a world with all faults; returns it, without faults now, and the rules that must hold.
 
-    A wrong permit shows only in a full window, but a process has a stock only while the windows are
+    A wrong permit shows only in a full window, but a process has a pool only while the windows are
     not full. So calm times alternate with those in which processes take all that they can get.
     """
     world = World(seed, faults=True)

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.limiters.stock import PermitPool, PermitReceipt, PermitWaiter
+from raycons.limiters.permit_pool import PermitPool, PermitReceipt, PermitWaiter
 from raycons.machines.contract import Command
 from raycons.machines.kv.commands import Failed
 from raycons.machines.kv.formats import AnyResult
@@ -19,7 +19,7 @@ from raycons.machines.kv.rate_limits.messages import (
     RateRule,
     UsageCorrected,
 )
-from raycons.machines.kv.rate_limits.quota import MAX_RULES, RateLimit, SlidingWindow
+from raycons.machines.kv.rate_limits.sliding_window import MAX_RULES, RateLimit, SlidingWindow
 from raycons.simulation.mutants.patch import Patch
 
 from .model import Process, World, run_with_faults
@@ -28,13 +28,15 @@ from .test_machine import SECOND_US, TEN, Group, draw
 
 def correct(group: Group, at_s: float, permits: int, **fields: Any) -> AnyResult:
     group.now_us = round(at_s * SECOND_US)
-    asked = CorrectUsage(b"llm", TEN, permits, taker=1, used=0, lent_us=0)
+    asked = CorrectUsage(b"llm", TEN, permits, borrower=1, used=0, lent_us=0)
     return group.do(msgspec.structs.replace(asked, **fields))[0]
 
 
-def use(group: Group, at_s: float, taker: int, permits: int) -> bool:
-    """Whether a new taker gets the permits; it reports them at once."""
-    return group.lent(at_s, taker, permits) == permits and not group.lent(at_s, taker, used=permits)
+def use(group: Group, at_s: float, borrower: int, permits: int) -> bool:
+    """Whether a new borrower gets the permits; it reports them at once."""
+    return group.lent(at_s, borrower, permits) == permits and not group.lent(
+        at_s, borrower, used=permits
+    )
 
 
 def test_a_surplus_is_free_once_its_permits_were_reported() -> None:
@@ -73,7 +75,7 @@ def test_a_refund_frees_nothing_under_a_rule_that_never_counted_the_permits() ->
 
 def test_an_excess_counts_for_a_window_even_above_the_limit() -> None:
     group = Group()
-    assert correct(group, 5, 25) == UsageCorrected()  # the quota was deleted meanwhile
+    assert correct(group, 5, 25) == UsageCorrected()  # the rate limit was deleted meanwhile
     assert not use(group, 5.9, 2, 1)
     assert use(group, 6.1, 2, 10)
 
@@ -81,14 +83,14 @@ def test_an_excess_counts_for_a_window_even_above_the_limit() -> None:
 def test_corrections_leave_nothing_behind() -> None:
     group = Group()
     assert correct(group, 0, -1) == UsageCorrected()
-    assert not group.quotas()
+    assert not group.rate_limits()
     correct(group, 0, 1)
     group.now_us = 10 * SECOND_US
     group.index += 1
     body = group.machine.due_command(group.now_us)
     assert body is not None
     group.machine.apply(Command(group.index, group.term, group.now_us, 5, body))
-    assert not group.quotas()
+    assert not group.rate_limits()
 
 
 @pytest.mark.parametrize(
@@ -134,13 +136,13 @@ def test_a_process_that_stops_calling_soon_returns_its_stock_of_a_long_window() 
 
 
 def test_a_refund_after_a_failover_finds_the_permits_of_its_own_call() -> None:
-    group, stock, receipt = Group(), PermitPool(b"llm", TEN, 1), PermitReceipt()
-    stock.enqueue(call := PermitWaiter(5, 0.0, True, lambda: None))
-    asked = stock.next_borrow(0.0)
-    stock.answered(asked, group.do(asked)[0], 0.0)
-    assert stock.claim(call, 0.0)
-    stock.fill_receipt(receipt)
-    group.do(stock.next_borrow(0.8))  # the group's time has stood still
+    group, pool, receipt = Group(), PermitPool(b"llm", TEN, 1), PermitReceipt()
+    pool.enqueue(call := PermitWaiter(5, 0.0, True, lambda: None))
+    asked = pool.next_borrow(0.0)
+    pool.answered(asked, group.do(asked)[0], 0.0)
+    assert pool.claim(call, 0.0)
+    pool.fill_receipt(receipt)
+    group.do(pool.next_borrow(0.8))  # the group's time has stood still
     assert use(group, 0, 2, 5)
     correct(group, 0, -5, used=receipt.used, lent_us=receipt.lent_us)
     assert not use(group, 0.9, 3, 6)

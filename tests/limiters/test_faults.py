@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from raycons.limiters.stock import PermitPool
-from raycons.machines.kv.rate_limits.quota import RateLimit, SlidingWindow
+from raycons.limiters.permit_pool import PermitPool
+from raycons.machines.kv.rate_limits.sliding_window import RateLimit, SlidingWindow
 from raycons.machines.kv.rate_limits.table import RateLimitTable
 from raycons.simulation.mutants.patch import Patch
 
@@ -61,7 +61,7 @@ BUGS: dict[str, tuple[int, Callable[..., Any], str, str]] = {
     ),
     "an old answer counts": (30, PermitPool.answered, "asked is not self._unanswered", "False"),
     "use is dated back too far": (3, PermitPool._borrow, "* SLOWEST - RETURN_S", "* 1.1"),
-    "a late draw counts": (3, RateLimit.is_outdated, "asked.number <= taker.number", "False"),
+    "a late draw counts": (3, RateLimit.is_outdated, "asked.number <= borrower.number", "False"),
     "loans do not count": (
         1,
         RateLimit._used_permits,

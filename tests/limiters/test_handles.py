@@ -45,7 +45,7 @@ def cluster(members: fakes.Cluster) -> Iterator[Cluster]:
 def waiting(cluster: Cluster) -> int:
     own = cluster._process_pools()
     with own._mutex:
-        return sum(len(account.stock._waiting) for account in own._accounts.values())
+        return sum(len(account.pool._waiting) for account in own._accounts.values())
 
 
 def test_many_threads_get_the_whole_limit_with_few_commands(
@@ -65,7 +65,7 @@ def test_a_permit_from_the_stock_needs_no_other_thread(cluster: Cluster) -> None
     for _ in range(100):
         limiter.take()
     goes_on, stands = threading.Event(), threading.Event()
-    for _ in range(100):  # the stock may be empty at this moment
+    for _ in range(100):  # the pool may be empty at this moment
         goes_on.clear()
         stands.clear()
         limiter.take()
@@ -190,7 +190,7 @@ def test_members_of_an_earlier_release_have_no_quotas() -> None:
 def test_a_process_forgets_names_that_it_no_longer_uses(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raycons.limiters.stock.IDLE_S", 0.02)
+    monkeypatch.setattr("raycons.limiters.permit_pool.IDLE_S", 0.02)
     for user in range(50):
         cluster.limiter(f"user/{user}", 5).take()
     eventually(lambda: not cluster._process_pools()._accounts)

@@ -22,7 +22,7 @@ from raycons.machines.kv.rate_limits.messages import (
     RateRule,
     WaiterGroup,
 )
-from raycons.machines.kv.rate_limits.quota import MAX_RULES
+from raycons.machines.kv.rate_limits.sliding_window import MAX_RULES
 from raycons.machines.restored import restored_records
 from tests.machines.dict_state import DictState, rows
 
@@ -43,19 +43,19 @@ class Group:
         answer = self.machine.apply(Command(self.index, self.term, self.now_us, version, data))
         return msgspec.msgpack.decode(answer, type=AnyResults)
 
-    def lent(self, at_s: float, taker: int, need: int = 0, **fields: Any) -> int:
+    def lent(self, at_s: float, borrower: int, need: int = 0, **fields: Any) -> int:
         self.now_us = round(at_s * SECOND_US)
-        (drawn,) = self.do(draw(taker, need, number=self.index + 1, **fields))
+        (drawn,) = self.do(draw(borrower, need, number=self.index + 1, **fields))
         assert isinstance(drawn, PermitsLent)
         return drawn.lent
 
-    def quotas(self) -> list[tuple[Table, bytes, bytes]]:
+    def rate_limits(self) -> list[tuple[Table, bytes, bytes]]:
         return [row for row in rows(self.state) if row[1] >= b"\x40"]
 
 
-def draw(taker: int = 1, need: int = 1, /, **fields: Any) -> BorrowPermits:
-    places = (WaiterGroup(need, 0),) if need else ()
-    plain = BorrowPermits(b"llm", TEN, taker, 1, 0, 0, 0, SECOND_US, need, places)
+def draw(borrower: int = 1, need: int = 1, /, **fields: Any) -> BorrowPermits:
+    groups = (WaiterGroup(need, 0),) if need else ()
+    plain = BorrowPermits(b"llm", TEN, borrower, 1, 0, 0, 0, SECOND_US, need, groups)
     return msgspec.structs.replace(plain, **fields)
 
 
@@ -79,7 +79,7 @@ def test_a_loan_that_has_ended_is_not_renewed() -> None:
 def test_a_renewal_never_shortens_a_loan() -> None:
     group = Group()
     assert group.lent(0, 1, 10, loan_us=5 * SECOND_US) == 10
-    assert group.lent(0.1, 1, kept=10) == 10  # the taker may never learn of this
+    assert group.lent(0.1, 1, kept=10) == 10  # the borrower may never learn of this
     assert group.lent(5.9, 2, 1) == 0
     assert group.lent(6.1, 2, 10) == 10
 
@@ -87,24 +87,27 @@ def test_a_renewal_never_shortens_a_loan() -> None:
 def test_a_call_keeps_its_rank_although_the_clock_of_its_process_is_slow() -> None:
     group = Group()
     group.lent(0, 1, 10, loan_us=1)
-    assert group.lent(0.1, 2, 10, places=(WaiterGroup(10, 0, call=7),)) == 0
-    assert group.lent(0.15, 3, 10, places=(WaiterGroup(10, 0, call=7),)) == 0
-    assert group.lent(1.1, 2, 10, places=(WaiterGroup(10, 900_000, call=7),)) == 10
+    assert group.lent(0.1, 2, 10, groups=(WaiterGroup(10, 0, call=7),)) == 0
+    assert group.lent(0.15, 3, 10, groups=(WaiterGroup(10, 0, call=7),)) == 0
+    assert group.lent(1.1, 2, 10, groups=(WaiterGroup(10, 900_000, call=7),)) == 10
 
 
 def test_a_taker_that_is_forgotten_for_lack_of_room_keeps_its_permits_counted() -> None:
     group, rules = Group(), (RateRule(300, 100 * SECOND_US),)
-    assert sum(group.lent(0.001 * taker, taker, 1, rules=rules) for taker in range(310)) == 300
+    assert (
+        sum(group.lent(0.001 * borrower, borrower, 1, rules=rules) for borrower in range(310))
+        == 300
+    )
 
 
 def test_a_proposal_of_a_former_leader_that_is_chosen_late_has_no_effect() -> None:
     group = Group()
     group.term = 2
     group.lent(0, 1, 10)
-    before = group.quotas()
+    before = group.rate_limits()
     group.term, group.now_us = 1, 50 * SECOND_US
     assert group.do(draw(2), AdvanceClock())[0] == BorrowPostponed()
-    assert group.quotas() == before
+    assert group.rate_limits() == before
     group.term = 3
     assert group.lent(50, 2, 1) == 0
 
@@ -143,7 +146,7 @@ def test_names_that_expire_all_the_time_leave_the_leader_turns_for_other_work() 
             group.do(AdvanceClock())
             ages += 1
     assert 0 < ages <= 10
-    assert len(group.quotas()) < 2 * 160
+    assert len(group.rate_limits()) < 2 * 160
 
 
 def test_a_replica_that_starts_from_the_stored_state_decides_the_same() -> None:
@@ -157,7 +160,7 @@ def test_a_replica_that_starts_from_the_stored_state_decides_the_same() -> None:
             group.now_us += 300_000
             due = group.machine.due_command(group.now_us)
             answers.append(
-                (due, group.do(asked, *([AdvanceClock()] if due else [])), group.quotas())
+                (due, group.do(asked, *([AdvanceClock()] if due else [])), group.rate_limits())
             )
         assert answers[0] == answers[1]
 
@@ -173,7 +176,7 @@ def test_an_entry_works_on_some_hundred_quotas_at_most() -> None:
     while group.machine.due_command(group.now_us):
         group.do(AdvanceClock())
         entries += 1
-    assert (entries, group.quotas()) == (4, [])
+    assert (entries, group.rate_limits()) == (4, [])
 
 
 def test_a_quota_has_few_rules() -> None:
@@ -213,15 +216,15 @@ def test_a_quota_has_few_rules() -> None:
 def test_an_invalid_draw_is_refused_and_stores_nothing(fields: dict[str, Any]) -> None:
     group = Group()
     assert isinstance(group.do(draw(**fields))[0], Failed)
-    assert not group.quotas()
+    assert not group.rate_limits()
 
 
 def test_the_largest_numbers_can_be_stored() -> None:
     group, most = Group(), 2**62 - 1
-    rules, places = (RateRule(MAX_PERMITS, MAX_WINDOW_US),), (WaiterGroup(most, most),) * 8
+    rules, groups = (RateRule(MAX_PERMITS, MAX_WINDOW_US),), (WaiterGroup(most, most),) * 8
     fields = {"idle_us": most, "kept": most, "spare": most, "loan_us": MAX_LOAN_US}
-    assert group.lent(0, most, 1, rules=rules, places=places, **fields) == MAX_PERMITS
-    assert group.lent(1, most, 1, rules=rules, places=places, used=most, **fields) >= 0
+    assert group.lent(0, most, 1, rules=rules, groups=groups, **fields) == MAX_PERMITS
+    assert group.lent(1, most, 1, rules=rules, groups=groups, used=most, **fields) >= 0
 
 
 def test_earlier_formats_have_no_quotas() -> None:

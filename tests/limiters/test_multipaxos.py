@@ -1,4 +1,4 @@
-"""The clock of the quotas on a log that real Multi-Paxos replicas have chosen."""
+"""The clock of the rate limits on a log that real Multi-Paxos replicas have chosen."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ def test_a_former_leaders_proposal_between_two_draws_does_not_end_the_window() -
         group[leader].propose(_encode(command), 0, VERSION, group.now)
         group.run()
 
-    def take_all(taker: int) -> Execute:
-        return Execute(1, taker, 0, msgspec.Raw(_encode((draw(taker, 10),))))
+    def take_all(borrower: int) -> Execute:
+        return Execute(1, borrower, 0, msgspec.Raw(_encode((draw(borrower, 10),))))
 
     def is_lost(source: int, to: int, message: Any) -> bool:
         slots = [entry.index for entry in message.entries] if isinstance(message, Accept) else []

@@ -1,4 +1,4 @@
-"""What processes get of a quota, when, in which order, and for how many entries of the log."""
+"""What processes get of a rate limit, when, in which order, and for how many entries of the log."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from functools import partial
 import pytest
 
 from raycons import errors
-from raycons.limiters.stock import PermitPool, PermitWaiter
+from raycons.limiters.permit_pool import PermitPool, PermitWaiter
 from raycons.machines.kv.rate_limits.messages import PermitsLent, RateRule
-from raycons.machines.kv.rate_limits.quota import MAX_BORROWERS
+from raycons.machines.kv.rate_limits.sliding_window import MAX_BORROWERS
 from tests.machines.dict_state import rows
 
 from .model import Process, World
@@ -223,12 +223,12 @@ def test_calls_that_do_not_wait_are_told_whether_permits_are_free() -> None:
 
 
 def test_a_call_is_not_refused_by_the_answer_to_a_draw_that_did_not_ask_for_it() -> None:
-    stock = PermitPool(b"llm", (RateRule(100, 10**6),), taker=1)
+    pool = PermitPool(b"llm", (RateRule(100, 10**6),), borrower=1)
     first, second = (PermitWaiter(1, 0.0, False, lambda: None) for _ in range(2))
-    stock.enqueue(first)
-    asked = stock.next_borrow(0.001)
-    stock.enqueue(second)  # its thread had to wait for the mutex
-    assert stock.answered(asked, PermitsLent(1, False, 0), 0.002) == []
+    pool.enqueue(first)
+    asked = pool.next_borrow(0.001)
+    pool.enqueue(second)  # its thread had to wait for the mutex
+    assert pool.answered(asked, PermitsLent(1, False, 0), 0.002) == []
 
 
 def test_an_unused_quota_vanishes_and_costs_nothing() -> None:

@@ -11,14 +11,14 @@ import pytest
 
 from raycons.client.blocking import BlockingClient
 from raycons.client.claims import acquiring
-from raycons.client.claims.wanted import ClaimRequest
+from raycons.client.claims.claim_request import ClaimRequest
 from raycons.errors import BadArgument, LockLost, NotHeld, OutcomeUnknown, Unavailable
 from raycons.kv.fencing import fenced_with_resume
 from raycons.locks.blocking import Lock
 from raycons.locks.handles import AsyncLock, lock_claim_request
 from raycons.locks.lease import AsyncLease
 from raycons.machines.kv.commands import Put
-from tests.client.test_presence import Client, World
+from tests.client.test_claim_session import Client, World
 
 T = TypeVar("T")
 
@@ -37,7 +37,7 @@ class LocalCluster(World):
 
     def lock(self, on_lost: Callable[[str], object] | None = None) -> AsyncLock:
         client = Client(self, len(self.clients) + 1)
-        return AsyncLock(client.presence, "reindex", ClaimRequest(b"lock/reindex"), on_lost)
+        return AsyncLock(client.claim_session, "reindex", ClaimRequest(b"lock/reindex"), on_lost)
 
     async def until(self, done: Awaitable[T], seconds: float = 5.0) -> T:
         """Let virtual time pass until `done` is."""
@@ -277,7 +277,7 @@ async def test_an_exception_is_not_hidden_by_a_lease_whose_end_nobody_confirms()
 async def test_a_late_exit_leaves_the_lock_to_the_next_holder_through_the_same_object() -> None:
     local_cluster = LocalCluster()
     limited = ClaimRequest(b"lock/reindex", at_most_s=1.0)
-    lock = AsyncLock(Client(local_cluster, 1).presence, "reindex", limited)
+    lock = AsyncLock(Client(local_cluster, 1).claim_session, "reindex", limited)
     wakes = asyncio.Event()
 
     async def sleep_too_long() -> None:
@@ -320,7 +320,7 @@ async def test_other_callbacks_learn_of_a_loss_though_one_raises() -> None:
 
     lock = local_cluster.lock(fail)
     client = local_cluster.clients[1]
-    other = AsyncLock(client.presence, "other", ClaimRequest(b"lock/other"))
+    other = AsyncLock(client.claim_session, "other", ClaimRequest(b"lock/other"))
     lease = AsyncLease(client.leases, 5.0, fail)
     await local_cluster.until(lease.begin())
     await local_cluster.until(lock.acquire())
@@ -373,8 +373,8 @@ async def test_a_question_about_a_lock_is_repeated_until_its_timeout() -> None:
     local_cluster = LocalCluster()
     lock = local_cluster.lock()
     await local_cluster.until(lock.acquire())
-    ask, answers = lock._presence.ask, [Unavailable("no leader")]
-    lock._presence.ask = lambda question, then: (  # type: ignore[method-assign]
+    ask, answers = lock._claim_session.ask, [Unavailable("no leader")]
+    lock._claim_session.ask = lambda question, then: (  # type: ignore[method-assign]
         then(answers.pop()) if answers else ask(question, then)
     )
     locked = asyncio.ensure_future(lock.locked(timeout=60))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from raycons.machines.kv.additions import PushDeduplicated, ResumeClaim, TakeAnother
 from raycons.machines.kv.commands import Failed, FailureCode
 from raycons.machines.kv.coordination import (
     Claim,
@@ -15,7 +14,8 @@ from raycons.machines.kv.coordination import (
     RevokeLease,
     Take,
 )
-from raycons.machines.kv.queues import known
+from raycons.machines.kv.format3 import PushDeduplicated, ResumeClaim, TakeAnother
+from raycons.machines.kv.queues import idempotency_keys
 from tests.machines.dict_state import rows
 from tests.machines.test_leases import SECOND_US, TTL_US, Group
 from tests.machines.test_queues import JOBS, Queue
@@ -137,7 +137,7 @@ def test_an_item_enters_its_queue_once_and_is_known_after_its_end(group: Queue) 
     put = PushDeduplicated(JOBS, b"a", b"order 7")
     pushed = group.do(put)
     assert isinstance(pushed, Pushed)
-    assert pushed.place > 0
+    assert pushed.item_id > 0
     assert group.do(put) == Pushed(0)
     assert group.do(PushDeduplicated(b"queue/others", b"a", b"order 7")) != Pushed(0)
     lease = group.lease(TTL_US * 10**6)
@@ -146,7 +146,7 @@ def test_an_item_enters_its_queue_once_and_is_known_after_its_end(group: Queue) 
     group.do(Release(lease, 1))
     assert group.take(lease, 2) == b"a"
     group.do(Release(lease, 2, done=True))
-    group.now_us += known.RETENTION_US
+    group.now_us += idempotency_keys.RETENTION_US
     assert group.do(put) == Pushed(0)
     group.now_us += SECOND_US
     group.do(PushDeduplicated(JOBS, b"b", b"order 8"))  # this removes the old key

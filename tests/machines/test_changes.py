@@ -26,8 +26,8 @@ from raycons.machines.kv.coordination import (
     PutAttached,
     RevokeLease,
 )
+from raycons.machines.kv.decoding import MAX_PER_BATCH
 from raycons.machines.kv.formats import AnyOperation, Replies, Reply
-from raycons.machines.kv.reading import MAX_PER_BATCH
 
 from .dict_state import DictState
 from .reference import Reference

@@ -80,7 +80,7 @@ def test_an_entry_of_format_3_cannot_have_these_operations(group: Group) -> None
 def test_an_entry_of_format_3_stores_no_annals(group: Group) -> None:
     group.do(PutAttached(Put(b"a", b""), group.lease()), version=3)
     group.do(Put(b"a", b""), version=3)
-    assert not stored_annals(group)
+    assert not stored_details(group)
 
 
 def test_only_an_empty_store_takes_a_revision_to_begin(group: Group) -> None:
@@ -141,7 +141,7 @@ def test_the_history_has_the_leases_of_keys_that_end_in_slices(how: str) -> None
     assert slices >= 3
 
 
-def stored_annals(group: Group) -> list[tuple[bytes, bytes]]:
+def stored_details(group: Group) -> list[tuple[bytes, bytes]]:
     return [
         row
         for row in group.state.scan(Table.HISTORY, b"", b"\xff")
@@ -160,9 +160,9 @@ def test_sweeps_delete_the_annals_that_no_revision_needs() -> None:
     do(group, EtcdDelete(b"kept/", b"kept0"))
     group.do(Compact(compacted))
     live = group.machine.liveness()
-    needed = [row for row in stored_annals(group) if live(Table.HISTORY, *row)]
+    needed = [row for row in stored_details(group) if live(Table.HISTORY, *row)]
     group.pass_time(1)
-    assert stored_annals(group) == needed
+    assert stored_details(group) == needed
     assert len(needed) == 5
     assert leases_at(group, compacted)[b"kept/4"] == 7
 
@@ -232,7 +232,7 @@ def test_a_large_value_is_postponed_and_many_deletions_are_left_for_later(group:
     ]
     large, *removed = do(group, EtcdRange(b"large"), *parts).results
     assert large == RangeDeferred(2, 2)
-    assert [each.erasure is not None for each in removed] == [False, True, True]
+    assert [each.deletion is not None for each in removed] == [False, True, True]
 
 
 def test_a_sweep_without_annals_stores_what_earlier_releases_store(group: Group) -> None:

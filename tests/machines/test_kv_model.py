@@ -121,7 +121,7 @@ class AgainstReference(RuleBasedStateMachine):
         self.restart()
         self.reference = Reference()
         self.index = 0
-        self.deleted: dict[int, int] = {}  # by each erasure
+        self.deleted: dict[int, int] = {}  # by each range deletion
 
     def do(self, *batch: AnyOperation) -> AnyResults:
         self.index += 1
@@ -143,9 +143,11 @@ class AgainstReference(RuleBasedStateMachine):
                 assert self.counted(without_message(result), expected) == expected
 
     def counted(self, result: Any, expected: Any) -> Any:
-        """`result` with the expected number for each erasure, which `erase_it_all` checks."""
+        """`result` with the expected number for each range deletion, which `erase_it_all`
+        checks.
+        """
         if isinstance(result, DeleteDeferred):
-            self.deleted[result.erasure] = expected.deleted
+            self.deleted[result.deletion] = expected.deleted
             return DeleteDone(result.revision, expected.deleted)
         if isinstance(result, TxnDone) and isinstance(expected, TxnDone):
             steps = tuple(map(self.counted, result.results, expected.results))
@@ -179,8 +181,8 @@ class AgainstReference(RuleBasedStateMachine):
     def erase_it_all(self) -> None:
         while self.defers and self.do(ApplyDeferred(2)) != (SweepDone(0, True),):
             pass
-        for erasure, expected in self.deleted.items():
-            answer = self.machine.query(msgspec.msgpack.encode([GetDeletedCount(erasure)]))
+        for deletion, expected in self.deleted.items():
+            answer = self.machine.query(msgspec.msgpack.encode([GetDeletedCount(deletion)]))
             assert msgspec.msgpack.decode(answer, type=Replies) == (DeletedCount(expected, True),)
 
     @rule(batch=st.lists(ranges, min_size=1, max_size=4))

@@ -6,7 +6,6 @@ import msgspec
 import pytest
 
 from raycons.machines.contract import Table
-from raycons.machines.kv.additions import ResumeClaim
 from raycons.machines.kv.commands import (
     Compact,
     Failed,
@@ -28,6 +27,7 @@ from raycons.machines.kv.coordination import (
     RevokeLease,
     Take,
 )
+from raycons.machines.kv.format3 import ResumeClaim
 from raycons.machines.kv.formats import AnyOperation, Replies
 from raycons.machines.kv.keys import SIZES
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from raycons.machines.kv.additions import ResumeClaim
 from raycons.machines.kv.commands import Failed
 from raycons.machines.kv.coordination import ClaimState, GetClaimState, RevokeLease, Take
+from raycons.machines.kv.format3 import ResumeClaim
 from raycons.machines.kv.formats import AnyResults
 from raycons.machines.kv.queues import table
 from raycons.machines.kv.queues.messages import (
@@ -29,7 +29,7 @@ from .test_queues import JOBS
 
 def test_a_change_of_leader_adds_little_to_a_delay_in_a_quiet_group() -> None:
     work = Work()
-    place = work.put(b"a", after_us=100 * SECOND_US)
+    item_id = work.put(b"a", after_us=100 * SECOND_US)
     logged_us, index = work.now_us, work.index
     for _ in range(95):
         before = work.index
@@ -39,7 +39,7 @@ def test_a_change_of_leader_adds_little_to_a_delay_in_a_quiet_group() -> None:
     work.now_us = logged_us  # where the next leader's time begins
     work.restart()
     work.pass_time(10 * SECOND_US)
-    assert work.stage(place) is ItemState.FREE
+    assert work.stage(item_id) is ItemState.FREE
     work.do(RevokeLease(work.worker))
     assert work.machine.due_command(work.now_us + 1000 * SECOND_US) is None
 

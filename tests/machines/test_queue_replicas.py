@@ -10,7 +10,6 @@ import msgspec
 import pytest
 
 from raycons.machines.kv import KeyValueSettings
-from raycons.machines.kv.additions import PushDeduplicated, ResumeClaim, TakeAnother
 from raycons.machines.kv.commands import Put, Txn
 from raycons.machines.kv.coordination import (
     ApplyDeferred,
@@ -24,8 +23,9 @@ from raycons.machines.kv.coordination import (
     RetryOrDiscardAll,
     RevokeLease,
 )
+from raycons.machines.kv.format3 import PushDeduplicated, ResumeClaim, TakeAnother
 from raycons.machines.kv.formats import AnyResults, Replies
-from raycons.machines.kv.queues import order, table
+from raycons.machines.kv.queues import ready_items, table
 from raycons.machines.kv.queues.messages import (
     Disposition,
     Enqueue,
@@ -54,7 +54,7 @@ class Programs:
 
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
-        self.leases, self.places = [0], [0]
+        self.leases, self.item_ids = [0], [0]
         self.claims, self.tokens = [(0, 1)], [(0, 1)]  # each with its lease
         self.number = 1
 
@@ -73,7 +73,7 @@ class Programs:
         finish = FinishItems(
             owner, (old, old + 1)[: pick([1, 2])], pick([*Disposition]), error="why"
         )
-        settle = RetryOrDiscard(NAME, (pick(self.places[-12:]),), waits)
+        settle = RetryOrDiscard(NAME, (pick(self.item_ids[-12:]),), waits)
         together = QueueTransaction(Txn((), (Put(b"k", b"v"),), ()), (put, finish, settle), ())
         rare = [
             GrantLease(10**9),
@@ -98,7 +98,7 @@ class Programs:
         if isinstance(result, LeaseGranted):
             self.leases.append(result.lease)
         elif isinstance(result, Enqueued):
-            self.places.append(result.first)
+            self.item_ids.append(result.first)
         elif isinstance(result, ClaimState) and (result.token or result.waits):
             self.claims.append((operation.lease, operation.number))
             self.tokens.append((operation.lease, result.token))
@@ -113,7 +113,8 @@ def check_listings(group: Group) -> None:
     stages = Counter(item.stage for item in contents.items)
     for each in lengths.queues if len(contents.items) < 100 else ():
         counted = [
-            stages[s] for s in (ItemState.FREE, ItemState.TAKEN, ItemState.ASIDE, ItemState.DELAYED)
+            stages[s]
+            for s in (ItemState.FREE, ItemState.TAKEN, ItemState.DEAD_LETTER, ItemState.DELAYED)
         ]
         assert [each.free, each.taken, each.aside, each.delayed] == counted
     is_paused = any(each.paused for each in lengths.queues)
@@ -125,8 +126,8 @@ def check_listings(group: Group) -> None:
 def test_restarts_change_no_answer_and_no_record(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(order, "_LOOK_AHEAD", 2)
-    monkeypatch.setattr(order, "_MAX_KEPT", 3)
+    monkeypatch.setattr(ready_items, "_LOOK_AHEAD", 2)
+    monkeypatch.setattr(ready_items, "_MAX_KEPT", 3)
     monkeypatch.setattr(table, "_MAX_TIMED", 2)
     limits = KeyValueSettings(short_lease=2)
     steady, restarted, programs = Group(limits), Group(limits), Programs(seed)

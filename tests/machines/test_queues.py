@@ -28,7 +28,7 @@ from raycons.machines.kv.coordination import (
     Take,
 )
 from raycons.machines.kv.formats import Replies, Reply
-from raycons.machines.kv.queues import order
+from raycons.machines.kv.queues import ready_items
 
 from .test_leases import SECOND_US, Group
 
@@ -39,12 +39,12 @@ class Queue(Group):
     """A group with one queue."""
 
     def push(self, *values: bytes) -> list[int]:
-        places = []
+        item_ids = []
         for value in values:
             pushed = self.do(Push(JOBS, value))
             assert isinstance(pushed, Pushed)
-            places.append(pushed.place)
-        return places
+            item_ids.append(pushed.item_id)
+        return item_ids
 
     def take(
         self, lease: int, number: int = 1, *, waits: bool = True, most: int = 0, at_most_us: int = 0
@@ -86,14 +86,14 @@ def test_items_are_taken_in_order_and_leave_when_their_taker_is_done(queue: Queu
 
 
 def test_an_item_returns_to_its_old_place_when_the_lease_of_its_taker_ends(queue: Queue) -> None:
-    places = queue.push(b"a", b"b")
+    item_ids = queue.push(b"a", b"b")
     dead, living = queue.lease(), queue.lease()
     assert queue.take(dead) == b"a"
     queue.do(RevokeLease(dead))
     taken = queue.do(Take(living, 1, JOBS))
     assert isinstance(taken, ClaimState)
     assert taken.item is not None
-    assert (taken.item.place, taken.item.deliveries, taken.item.value) == (places[0], 1, b"a")
+    assert (taken.item.item_id, taken.item.deliveries, taken.item.value) == (item_ids[0], 1, b"a")
     assert queue.take(living, 2) == b"b"
 
 
@@ -112,7 +112,7 @@ def test_who_waits_first_gets_the_next_item_in_the_entry_that_adds_it(queue: Que
 
 
 def test_an_item_that_comes_back_too_often_is_set_aside_until_someone_decides(queue: Queue) -> None:
-    (place,) = queue.push(b"poison")
+    (item_id,) = queue.push(b"poison")
     lease = queue.lease()
     for number in (1, 2):
         assert queue.take(lease, number, most=2) == b"poison"
@@ -121,8 +121,8 @@ def test_an_item_that_comes_back_too_often_is_set_aside_until_someone_decides(qu
     assert queue.length() == (0, 0, 1)
     aside = queue.ask(ListDeadLetters(JOBS))
     assert isinstance(aside, DeadLetters)
-    assert [(item.place, item.deliveries) for item in aside.items] == [(place, 2)]
-    assert queue.ask(ListDeadLetters(JOBS, place)) == DeadLetters(())
+    assert [(item.item_id, item.deliveries) for item in aside.items] == [(item_id, 2)]
+    assert queue.ask(ListDeadLetters(JOBS, item_id)) == DeadLetters(())
 
     assert queue.do(RetryOrDiscardAll(JOBS, retry=True)) == RetriedOrDiscarded(1)
     assert queue.take(lease, 4, most=1) == b"poison"
@@ -182,7 +182,7 @@ class AgainstAList(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.look_ahead, order._LOOK_AHEAD = order._LOOK_AHEAD, 3
+        self.look_ahead, ready_items._LOOK_AHEAD = ready_items._LOOK_AHEAD, 3
         self.queue = Queue()
         self.free: dict[int, bytes] = {}  # by place
         self.taken: dict[tuple[int, int], int] = {}  # by claim
@@ -192,19 +192,19 @@ class AgainstAList(RuleBasedStateMachine):
         self.last_number = 0
 
     def teardown(self) -> None:
-        order._LOOK_AHEAD = self.look_ahead
+        ready_items._LOOK_AHEAD = self.look_ahead
 
     def serve(self) -> None:
         while self.waiting and self.free:
-            place = min(self.free)
-            del self.free[place]
-            self.taken[self.waiting.pop(0)] = place
+            item_id = min(self.free)
+            del self.free[item_id]
+            self.taken[self.waiting.pop(0)] = item_id
 
     @rule(values=st.lists(st.binary(max_size=3), min_size=1, max_size=5))
     def push(self, values: list[bytes]) -> None:
-        for place, value in zip(self.queue.push(*values), values, strict=True):
-            self.values[place] = value
-            self.free[place] = value
+        for item_id, value in zip(self.queue.push(*values), values, strict=True):
+            self.values[item_id] = value
+            self.free[item_id] = value
             self.serve()
 
     @rule(which=st.integers(0, 2))
@@ -220,10 +220,10 @@ class AgainstAList(RuleBasedStateMachine):
     @rule(which=st.integers(0, 99), done=st.booleans())
     def release(self, which: int, done: bool) -> None:
         claim = list(self.taken)[which % len(self.taken)]
-        place = self.taken.pop(claim)
+        item_id = self.taken.pop(claim)
         self.queue.do(Release(*claim, done=done))
         if not done:
-            self.free[place] = self.values[place]
+            self.free[item_id] = self.values[item_id]
         self.serve()
 
     @rule(which=st.integers(0, 2))
@@ -233,8 +233,8 @@ class AgainstAList(RuleBasedStateMachine):
         self.leases[which] = self.queue.lease()
         self.waiting = [claim for claim in self.waiting if claim[0] != ended]
         for claim in [claim for claim in self.taken if claim[0] == ended]:
-            place = self.taken.pop(claim)
-            self.free[place] = self.values[place]
+            item_id = self.taken.pop(claim)
+            self.free[item_id] = self.values[item_id]
         self.serve()
 
     @rule()
@@ -244,11 +244,11 @@ class AgainstAList(RuleBasedStateMachine):
     @invariant()
     def every_item_is_where_the_model_has_it(self) -> None:
         assert self.queue.length() == (len(self.free), len(self.taken), 0)
-        for claim, place in self.taken.items():
+        for claim, item_id in self.taken.items():
             standing = self.queue.ask(GetClaimState(*claim))
             assert isinstance(standing, ClaimState)
             assert standing.item is not None
-            assert standing.item.place == place
+            assert standing.item.item_id == item_id
 
 
 TestAgainstAList = AgainstAList.TestCase

@@ -170,8 +170,8 @@ def test_a_page_of_queues_takes_the_same_work_among_many() -> None:
 def test_rate_limits_are_listed_with_their_use_until_it_has_passed(group: Asked) -> None:
     for name in (b"a", b"b"):
         for taker, permits in ((1, 7), (2, 5)):
-            rules, places = (RateRule(10, SECOND_US),), (WaiterGroup(permits, 0),)
-            group.do(BorrowPermits(name, rules, taker, 1, 0, 0, 0, 1000, permits, places))
+            rules, item_ids = (RateRule(10, SECOND_US),), (WaiterGroup(permits, 0),)
+            group.do(BorrowPermits(name, rules, taker, 1, 0, 0, 0, 1000, permits, item_ids))
     listed = group.ask(ListLimits(b"", 1))
     assert (listed.rows, listed.next) == ((LimitRow(b"a", 10, SECOND_US, 7, 5),), b"b")
     group.pass_time(2 * SECOND_US)

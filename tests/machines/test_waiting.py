@@ -25,7 +25,7 @@ from raycons.machines.kv.coordination import (
 )
 from raycons.machines.kv.formats import Question, Replies, Reply
 from raycons.machines.kv.mvcc.recent import RecentChanges
-from raycons.machines.kv.waiting import ends_wait
+from raycons.machines.kv.waiters import ends_wait
 
 from .test_kv_model import ends, user_keys
 from .test_leases import Group

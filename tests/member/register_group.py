@@ -156,7 +156,7 @@ class Group:
     def manage(self, id: int, action: Any) -> Any:
         """What becomes of a change of members."""
         self.requests += 1
-        based_on = self.members[id].engine.electorate.epoch
+        based_on = self.members[id].engine.config_manager.epoch
         return self.ask(id, ChangeMembership(self.requests, based_on, action))
 
     def join(self, through: int, replaces: int = 0) -> int:

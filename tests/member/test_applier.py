@@ -22,7 +22,7 @@ from raycons.member.protocol import Answer, RefusalCode, Refused
 from raycons.member.serving.applier import LONG_BYTES, PREPARED_BYTES, Applier
 from raycons.member.serving.requests import PendingCommand, PendingRequests
 from raycons.member.storage.layout import bootstrap
-from raycons.member.storage.slot_ledger import MultiPaxosStorage
+from raycons.member.storage.paxos_storage import MultiPaxosStorage
 from raycons.store.memory import MemoryStore
 
 from .harness import CLIENT, GROUP, RecordingMachine
@@ -41,11 +41,11 @@ class World:
         self.events: list[tuple[str, int]] = []
         store = MemoryStore()
         bootstrap(store, GROUP, 1, 9, FIRST, "multipaxos")
-        self.ledger = MultiPaxosStorage(store, GROUP, MemberSettings())
+        self.storage = MultiPaxosStorage(store, GROUP, MemberSettings())
         self.requests = PendingRequests(self)
-        self.machine = RecordingMachine(self.ledger.state)
+        self.machine = RecordingMachine(self.storage.state)
         self.applier = Applier(
-            self.ledger,
+            self.storage,
             self.machine,
             self.requests,
             self,
@@ -77,8 +77,8 @@ class World:
         self.events.append((name, fields["index"]))
 
     def install(self, meta: SnapshotMeta) -> None:
-        self.ledger.stage(StageChunk(7, 0, msgspec.msgpack.encode([])))
-        self.ledger.install(InstallSnapshot(1, 7, meta, HardState(40, decided=meta.last[0])))
+        self.storage.stage(StageChunk(7, 0, msgspec.msgpack.encode([])))
+        self.storage.install(InstallSnapshot(1, 7, meta, HardState(40, decided=meta.last[0])))
         self.applier.snapshot_installed()
 
 

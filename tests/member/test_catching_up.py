@@ -179,7 +179,7 @@ def test_the_log_after_a_snapshot_is_kept_until_the_follower_has_it() -> None:
 def test_half_a_snapshot_goes_when_a_new_leader_s_log_reaches_back() -> None:
     world, leader, follower = led(log_limit_bytes=20_000, snapshot_chunk_bytes=2000)
     other = next(id for id in world.nodes if id not in (leader, follower))
-    world.nodes[other].engine._ledger._size._limit = 10**9
+    world.nodes[other].engine._storage._size._limit = 10**9
     store = behind_the_log(world, leader, follower)
     world.loses = from_piece(5)
     world.open(follower, store)

@@ -372,7 +372,7 @@ def test_the_log_is_not_cut_before_the_state_is_on_disk() -> None:
     for number in range(100):
         world.submit(leader, b"%d" % number)
         world.run(0.0005)
-    assert node.engine._ledger.log_bytes > 1000
+    assert node.engine._storage.log_bytes > 1000
     assert node.engine.replica.log.base.index == 0
     node.disk_answers_again()
     for number in range(100):

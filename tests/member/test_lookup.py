@@ -18,7 +18,7 @@ from raycons.cluster.member_actors import ClusterSpec, MemberActors
 from raycons.cluster.settings import ClusterSettings
 from raycons.member.runtime.lookup import actor_named, actor_names, member_resolver
 
-CHARTER = ClusterSpec(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
+CLUSTER_SPEC = ClusterSpec(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
 REPLACED = ray.exceptions.RayError(
     "RPC error: WrongClusterID: Perhaps the client is accessing GCS after it has restarted."
 )
@@ -55,9 +55,9 @@ def test_a_refusal_names_the_remedy(refused: None) -> None:
 @pytest.mark.parametrize(
     "question",
     [
-        lambda: find_live_members(CHARTER),
+        lambda: find_live_members(CLUSTER_SPEC),
         lambda: has_supervisor("prod"),
-        lambda: MemberActors(CHARTER).refresh(),
+        lambda: MemberActors(CLUSTER_SPEC).refresh(),
         lambda: connect_cluster("prod"),
         lambda: stop_cluster("prod", destroy=True, path=None),
         lambda: hosts.inspect_hosts("prod", ClusterSettings()),
@@ -111,7 +111,7 @@ def test_members_in_a_ray_that_goes_on_may_come_back(
     monkeypatch: pytest.MonkeyPatch, started_here: bool
 ) -> None:
     monkeypatch.setattr(connection, "started_ray_here", lambda: started_here)
-    reach = ClusterLocator(CHARTER)
+    reach = ClusterLocator(CLUSTER_SPEC)
     monkeypatch.setattr(ray, "is_initialized", lambda: False)  # this process has left
     with pytest.raises(errors.Unavailable) as raised:
         asyncio.run(reach.find_addresses())

@@ -16,7 +16,7 @@ from raycons.errors import StoreCorrupt
 from raycons.machines import sessions
 from raycons.machines.kv import commands
 from raycons.member.caspaxos.engine import bootstrap
-from raycons.member.caspaxos.holdings import PAGE_REGISTERS
+from raycons.member.caspaxos.listing import PAGE_REGISTERS
 from raycons.member.protocol import (
     NO_LOG,
     AddLearner,
@@ -28,8 +28,8 @@ from raycons.member.protocol import (
     ReserveId,
     Submit,
 )
+from raycons.store.incarnations import record_opening
 from raycons.store.memory import MemoryStore
-from raycons.store.openings import record_opening
 from tests.member.register_group import CLIENT, GROUP, Group, Member, encode, results
 
 # --- turns, disks, bundles ------------------------------------------------------------------------
@@ -297,7 +297,7 @@ def test_a_learner_with_an_old_configuration_does_not_block_a_collection() -> No
     group.down = {learner.id}
     group.manage(1, ReserveId())
     group.down = set()
-    assert learner.engine.electorate.epoch == group.members[1].engine.electorate.epoch - 1
+    assert learner.engine.config_manager.epoch == group.members[1].engine.config_manager.epoch - 1
     group.do(1, commands.Put(b"a", b"1"), commands.Delete(b"a"))
     group.pass_time(10.0)
     assert holders(group, b"a") == []

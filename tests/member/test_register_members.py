@@ -72,7 +72,7 @@ def test_a_change_goes_on_without_the_member_that_began_it() -> None:
     reserved = group.manage(1, ReserveId())
     id = reserved.value
     group.members[id] = Member(id, Configuration((), 0))
-    based_on = group.members[1].engine.electorate.epoch
+    based_on = group.members[1].engine.config_manager.epoch
     group.members[1].engine.handle_client(
         CLIENT, ChangeMembership(9, based_on, AddLearner(id, 104, "host")), group.now
     )
@@ -120,9 +120,9 @@ def test_a_returning_member_learns_the_configuration_from_any_peer() -> None:
     group.down = {3}
     group.manage(1, ReserveId())
     group.down = set()
-    assert group.members[3].engine.electorate.epoch == 1
+    assert group.members[3].engine.config_manager.epoch == 1
     assert group.do(3, commands.Put(b"a", b"1"))  # refused by the others, told, and begun anew
-    assert group.members[3].engine.electorate.epoch == 2
+    assert group.members[3].engine.config_manager.epoch == 2
     assert group.get(1, b"a") == b"1"
 
 
@@ -132,7 +132,7 @@ def test_an_older_configuration_is_not_taken_for_news() -> None:
     member = group.members[2]
     member.engine.receive(1, Bundle((Inform(1, group.founders, 0),)), 0.0)
     member.engine.end_of_turn(0.0)
-    assert member.engine.electorate.epoch == 2
+    assert member.engine.config_manager.epoch == 2
 
 
 # --- what was proposed before a change ------------------------------------------------------------
@@ -154,7 +154,7 @@ def test_what_was_not_chosen_before_a_change_replaces_nothing_that_was_chosen_af
     del group.members[4]
     assert group.do(1, commands.Put(b"a", b"chosen"))
     group.down = {1}
-    assert group.members[2].engine.electorate.epoch == 1
+    assert group.members[2].engine.config_manager.epoch == 1
     assert group.get(2, b"a") == b"chosen"
     assert group.get(5, b"a") == b"chosen"
 

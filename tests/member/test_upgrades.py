@@ -14,8 +14,8 @@ from raycons.consensus import membership
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.contract import Entry, EntryId, EntryKind
 from raycons.machines.contract import VERSION
-from raycons.member.process import hosting
-from raycons.member.process.hosting import MemberProcess
+from raycons.member.process import lifecycle
+from raycons.member.process.lifecycle import MemberProcess
 from raycons.member.protocol import GROUP
 from raycons.member.serving.applier import OutdatedRelease
 from raycons.member.spec import MemberSpec, MemberState
@@ -152,7 +152,7 @@ def member_of_a_newer_group(root: Path) -> MemberSpec:
 def test_a_member_older_than_its_group_says_so_once_and_waits(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(hosting, "REOPEN_AFTER_S", 0.01)
+    monkeypatch.setattr(lifecycle, "REOPEN_AFTER_S", 0.01)
     spec = member_of_a_newer_group(tmp_path)
 
     async def story() -> None:

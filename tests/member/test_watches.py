@@ -19,8 +19,8 @@ from raycons.machines.kv.coordination import (
 )
 from raycons.machines.kv.formats import Question, Replies
 from raycons.member.protocol import AWAITED, Answer, Read, RefusalCode, Refused
-from raycons.member.serving import watches
-from raycons.member.serving.watches import LONG_POLL_S, PendingPolls, _PendingRevocation
+from raycons.member.serving import pending_polls
+from raycons.member.serving.pending_polls import LONG_POLL_S, PendingPolls, _PendingRevocation
 from tests.machines.test_leases import Group
 from tests.member.test_catching_up import led
 
@@ -123,7 +123,7 @@ def test_an_owner_that_comes_back_within_the_grace_lives(member: Member) -> None
 
 
 def test_too_many_questions_are_refused(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watches, "MAX_WAITING", 1)
+    monkeypatch.setattr(pending_polls, "MAX_WAITING", 1)
     member.ask(CLIENT, 1, GetChanges(b"a", None, 0))
     member.ask(CLIENT, 2, GetChanges(b"a", None, 0))
     ((_, refused),) = member.told

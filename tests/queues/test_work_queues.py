@@ -528,7 +528,7 @@ async def test_a_paused_schedule_ticks_only_from_its_resumption_on(
         state.put(
             Table.CURRENT, key, schedules.pause_record(key, schedules.pause_record(key, record))
         )
-    office.key_value._timetable.load()
+    office.key_value._schedule_table.load()
     await propose(office, now_us)
     assert [(each.paused, each.next) for each in await queue.schedules()] == [(True, None)]
     assert await (queue.every(60, "report", missed="all") if by_every else queue.resume("60"))

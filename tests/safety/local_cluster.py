@@ -24,8 +24,8 @@ from raycons.client.shell import AsyncClient
 from raycons.config import MemberSettings, RaftSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.member.codec import MemberCodec
-from raycons.member.process import hosting
-from raycons.member.process.hosting import MemberProcess
+from raycons.member.process import lifecycle
+from raycons.member.process.lifecycle import MemberProcess
 from raycons.member.spec import MemberSpec, MemberState
 from raycons.store import directory
 from raycons.store.contract import Store
@@ -64,7 +64,7 @@ def leave_ray_out(patch: pytest.MonkeyPatch) -> None:
     async def no_upkeep(self: MemberProcess, shell: Any) -> None:
         """Metrics and the search for peers go through Ray."""
 
-    patch.setattr(hosting, "_node_id", lambda: "node")
+    patch.setattr(lifecycle, "_node_id", lambda: "node")
     patch.setattr(ray.util, "get_node_ip_address", lambda: "127.0.0.1")
     patch.setattr(MemberProcess, "_maintain", no_upkeep)
 

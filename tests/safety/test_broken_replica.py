@@ -8,8 +8,8 @@ import pytest
 
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.kv.handle import AsyncKv
-from raycons.member.process import hosting
-from raycons.member.process.hosting import MemberProcess
+from raycons.member.process import lifecycle
+from raycons.member.process.lifecycle import MemberProcess
 from raycons.member.spec import MemberState
 from tests.recording import Recordings
 from tests.waiting import wait_until
@@ -30,7 +30,7 @@ async def break_down(member: MemberProcess) -> None:
 def test_in_memory_it_goes_on_with_what_it_held(
     tmp_path: Path, recordings: Recordings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(hosting, "BROKE_AGAIN_S", 0.05)
+    monkeypatch.setattr(lifecycle, "BROKE_AGAIN_S", 0.05)
 
     async def story() -> None:
         async with local_cluster(tmp_path, storage="memory") as members:
@@ -49,7 +49,7 @@ def test_in_memory_it_begins_a_new_life(
     tmp_path: Path, recordings: Recordings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Members of registers number sessions by it: a number that came again had old answers.
-    monkeypatch.setattr(hosting, "BROKE_AGAIN_S", 0.05)
+    monkeypatch.setattr(lifecycle, "BROKE_AGAIN_S", 0.05)
 
     async def story() -> None:
         async with local_cluster(tmp_path, storage="memory", protocol="caspaxos") as members:
@@ -73,19 +73,19 @@ def test_on_disk_its_process_ends_the_later_the_sooner_it_broke(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steady_s: float, pause_s: float
 ) -> None:
     ends: list[int] = []
-    monkeypatch.setattr(hosting, "STEADY_S", steady_s)
-    monkeypatch.setattr(hosting, "REOPEN_AFTER_S", 0.01)
-    monkeypatch.setattr(hosting, "BROKE_AGAIN_S", 0.3)
+    monkeypatch.setattr(lifecycle, "STEADY_S", steady_s)
+    monkeypatch.setattr(lifecycle, "REOPEN_AFTER_S", 0.01)
+    monkeypatch.setattr(lifecycle, "BROKE_AGAIN_S", 0.3)
 
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
             await members.bootstrap([1])
             member = members.members[1]
-            monkeypatch.setattr(hosting.os, "_exit", ends.append)
-            broke_at = hosting.boottime()
+            monkeypatch.setattr(lifecycle.os, "_exit", ends.append)
+            broke_at = lifecycle.boottime()
             await break_down(member)
             await wait_until(lambda: ends)
-            assert hosting.boottime() - broke_at >= pause_s
+            assert lifecycle.boottime() - broke_at >= pause_s
             await member.close()
 
     run_async(story)

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from raycons.errors import StoreFull
-from raycons.member.process import hosting
-from raycons.member.process.hosting import MemberProcess
+from raycons.member.process import lifecycle
+from raycons.member.process.lifecycle import MemberProcess
 from raycons.member.spec import MemberState
 from raycons.member.storage.syncer import ThreadSyncer
 from raycons.store import directory
@@ -122,7 +122,7 @@ def test_a_member_whose_disk_fails_ends_without_acknowledging(
 def test_a_member_that_is_out_of_room_says_so_and_comes_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(hosting, "REOPEN_AFTER_S", 0.05)
+    monkeypatch.setattr(lifecycle, "REOPEN_AFTER_S", 0.05)
 
     async def story() -> None:
         async with local_cluster(tmp_path) as members:

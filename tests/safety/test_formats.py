@@ -21,8 +21,8 @@ from raycons.member.protocol import LeaderHint, Submit
 from raycons.store.contract import Space
 from raycons.store.directory import FORMAT
 from raycons.transport.contract import PROTOCOL_VERSION, SUPPORTED_VERSIONS, Address, Greeting
-from raycons.transport.greeting import MAGIC
-from raycons.transport.inlet import FrameReceiver
+from raycons.transport.frame_receiver import FrameReceiver
+from raycons.transport.handshake import MAGIC
 from raycons.transport.tcp import TcpMemberTransport
 from tests.waiting import wait_until
 
@@ -250,11 +250,11 @@ def test_frames_carry_version_kind_group_and_incarnation(
     heard: list[tuple[int, ...]] = []
     take = FrameReceiver._frame
 
-    def frame(inlet: FrameReceiver, *header_and_body: Any) -> None:
+    def frame(receiver: FrameReceiver, *header_and_body: Any) -> None:
         version, kind, group, incarnation, _ = header_and_body
-        if inlet._sender and inlet._incarnation:  # from a peer to a member, not to a client
-            heard.append((inlet._incarnation, version, kind, group, incarnation))
-        take(inlet, *header_and_body)
+        if receiver._sender and receiver._incarnation:  # from a peer to a member, not to a client
+            heard.append((receiver._incarnation, version, kind, group, incarnation))
+        take(receiver, *header_and_body)
 
     monkeypatch.setattr(FrameReceiver, "_frame", frame)
 

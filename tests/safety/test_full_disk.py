@@ -16,7 +16,7 @@ from raycons.consensus.commitment.names import TransactionId
 from raycons.databases.records import TransactionRecords
 from raycons.errors import NoRoom
 from raycons.kv.handle import AsyncKv
-from raycons.store.room import MIB, SpaceLevel, SpaceReserve
+from raycons.store.free_space import MIB, SpaceLevel, SpaceReserve
 from tests.conftest import mounted
 from tests.waiting import wait_until
 

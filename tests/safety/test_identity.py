@@ -12,17 +12,17 @@ import pytest
 from raycons.consensus.configuration import Configuration
 from raycons.errors import StoreCorrupt, StoreError
 from raycons.kv.handle import AsyncKv
-from raycons.member.process.hosting import MemberProcess
+from raycons.member.process.lifecycle import MemberProcess
 from raycons.member.process.local_store import LocalStore
 from raycons.member.spec import MemberState
 from raycons.member.storage.peers import PeerTable
 from raycons.simulation.mutants.patch import Patch
-from raycons.store import directory, openings
+from raycons.store import directory, incarnations
 from raycons.store.contract import Batch, FileSyncable, Space
 from raycons.store.memory import MemoryStore
 from raycons.store.rocks import RocksStore
 from raycons.transport.contract import SUPPORTED_VERSIONS, Greeting
-from raycons.transport.greeting import MAX_GREETING_BYTES, encode_greeting
+from raycons.transport.handshake import MAX_GREETING_BYTES, encode_greeting
 from tests.waiting import wait_until
 
 from .local_cluster import CLUSTER, LocalCluster, local_cluster, member_spec, run_async
@@ -235,12 +235,14 @@ def test_a_store_is_known_by_the_openings_on_the_way() -> None:
 
 def test_a_greeting_lists_a_bounded_number_of_openings() -> None:
     store = MemoryStore()
-    told = [openings.record_opening(store) for _ in range(openings.REMEMBERED_OPENINGS + 10)]
+    told = [
+        incarnations.record_opening(store) for _ in range(incarnations.REMEMBERED_OPENINGS + 10)
+    ]
     before = tuple(each.opening for each in reversed(told[:-1]))
     assert told[-1].incarnation == len(told)
-    assert told[-1].earlier == before[: openings.REMEMBERED_OPENINGS]
+    assert told[-1].earlier == before[: incarnations.REMEMBERED_OPENINGS]
     whole = Greeting(SUPPORTED_VERSIONS, "c" * 36, 2, 2**63, 2**32, 2**63, ("h" * 255, 65535))
-    whole = msgspec.structs.replace(whole, earlier=(2**63,) * openings.REMEMBERED_OPENINGS)
+    whole = msgspec.structs.replace(whole, earlier=(2**63,) * incarnations.REMEMBERED_OPENINGS)
     assert len(encode_greeting(whole)) <= MAX_GREETING_BYTES
 
 

@@ -54,14 +54,14 @@ def test_a_cluster_is_created_where_every_node_has_spoken(
 ) -> None:
     made: list[Any] = []
 
-    async def found_cluster(charter: Any, *asked: Any) -> None:
-        made.append(charter)
+    async def found_cluster(cluster_spec: Any, *asked: Any) -> None:
+        made.append(cluster_spec)
 
     monkeypatch.setattr(opening, "create_cluster", found_cluster)
     settings = ClusterSettings(storage=storage)
     reports = survey(monkeypatch, {"n1": SEEN}, settings)
     asyncio.run(opening.create_or_resume("prod", settings, reports))
-    assert [charter.name for charter in made] == ["prod"]
+    assert [cluster_spec.name for cluster_spec in made] == ["prod"]
 
 
 def test_nothing_is_created_beside_stores_in_the_usual_place(

@@ -119,17 +119,17 @@ def test_a_proposal_of_an_earlier_epoch_above_a_chosen_one_is_seen() -> None:
 
 def test_a_change_of_voters_that_leaves_out_a_proposed_key_is_seen() -> None:
     invariants = RegisterInvariants(max_value_bytes=8)
-    invariants.on_configuration_adopted(1, electorate(1, 2, 3, 4))
+    invariants.on_configuration_adopted(1, config_manager(1, 2, 3, 4))
     invariants.on_proposed(KEY, FIRST, proposal(NO_BALLOT, b"a", 1))
-    invariants.on_configuration_adopted(JOINT, electorate(1, 2, 3, leaving=4))
+    invariants.on_configuration_adopted(JOINT, config_manager(1, 2, 3, leaving=4))
     with pytest.raises(Violation, match="ballots-rise-with-epochs"):
-        invariants.on_configuration_adopted(SETTLED, electorate(1, 2, 3))
+        invariants.on_configuration_adopted(SETTLED, config_manager(1, 2, 3))
 
 
 def test_a_proposal_must_cover_the_erasure_of_its_own_key_only() -> None:
     """One order erases several keys, and names the highest stamp of all."""
     invariants = RegisterInvariants(max_value_bytes=8)
-    invariants.on_configuration_adopted(1, electorate(1, 2, 3))
+    invariants.on_configuration_adopted(1, config_manager(1, 2, 3))
     invariants.on_proposed(KEY, FIRST, proposal(NO_BALLOT, b"a", 1))
     invariants.on_proposed(KEY, SECOND, proposal(FIRST, None, 2))
     for id in (1, 2, 3):
@@ -142,18 +142,18 @@ def test_a_proposal_must_cover_the_erasure_of_its_own_key_only() -> None:
 
 def test_a_value_is_chosen_once_a_read_finds_it_on_a_quorum_that_a_voter_left() -> None:
     invariants = RegisterInvariants(max_value_bytes=8)
-    invariants.on_configuration_adopted(JOINT, electorate(1, 2, 3, leaving=4))
+    invariants.on_configuration_adopted(JOINT, config_manager(1, 2, 3, leaving=4))
     invariants.on_proposed(KEY, FIRST, proposal(NO_BALLOT, b"a", 1, epoch=JOINT))
     for id in (1, 2):
         invariants.on_sent(id, Accepted(KEY, FIRST))
     invariants.on_answer(KEY, FIRST, JOINT)
     assert invariants.chain(KEY).head == NO_BALLOT  # two of the four old voters are too few
-    invariants.on_configuration_adopted(SETTLED, electorate(1, 2, 3))
+    invariants.on_configuration_adopted(SETTLED, config_manager(1, 2, 3))
     invariants.on_answer(KEY, FIRST, SETTLED)
     assert invariants.chain(KEY).head == FIRST
 
 
-def electorate(*voters: int, leaving: int = 0) -> Configuration:
+def config_manager(*voters: int, leaving: int = 0) -> Configuration:
     """All stay but `leaving`, if there is one."""
     staying = [Peer(id, id, Role.VOTER, leaving=bool(leaving)) for id in voters]
     going = [Peer(leaving, leaving, Role.LEARNER, leaving=True)] if leaving else []

@@ -29,7 +29,7 @@ def test_a_finished_step_does_not_run_again_though_another_program_had_begun_it(
             end = msgspec.msgpack.encode((RevokeLease(lease),))
             cluster.key_value.apply(Command(cluster.index, 1, cluster.index, 3, end))
             if taken:  # by a program that stores no result
-                async with AsyncLock(other.coordinator.presence, "a", step_lock("a")):
+                async with AsyncLock(other.coordinator.claim_session, "a", step_lock("a")):
                     pass
             return 7
 

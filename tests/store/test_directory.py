@@ -22,8 +22,8 @@ from raycons.errors import (
 )
 from raycons.store import directory
 from raycons.store.contract import Batch, Space
+from raycons.store.incarnations import record_opening
 from raycons.store.memory import MemoryStore
-from raycons.store.openings import record_opening
 
 UUID = "6b3c0c3e-0000-4000-8000-000000000000"
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import uvloop
 
-from raycons.transport import dialer, lifeline
+from raycons.transport import dialer, liveness
 from raycons.transport.contract import (
     SUPPORTED_VERSIONS,
     Address,
@@ -18,7 +18,7 @@ from raycons.transport.contract import (
     Malformed,
     UnknownKind,
 )
-from raycons.transport.gate import NetworkFilter
+from raycons.transport.network_filter import NetworkFilter
 from raycons.transport.settings import TransportSettings
 from raycons.transport.tcp import TcpClientTransport, TcpMemberTransport
 from raycons.transport.versions import VersionRange
@@ -201,7 +201,7 @@ def play(
     loop, *between_hosts = request.param.split(maxsplit=1)
     if between_hosts:
         monkeypatch.setattr(dialer, "connect_locally", lambda address: None)
-        monkeypatch.setattr(lifeline, "connect_by_name", lambda name: None)
+        monkeypatch.setattr(liveness, "connect_by_name", lambda name: None)
 
     def play(scenario: Scenario) -> None:
         unseen: list[dict[str, Any]] = []

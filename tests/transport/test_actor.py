@@ -17,10 +17,10 @@ import ray
 
 from raycons.transport import actor_clients
 from raycons.transport.actor import ActorClientTransport, ActorMemberTransport
+from raycons.transport.actor_channel import Reply, decode_reply, encode_reply
 from raycons.transport.actor_clients import ActorClients, WithActorClients
-from raycons.transport.actor_line import Reply, decode_reply, encode_reply
 from raycons.transport.contract import SUPPORTED_VERSIONS, Address
-from raycons.transport.greeting import encode_greeting
+from raycons.transport.handshake import encode_greeting
 from raycons.transport.versions import VersionRange
 from raycons.transport.wire import encode_frame
 

@@ -14,8 +14,8 @@ import pytest
 
 from raycons.errors import TransportError
 from raycons.transport.contract import SUPPORTED_VERSIONS, Address
-from raycons.transport.gate import FilterDirection, NetworkFilter
-from raycons.transport.greeting import MAGIC, Handshake
+from raycons.transport.handshake import MAGIC, Handshake
+from raycons.transport.network_filter import FilterDirection, NetworkFilter
 
 Play = Callable[[Callable[[Any], Any]], None]
 

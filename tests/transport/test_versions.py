@@ -11,7 +11,7 @@ import pytest
 
 from raycons.transport.actor import ActorClientTransport, ActorMemberTransport
 from raycons.transport.contract import Address
-from raycons.transport.inlet import FrameReceiver
+from raycons.transport.frame_receiver import FrameReceiver
 from raycons.transport.versions import VersionRange
 
 Play = Callable[[Callable[[Any], Awaitable[None]]], None]
@@ -25,9 +25,9 @@ def heard(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     versions: list[int] = []
     take = FrameReceiver._frame
 
-    def frame(inlet: FrameReceiver, version: int, *rest: Any) -> None:
+    def frame(receiver: FrameReceiver, version: int, *rest: Any) -> None:
         versions.append(version)
-        take(inlet, version, *rest)
+        take(receiver, version, *rest)
 
     monkeypatch.setattr(FrameReceiver, "_frame", frame)
     return versions

@@ -63,11 +63,11 @@ def newest_link(statuses: Statuses) -> Link | None:
     return max(msgspec.convert([*said], list[Link]), key=lambda link: link.serial, default=None)
 
 
-async def open_source(charter: ClusterSpec, tasks: Tasks) -> ClusterSource:
+async def open_source(cluster_spec: ClusterSpec, tasks: Tasks) -> ClusterSource:
     """A client of the running cluster."""
-    fleet = MemberActors(charter)
-    await fleet.refresh()
-    return ClusterSource(fleet, await open_client(charter), tasks)
+    actors = MemberActors(cluster_spec)
+    await actors.refresh()
+    return ClusterSource(actors, await open_client(cluster_spec), tasks)
 
 
 class RayHosts:
@@ -85,7 +85,7 @@ class RayHosts:
         self._tasks = tasks
         self._on_claim = on_claim
         self._began = boottime()
-        self._charter: ClusterSpec | None = None
+        self._cluster_spec: ClusterSpec | None = None
         self._uuids: set[str] = set()  # of the stores that were found
         self._owner: Claim | None = None
         self._scratch: Scratch | None = None
@@ -123,11 +123,11 @@ class RayHosts:
                     raise
             await asyncio.sleep(LOOK_S / 4)
 
-    async def _whole(self, charter: ClusterSpec) -> Disks:
-        check_protocol(charter.settings.protocol)
-        fleet = MemberActors(charter)
-        await fleet.refresh()
-        statuses = await fleet.statuses()
+    async def _whole(self, cluster_spec: ClusterSpec) -> Disks:
+        check_protocol(cluster_spec.settings.protocol)
+        actors = MemberActors(cluster_spec)
+        await actors.refresh()
+        statuses = await actors.statuses()
         if old := [
             id for id, said in statuses.items() if _is_serving(said) and "archive" not in said
         ]:
@@ -135,17 +135,21 @@ class RayHosts:
                 f"members {old} of cluster {self._name!r} run an earlier release, which cannot be "
                 "archived: upgrade them first"
             )
-        self._charter, self._uuids, self.link = charter, {charter.uuid}, newest_link(statuses)
-        return Disks(without_run(charter.uuid), self.link, is_whole=True)
+        self._cluster_spec, self._uuids, self.link = (
+            cluster_spec,
+            {cluster_spec.uuid},
+            newest_link(statuses),
+        )
+        return Disks(without_run(cluster_spec.uuid), self.link, is_whole=True)
 
     async def _lacking(self, *, is_patient: bool) -> Disks | None:
         """The disks, if they can have no leader; None while they may still get one."""
         hosts = await self._look()
         try:
-            fleet = await find_member_actors(self._name)
+            actors = await find_member_actors(self._name)
         except MembersMissing:
             return None  # its members are starting
-        statuses = await fleet.statuses() if fleet is not None else {}
+        statuses = await actors.statuses() if actors is not None else {}
         states = {s.id: "opening" for host in hosts for s in host.stores if s.id and not s.retired}
         states |= {id: said["state"] for id, said in statuses.items() if said["state"] != "gone"}
         possible = {id for id, state in states.items() if state not in WITHOUT_DATA}
@@ -155,7 +159,7 @@ class RayHosts:
             homes = {peer.host for peer in configuration.peers}
             may_lead = tolerated_in(configuration, frozenset(possible)) >= 0
         else:
-            size = (fleet.charter if fleet is not None else self._request).settings.size
+            size = (actors.cluster_spec if actors is not None else self._request).settings.size
             may_lead = "opening" in states.values() or 2 * len(possible) > size
         if may_lead:
             return None
@@ -182,16 +186,16 @@ class RayHosts:
 
     async def resumed(self) -> Members:
         """See Hosts."""
-        assert self._charter is not None
-        self.source = await open_source(self._charter, self._tasks)
-        return Members(self.source, encode_settings(self._charter.settings).decode())
+        assert self._cluster_spec is not None
+        self.source = await open_source(self._cluster_spec, self._tasks)
+        return Members(self.source, encode_settings(self._cluster_spec.settings).decode())
 
     async def keep(self, claim: Claim) -> None:
         """See Hosts."""
         assert self.source is not None
-        fleet, link = self.source.fleet, self._next_link(claim)
-        ids = [id for id, said in (await fleet.statuses()).items() if _is_serving(said)]
-        await asyncio.gather(*(fleet.keep_link(id, link) for id in ids))
+        actors, link = self.source.actors, self._next_link(claim)
+        ids = [id for id, said in (await actors.statuses()).items() if _is_serving(said)]
+        await asyncio.gather(*(actors.keep_link(id, link) for id in ids))
         self.progress = Progress("writes the archive", total_bytes=0)
 
     async def set_aside(self) -> None:
@@ -200,8 +204,8 @@ class RayHosts:
         if self.source is not None:
             await self.source.client.close()
         with contextlib.suppress(MembersMissing):
-            if (fleet := await find_member_actors(self._name)) is not None:
-                await fleet.close(fleet.ids)
+            if (actors := await find_member_actors(self._name)) is not None:
+                await actors.close(actors.ids)
         await kill_members(self._name)
         await set_aside(self._name, self._request.settings.path, {"", *self._uuids})
 
@@ -236,7 +240,7 @@ class RayHosts:
         await call_in_thread(kill_programs, self._name)  # they could only wait for earlier members
         uuid = with_run(claim.uuid, claim.run)
         founding = request.supervisor.found.remote(settings, request.timeout_s, uuid, seed)
-        self._charter = await _answer(founding)
+        self._cluster_spec = await _answer(founding)
         await self.close()
         self.progress = Progress("writes the archive", total_bytes=0)
         return await self.resumed()

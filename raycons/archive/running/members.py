@@ -39,8 +39,8 @@ class ClusterSource:
 
     store_format = FORMAT
 
-    def __init__(self, fleet: MemberActors, client: AsyncClient, tasks: Tasks) -> None:
-        self.fleet = fleet
+    def __init__(self, actors: MemberActors, client: AsyncClient, tasks: Tasks) -> None:
+        self.actors = actors
         self.client = client
         self.link: Link | None = None  # of the run, for members that lack it
         self.wanted: Index = 0
@@ -121,8 +121,8 @@ class ClusterSource:
                 return True
             # It is new, or was away. A member of an earlier release would die of the call.
             if "archive" in await self.client.inspect(id, timeout_s=ANSWER_S):
-                await self.fleet.look_up([id])
-                await self.fleet.keep_link(id, self.link)
+                await self.actors.look_up([id])
+                await self.actors.keep_link(id, self.link)
         return False
 
     async def _listen(self, id: PeerId) -> None:

@@ -12,7 +12,7 @@ import os
 import tempfile
 from pathlib import Path
 
-from raycons.store.privacy import FILE
+from raycons.store.permissions import FILE
 
 
 class Presence:

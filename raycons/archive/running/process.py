@@ -56,15 +56,15 @@ class Run:
 
     def __init__(self) -> None:
         self.tasks = Tasks()
-        self.presence: Presence | None = None
+        self.claim_session: Presence | None = None
         self.source: ClusterSource | None = None
         self.writer: Writer | None = None
 
     async def close(self) -> None:
         """Stop all its work, without a word to the members or the bucket."""
         self.tasks.cancel()
-        if self.presence is not None:
-            self.presence.end()
+        if self.claim_session is not None:
+            self.claim_session.end()
         if self.source is not None:
             await self.source.client.close()
 
@@ -117,7 +117,11 @@ class ArchiverProcess:
             def claimed(claim: Claim) -> None:
                 if before is not None:
                     before.tasks.cancel()
-                self._run, self._is_rejoining, run.presence = None, False, Presence(claim.token)
+                self._run, self._is_rejoining, run.claim_session = (
+                    None,
+                    False,
+                    Presence(claim.token),
+                )
 
             self._hosts = hosts = RayHosts(self._name, request, run.tasks, claimed)
             if before is not None and before.writer is not None:
@@ -191,19 +195,19 @@ class ArchiverProcess:
 
         try:
             if self._run is None:
-                fleet = await find_member_actors(self._name)
-                statuses = await fleet.statuses() if fleet is not None else {}
-                if fleet is not None and leader_status(statuses) is None:
+                actors = await find_member_actors(self._name)
+                statuses = await actors.statuses() if actors is not None else {}
+                if actors is not None and leader_status(statuses) is None:
                     return
                 link = newest_link(statuses)
                 if not (
-                    fleet and link and link.archiver == ray.get_runtime_context().get_actor_id()
+                    actors and link and link.archiver == ray.get_runtime_context().get_actor_id()
                 ):
                     self._is_rejoining = False  # only a start can tell whose these disks are
                     return
                 run = Run()
-                run.source = await open_source(fleet.charter, run.tasks)
-                run.presence, run.source.link, self._run = Presence(link.token), link, run
+                run.source = await open_source(actors.cluster_spec, run.tasks)
+                run.claim_session, run.source.link, self._run = Presence(link.token), link, run
                 run.source.keep_reporting(lambda: self._report(run))
             await self._rejoin_writer(self._run)
         except Superseded as error:
@@ -214,7 +218,9 @@ class ArchiverProcess:
     async def _rejoin_writer(self, run: Run) -> None:
         assert run.source is not None and run.source.link is not None
         bucket = await asyncio.to_thread(open_bucket, run.source.link.url)
-        members = Members(run.source, encode_settings(run.source.fleet.charter.settings).decode())
+        members = Members(
+            run.source, encode_settings(run.source.actors.cluster_spec.settings).decode()
+        )
         run.writer = await rejoin_run(bucket, run.source.link, members, run.tasks, Sizes())
         self._is_rejoining = False
         if run.writer is None:  # the start was interrupted; the next one begins another run

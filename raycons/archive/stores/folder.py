@@ -26,7 +26,7 @@ from raycons.archive.core.contract import Listed
 from raycons.archive.stores.prefetch import Prefetching
 from raycons.errors import ArchiveError
 from raycons.store.host import replace_file, sync_directory, write_synced
-from raycons.store.privacy import DIRECTORY
+from raycons.store.permissions import DIRECTORY
 from raycons.system.disks import mount_of
 
 T = TypeVar("T")

@@ -1,7 +1,7 @@
 """Checks the ObjectRefs and actor handles that the function of a batch holds.
 
 They end with the program that made them, and the batch does not. A unit that meets a lost one may
-raise any error, or catch it and return anything. So a worker checks them before it stores answers.
+raise any error, or catch it and return anything. So a worker checks them before it stores results.
 """
 
 from __future__ import annotations

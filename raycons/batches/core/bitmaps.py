@@ -52,18 +52,18 @@ def lowest_bits(units: int, count: int) -> int:
     return found
 
 
-def places_of(units: int) -> list[int]:
+def offsets_of(units: int) -> list[int]:
     """The units of a set, in ascending order.
 
-    >>> places_of(0b11100010), bin(set_of([1, 5]))
+    >>> offsets_of(0b11100010), bin(bitmap_of([1, 5]))
     ([1, 5, 6, 7], '0b100010')
     """
-    return [place for first, end in bitmap_ranges(units) for place in range(first, end)]
+    return [offset for first, end in bitmap_ranges(units) for offset in range(first, end)]
 
 
-def set_of(places: Iterable[int]) -> int:
+def bitmap_of(offsets: Iterable[int]) -> int:
     """The set of these units, which all differ."""
-    return sum(1 << place for place in places)
+    return sum(1 << offset for offset in offsets)
 
 
 def to_bytes(units: int) -> bytes:

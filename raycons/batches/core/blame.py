@@ -2,9 +2,9 @@
 
 Rules of this file
 - A death is blamed on a unit only if it ran alone in its process. Until then, all units of the run
-  without an answer are suspects. A worker that calls the function for one unit at a time repeats
+  without a result are suspects. A worker that calls the function for one unit at a time repeats
   them in a careful run, in which it stores each answer before the next unit begins. The first unit
-  without an answer is then the one that ran. Other workers get half as many units after each death.
+  without a result is then the one that ran. Other workers get half as many units after each death.
 - Another process may be the cause of a death, if it has filled the memory. Such a death costs no
   attempt. A unit that keeps dying so has its last try while no other unit of the batch runs.
 - The loss of a host or a coordinator costs no attempt, either. But a unit can be the cause of that,
@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from raycons.batches.core.bitmaps import from_bytes, places_of, to_bytes
+from raycons.batches.core.bitmaps import from_bytes, offsets_of, to_bytes
 from raycons.batches.core.runs import OVERDUE
 
 # A unit whose workers die is given up after its attempts, but not before so many deaths: one or two
@@ -30,7 +30,7 @@ LOSSES_IN_COMPANY = 7  # of hosts and coordinators, after which a unit runs alon
 MAX_LOSSES = 10
 
 
-class Cause(Enum):
+class DeathCause(Enum):
     """Why a run has ended without its report."""
 
     CRASH = auto()  # of a process that had no other run
@@ -39,17 +39,17 @@ class Cause(Enum):
     LOST = auto()  # with its host or its coordinator
 
 
-class Death(NamedTuple):
+class WorkerDeath(NamedTuple):
     """The end of a worker in the middle of a run."""
 
     reason: str
-    cause: Cause = Cause.CRASH
+    cause: DeathCause = DeathCause.CRASH
     has_saved: bool = False  # the unit that ran has saved a new checkpoint in this run
 
 
 @dataclass
-class History:
-    """What has happened to the units of a page that have no answer. Dictionaries are by place."""
+class AttemptHistory:
+    """What has happened to the units of a page that have no result. Dictionaries are by offset."""
 
     tries: dict[int, int] = field(default_factory=dict)  # attempts that have failed
     shared_deaths: dict[int, int] = field(default_factory=dict)
@@ -58,9 +58,9 @@ class History:
     suspects: dict[int, int] = field(default_factory=dict)  # sets, by the most units of their runs
     alone: int = 0  # units that run only while no other one does
 
-    def count_try(self, place: int) -> int:
+    def count_try(self, offset: int) -> int:
         """An attempt has failed; returns how many have."""
-        return _count(self.tries, place)
+        return _count(self.tries, offset)
 
     def suspect(self, units: int, run_size: int) -> None:
         """These units get runs of their own, with at most `run_size` units."""
@@ -68,38 +68,38 @@ class History:
         if units:
             self.suspects[run_size] = self.suspects.get(run_size, 0) | units
 
-    def blame(self, place: int, death: Death, *, attempts: int, max_deaths: int) -> None:
+    def blame(self, offset: int, death: WorkerDeath, *, attempts: int, max_deaths: int) -> None:
         """Count the death of a worker in which only this unit of the run can have been running."""
-        if death.cause is Cause.OVERDUE:
-            if self.count_try(place) >= attempts:
-                self.given_up[place] = OVERDUE
+        if death.cause is DeathCause.OVERDUE:
+            if self.count_try(offset) >= attempts:
+                self.given_up[offset] = OVERDUE
         elif not death.has_saved:
-            if death.cause is Cause.LOST:
-                self._count_loss(place, death)
+            if death.cause is DeathCause.LOST:
+                self._count_loss(offset, death)
             else:
-                self._count_death(place, death, max_deaths or max(attempts, MIN_DEATHS))
+                self._count_death(offset, death, max_deaths or max(attempts, MIN_DEATHS))
 
-    def _count_loss(self, place: int, death: Death) -> None:
-        losses = _count(self.losses, place)
+    def _count_loss(self, offset: int, death: WorkerDeath) -> None:
+        losses = _count(self.losses, offset)
         if losses >= MAX_LOSSES:
-            self.given_up[place] = death.reason
+            self.given_up[offset] = death.reason
         elif losses >= LOSSES_IN_COMPANY:
-            self.alone |= 1 << place
+            self.alone |= 1 << offset
 
-    def _count_death(self, place: int, death: Death, allowed: int) -> None:
-        is_certain = death.cause is Cause.CRASH or self.alone >> place & 1
-        _count(self.tries if is_certain else self.shared_deaths, place)
-        remaining = allowed - self.tries.get(place, 0) - self.shared_deaths.get(place, 0)
+    def _count_death(self, offset: int, death: WorkerDeath, allowed: int) -> None:
+        is_certain = death.cause is DeathCause.CRASH or self.alone >> offset & 1
+        _count(self.tries if is_certain else self.shared_deaths, offset)
+        remaining = allowed - self.tries.get(offset, 0) - self.shared_deaths.get(offset, 0)
         if remaining <= 0 and is_certain:
-            self.given_up[place] = death.reason
+            self.given_up[offset] = death.reason
         elif remaining <= 1 and not is_certain:
-            self.alone |= 1 << place
+            self.alone |= 1 << offset
 
     def keep(self, units: int) -> None:
         """Forget all other units: one that `retry` releases begins like any other."""
         for counts in (self.tries, self.shared_deaths, self.losses, self.given_up):
-            for place in [each for each in counts if not units >> each & 1]:
-                del counts[place]
+            for offset in [each for each in counts if not units >> each & 1]:
+                del counts[offset]
         self._keep_suspects(units)
         self.alone &= units
 
@@ -116,13 +116,13 @@ class History:
         """How often these units have been tried, without those that have not."""
         if not self.tries:
             return {}
-        return {place: self.tries[place] for place in places_of(units) if place in self.tries}
+        return {offset: self.tries[offset] for offset in offsets_of(units) if offset in self.tries}
 
     def encode(self) -> bytes:
         """The stored form.
 
-        >>> history = History(tries={3: 1}, suspects={16: 1 << 999}, alone=8)
-        >>> History.decode(history.encode()) == history
+        >>> history = AttemptHistory(tries={3: 1}, suspects={16: 1 << 999}, alone=8)
+        >>> AttemptHistory.decode(history.encode()) == history
         True
         """
         suspects = {size: to_bytes(units) for size, units in self.suspects.items()}
@@ -130,13 +130,13 @@ class History:
         return msgspec.msgpack.encode((counts, self.given_up, suspects, to_bytes(self.alone)))
 
     @classmethod
-    def decode(cls, data: bytes) -> History:
+    def decode(cls, data: bytes) -> AttemptHistory:
         """The history with this stored form."""
         (tries, shared_deaths, losses), given_up, stored, alone = msgspec.msgpack.decode(data)
         suspects = {size: from_bytes(units) for size, units in stored.items()}
         return cls(tries, shared_deaths, losses, given_up, suspects, from_bytes(alone))
 
 
-def _count(counts: dict[int, int], place: int) -> int:
-    counts[place] = counts.get(place, 0) + 1
-    return counts[place]
+def _count(counts: dict[int, int], offset: int) -> int:
+    counts[offset] = counts.get(offset, 0) + 1
+    return counts[offset]

@@ -1,8 +1,8 @@
-"""Which units of a page have an answer: the record that every worker changes with its answers.
+"""Which units of a page have a result: the record that every worker changes with its results.
 
-A worker stores answers and the new coverage of their page in one transaction, which the store
-refuses if another worker has changed the coverage since. So a unit has one answer, even if several
-workers have run it, and the answers of two records never overlap.
+A worker stores results and the new done bitmap of their page in one transaction, which the store
+refuses if another worker has changed the done bitmap since. So a unit has one answer, even if
+several workers have run it, and the results of two records never overlap.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ import msgspec
 
 
 class DoneBitmap(NamedTuple):
-    """The units of a page with an answer; see `unitsets`."""
+    """The units of a page with a result; see `unitsets`."""
 
     recorded: int = 0
-    failed: int = 0  # the part of `recorded` whose answer is a failure
+    failed: int = 0  # the part of `recorded` whose result is a failure
 
     def encode(self) -> bytes:
         """The stored form.
@@ -28,7 +28,7 @@ class DoneBitmap(NamedTuple):
 
     @classmethod
     def decode(cls, data: bytes) -> DoneBitmap:
-        """The coverage with this stored form. Fields that a later release adds are ignored."""
+        """The done bitmap with this stored form. Fields that a later release adds are ignored."""
         recorded, failed, *_ = msgspec.msgpack.decode(data, type=list[bytes])
         return cls(int.from_bytes(recorded, "little"), int.from_bytes(failed, "little"))
 

@@ -1,10 +1,10 @@
 """Carries out one run in its worker, without clock and I/O.
 
-    execution = Execution(run, coverage, options, now=now)
+    execution = Execution(run, done bitmap, options, now=now)
 
     while call := execution.next_call(now): ...     call the function; then `returned` or `raised`
 
-    if change := execution.next_store(): ...        store it unless the coverage of the page has
+    if change := execution.next_store(): ...        store it unless the done bitmap of the page has
                                                     changed; then `stored`, or `store_rejected`
     if status := execution.next_status(now): ...    store it, for the planner
     for call in execution.overdue(now): ...         `abandon` it, if it cannot be cancelled
@@ -13,8 +13,8 @@
 Up to `concurrency` loops make the calls. The rest is the duty of another thread, which does not
 depend on any call's return.
 
-If the outcome of a `StoreResults` is unknown, the worker reads the coverage again and calls
-`store_rejected`. The answers that had been stored are in it, and are not stored again.
+If the outcome of a `StoreResults` is unknown, the worker reads the done bitmap again and calls
+`store_rejected`. The results that had been stored are in it, and are not stored again.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from raycons.batches.core.bitmaps import PAGE, bitmap_ranges, places_of, set_of, to_bytes
+from raycons.batches.core.bitmaps import PAGE, bitmap_of, bitmap_ranges, offsets_of, to_bytes
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.durations import Durations
 from raycons.batches.core.planner import MAX_S, Run, RunReport
@@ -34,7 +34,7 @@ from raycons.batches.core.runs import STATUS_S, RunningCall, RunOptions, RunStat
 STORE_EVERY_S = 0.5  # while calls go on
 # The next call waits for the store after so long: it may keep all other threads from running.
 UNSTORED_S = 1.0
-RECORD_BYTES = 256 << 10  # the usual size of the answers after which they are stored
+RECORD_BYTES = 256 << 10  # the usual size of the results after which they are stored
 
 
 class UnitResult(NamedTuple):
@@ -45,16 +45,16 @@ class UnitResult(NamedTuple):
 
 
 class ResultRecord(NamedTuple):
-    """The answers of consecutive units."""
+    """The results of consecutive units."""
 
     first: int
-    answers: list[UnitResult]
+    results: list[UnitResult]
 
 
 class StoreResults(NamedTuple):
-    """Store these records together with the new coverage of the page."""
+    """Store these records together with the new done bitmap of the page."""
 
-    coverage: DoneBitmap
+    bitmap: DoneBitmap
     records: list[ResultRecord]
 
 
@@ -62,7 +62,7 @@ class StoreResults(NamedTuple):
 class Call:
     """One call of the user's function."""
 
-    places: list[int]  # of its units in the page
+    offsets: list[int]  # of its units in the page
     began_at: float
     runner: Any = None  # the worker's note of the thread or task that makes it
 
@@ -73,24 +73,24 @@ class RunExecution:
     def __init__(
         self,
         run: Run,
-        coverage: DoneBitmap,
+        bitmap: DoneBitmap,
         options: RunOptions,
         *,
         now: float,
         record_bytes: int = RECORD_BYTES,
     ) -> None:
-        """Begin with the coverage of the page."""
+        """Begin with the done bitmap of the page."""
         self._run = run
-        self._coverage = coverage
+        self._bitmap = bitmap
         self._options = options
         self._record_bytes = record_bytes
         self._per_call = 1 if run.careful else options.units_per_call
-        self._waiting = deque(places_of(run.units & ~coverage.recorded))
+        self._waiting = deque(offsets_of(run.units & ~bitmap.recorded))
         self._halves: list[list[int]] = []  # of calls that raised; the last one is next
         calls = math.ceil(len(self._waiting) / self._per_call)
         self.concurrency = 1 if run.careful else min(options.concurrency, max(calls, 1))
         self._calls: dict[Call, None] = {}  # under way, the oldest first
-        self._answers: dict[int, UnitResult] = {}  # that are not stored, by place in the page
+        self._results: dict[int, UnitResult] = {}  # that are not stored, by offset in the page
         self._size_bytes = 0  # of them
         self._given_back = 0
         self._raised: list[int] = []  # units that can be tried again
@@ -120,7 +120,7 @@ class RunExecution:
 
     def must_wait(self, now: float) -> bool:
         """Whether the next call has to wait for `next_store` and `next_status`."""
-        if self._answers and (
+        if self._results and (
             self._run.careful
             or self._size_bytes >= self._record_bytes
             or now - self._stored_at >= UNSTORED_S
@@ -136,23 +136,23 @@ class RunExecution:
             self.give_back_if_late(now)
         waiting = self._waiting
         if self._halves:
-            places = self._halves.pop()
+            offsets = self._halves.pop()
         elif not waiting:
             return None
         elif self._per_call == 1:
-            places = [waiting.popleft()]
+            offsets = [waiting.popleft()]
         else:
-            places = [waiting.popleft() for _ in range(min(self._per_call, len(waiting)))]
-        call = Call(places, now)
+            offsets = [waiting.popleft() for _ in range(min(self._per_call, len(waiting)))]
+        call = Call(offsets, now)
         self._calls[call] = None
         return call
 
-    def returned(self, call: Call, answers: Sequence[UnitResult], now: float) -> None:
-        """A call has an answer for each of its units, and no attempt follows."""
+    def returned(self, call: Call, results: Sequence[UnitResult], now: float) -> None:
+        """A call has a result for each of its units, and no attempt follows."""
         if self._end(call, now):
-            for place, answer in zip(call.places, answers, strict=True):
+            for offset, result in zip(call.offsets, results, strict=True):
                 self._took_s.append(now - call.began_at)
-                self._keep(place, answer, now)
+                self._keep(offset, result, now)
 
     def raised(
         self, call: Call, failure: UnitResult, now: float, *, is_final: bool = False
@@ -160,21 +160,21 @@ class RunExecution:
         """A call has raised; `is_final`: no attempt would mend it."""
         if not self._end(call, now):
             return
-        if (half := len(call.places) // 2) > 0:
-            self._halves += call.places[half:], call.places[:half]
+        if (half := len(call.offsets) // 2) > 0:
+            self._halves += call.offsets[half:], call.offsets[:half]
             return
-        (place,) = call.places
+        (offset,) = call.offsets
         self._took_s.append(now - call.began_at)
-        if is_final or self._run.tries.get(place, 0) + 1 >= self._options.attempts:
-            self._keep(place, failure, now)
+        if is_final or self._run.tries.get(offset, 0) + 1 >= self._options.attempts:
+            self._keep(offset, failure, now)
         else:
-            self._raised.append(place)
+            self._raised.append(offset)
             self._end_if_careful(now)
 
     def postponed(self, call: Call, delay_s: float, now: float) -> None:
         """A call has raised RetryAfter."""
         if self._end(call, now):
-            self._postponed |= dict.fromkeys(call.places, delay_s)
+            self._postponed |= dict.fromkeys(call.offsets, delay_s)
             self._end_if_careful(now)
 
     def _end(self, call: Call, now: float) -> bool:
@@ -186,16 +186,16 @@ class RunExecution:
         return True
 
     def _end_if_careful(self, now: float) -> None:
-        # The next unit would not be the first without an answer, which is blamed for a death.
+        # The next unit would not be the first without a result, which is blamed for a death.
         if self._run.careful:
             self.give_back(now)
 
-    def _keep(self, place: int, answer: UnitResult, now: float) -> None:
-        if self._coverage.recorded >> place & 1:
+    def _keep(self, offset: int, result: UnitResult, now: float) -> None:
+        if self._bitmap.recorded >> offset & 1:
             return  # another worker was faster
-        self._answers[place] = answer
-        self._size_bytes += len(answer.data)
-        if answer.failed:
+        self._results[offset] = result
+        self._size_bytes += len(result.data)
+        if result.failed:
             self._failures += 1
             if self._failures == self._options.max_failed:
                 self.give_back(now)
@@ -213,10 +213,10 @@ class RunExecution:
         """Begin no more units. The halves of a call stay: their error is known only here."""
         if not self._waiting:
             return
-        self._given_back |= set_of(self._waiting)
+        self._given_back |= bitmap_of(self._waiting)
         self._waiting.clear()
         worked_s = self._worked_s + sum(now - call.began_at for call in self._calls)
-        if begun := len(self._took_s) + sum(len(call.places) for call in self._calls):
+        if begun := len(self._took_s) + sum(len(call.offsets) for call in self._calls):
             self._unit_s = worked_s / begun / self._options.concurrency
 
     @property
@@ -236,28 +236,28 @@ class RunExecution:
     def abandon(self, call: Call, failure: UnitResult, now: float) -> None:
         """An overdue call goes on. The run then has no end but that of its process."""
         self._is_stuck = True
-        if len(call.places) == 1:
+        if len(call.offsets) == 1:
             self.raised(call, failure, now)
         elif self._end(call, now):
-            self._overdue += call.places
+            self._overdue += call.offsets
         self.close(now)
 
     def close(self, now: float) -> None:
         """Make no more calls, because the process ends."""
-        self._waiting.extend(place for half in self._halves for place in half)
+        self._waiting.extend(offset for half in self._halves for offset in half)
         self._halves.clear()
         self.give_back(now)
 
     def drop_calls(self) -> None:
         """Ignore what becomes of the calls under way. Their units lose no attempt."""
-        self._given_back |= set_of(place for call in self._calls for place in call.places)
+        self._given_back |= bitmap_of(offset for call in self._calls for offset in call.offsets)
         self._calls.clear()
 
     # --- answers ----------------------------------------------------------------------------------
 
     def has_store(self, now: float) -> bool:
         """Whether it is time for `next_store`."""
-        return bool(self._answers) and (
+        return bool(self._results) and (
             not (self._calls or self.has_waiting)
             or self._run.careful
             or self._size_bytes >= self._record_bytes
@@ -266,37 +266,37 @@ class RunExecution:
 
     def next_store(self) -> StoreResults | None:
         """What stores the first answers that are not stored; None: there are none."""
-        answers, size_bytes = self._answers, 0
+        results, size_bytes = self._results, 0
         if self._size_bytes > self._record_bytes:
-            answers = {}
-            for place, answer in self._answers.items():
-                answers[place] = answer
-                if (size_bytes := size_bytes + len(answer.data)) >= self._record_bytes:
+            results = {}
+            for offset, result in self._results.items():
+                results[offset] = result
+                if (size_bytes := size_bytes + len(result.data)) >= self._record_bytes:
                     break
-        return store_effect_for(self._run.page, self._coverage, answers) if answers else None
+        return store_effect_for(self._run.page, self._bitmap, results) if results else None
 
     def stored(self, change: StoreResults, now: float) -> None:
         """The store has accepted the change."""
         self._stored_at = now
-        self._drop_recorded(change.coverage)
+        self._drop_recorded(change.bitmap)
 
-    def store_rejected(self, coverage: DoneBitmap) -> None:
-        """The store has refused the last change, because the page has this coverage now."""
-        self._drop_recorded(coverage)
-        if coverage.recorded & set_of(self._waiting):  # other workers have run them
-            self._waiting = deque(at for at in self._waiting if not coverage.recorded >> at & 1)
+    def store_rejected(self, bitmap: DoneBitmap) -> None:
+        """The store has refused the last change, because the page has this done bitmap now."""
+        self._drop_recorded(bitmap)
+        if bitmap.recorded & bitmap_of(self._waiting):  # other workers have run them
+            self._waiting = deque(at for at in self._waiting if not bitmap.recorded >> at & 1)
 
-    def _drop_recorded(self, coverage: DoneBitmap) -> None:
-        self._coverage, recorded = coverage, coverage.recorded
-        self._answers = {at: each for at, each in self._answers.items() if not recorded >> at & 1}
-        self._size_bytes = sum(len(each.data) for each in self._answers.values())
+    def _drop_recorded(self, bitmap: DoneBitmap) -> None:
+        self._bitmap, recorded = bitmap, bitmap.recorded
+        self._results = {at: each for at, each in self._results.items() if not recorded >> at & 1}
+        self._size_bytes = sum(len(each.data) for each in self._results.values())
 
     # --- for the planner --------------------------------------------------------------------------
 
     @property
     def is_over(self) -> bool:
         """Whether nothing is left to do."""
-        return not (self._calls or self.has_waiting or self._answers or self._is_stuck)
+        return not (self._calls or self.has_waiting or self._results or self._is_stuck)
 
     def next_status(self, now: float) -> RunStatus | None:
         """The status, if it is time for one. Its times are those of `now`'s clock."""
@@ -326,8 +326,8 @@ class RunExecution:
                 durations.add(took_s)
         return RunStatus(
             self._run.page,
-            calls=[RunningCall(call.places, call.began_at) for call in self._calls],
-            tries={at: tries[at] for call in self._calls for at in call.places if at in tries},
+            calls=[RunningCall(call.offsets, call.began_at) for call in self._calls],
+            tries={at: tries[at] for call in self._calls for at in call.offsets if at in tries},
             has_waiting=self.has_waiting,
             given_back=to_bytes(self._given_back),
             unit_s=self._unit_s,
@@ -342,21 +342,21 @@ class RunExecution:
         worked_s = self._worked_s / self._options.concurrency
         # With concurrency, the calls of other runs fill the gaps.
         overhead_s = took_s - worked_s if self._options.concurrency == 1 else 0.0
-        raised = set_of([*self._raised, *self._postponed])
+        raised = bitmap_of([*self._raised, *self._postponed])
         executed = len(self._took_s) + len(self._postponed)
-        return RunReport(self._coverage.recorded, raised, executed, worked_s, overhead_s)
+        return RunReport(self._bitmap.recorded, raised, executed, worked_s, overhead_s)
 
 
 def store_effect_for(
-    page: int, before: DoneBitmap, answers: Mapping[int, UnitResult]
+    page: int, before: DoneBitmap, results: Mapping[int, UnitResult]
 ) -> StoreResults:
-    """What adds these answers, which are given by their places in the page."""
-    recorded = set_of(answers)
-    failed = set_of(place for place, answer in answers.items() if answer.failed)
+    """What adds these results, which are given by their offsets in the page."""
+    recorded = bitmap_of(results)
+    failed = bitmap_of(offset for offset, result in results.items() if result.failed)
     return StoreResults(
         DoneBitmap(before.recorded | recorded, before.failed | failed),
         [
-            ResultRecord(page * PAGE + first, [answers[place] for place in range(first, end)])
+            ResultRecord(page * PAGE + first, [results[offset] for offset in range(first, end)])
             for first, end in bitmap_ranges(recorded)
         ],
     )

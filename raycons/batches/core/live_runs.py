@@ -1,4 +1,4 @@
-"""What a conductor has heard of its runs under way, without clock and I/O.
+"""What a scheduler has heard of its runs under way, without clock and I/O.
 
 A worker enforces `at_most` itself, unless a call in C holds the interpreter's lock. So with a time
 limit, a worker stores a status from time to time, and begins no call long after the last one. A
@@ -18,7 +18,7 @@ SHORTEST_SILENCE_S = 2.5  # a busy host can cause a shorter one
 
 
 @dataclass
-class _Live:
+class _LiveRun:
     run: Run
     revision: int = 0  # of the status
     status: RunStatus | None = None
@@ -30,14 +30,14 @@ class LiveRuns:
     """The runs that were handed out, with their last statuses."""
 
     def __init__(self) -> None:
-        self._runs: dict[int, _Live] = {}  # by number
+        self._runs: dict[int, _LiveRun] = {}  # by number
 
     def __contains__(self, number: int) -> bool:
         return number in self._runs
 
     def add(self, run: Run) -> None:
         """This run is handed out."""
-        self._runs[run.number] = _Live(run)
+        self._runs[run.number] = _LiveRun(run)
 
     def remove(self, run: Run) -> bool:
         """This run has ended; returns whether it had a status."""
@@ -86,9 +86,9 @@ class LiveRuns:
         """The unit that has run longest at this time, and its age; None: none is so old."""
         statuses = [each.status for each in self._runs.values() if each.status]
         ages = [
-            (epoch_s - began_at, status.page * PAGE + places[0])
+            (epoch_s - began_at, status.page * PAGE + offsets[0])
             for status in statuses
-            for places, began_at in status.calls[:1]
+            for offsets, began_at in status.calls[:1]
         ]
         age_s, unit = max(ages, default=(0.0, 0))
         return (unit, age_s) if age_s >= least_age_s else None

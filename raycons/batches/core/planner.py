@@ -8,11 +8,11 @@
     planner.died(run, recorded, death, now)       the worker has died in it
 
 Rules of this file
-- All that lasts is in the store. A planner begins with the units that have no answer there, and
+- All that lasts is in the store. A planner begins with the units that have no result there, and
   with their histories, and may be replaced at any time. Several planners of one batch only repeat
   each other's work.
-- A run is a proposal. Its worker skips units that have got an answer, and gives back those for
-  which the time was too short. So a wrong estimate of the pace costs little.
+- A run is a proposal. Its worker skips units that have got a result, and gives back those for
+  which the time was too short. So a wrong estimate of the throughput costs little.
 - A unit that is due again goes before new ones. So no run waits in Ray's queue behind slow units.
 - `blame` decides what a death costs.
 """
@@ -28,15 +28,15 @@ from typing import NamedTuple
 
 from sortedcontainers import SortedDict
 
-from raycons.batches.core.bitmaps import PAGE, from_bytes, lowest_bits, places_of, set_of
-from raycons.batches.core.blame import Cause, Death, History
+from raycons.batches.core.bitmaps import PAGE, bitmap_of, from_bytes, lowest_bits, offsets_of
+from raycons.batches.core.blame import AttemptHistory, DeathCause, WorkerDeath
 from raycons.batches.core.runs import RunOptions, RunStatus
 
 RUN_S = 1.0  # the planned duration of a run
 MAX_S = 2 * RUN_S  # after which a run gives back the units that have not begun
 MIN_RUN_S = 0.05  # near the end, and at least twice what a run takes besides its units
 RUNS_PER_SLOT = 2  # one runs, and one waits beside it, so that the slot is never idle
-# Workers that store answers of one page at the same time delay each other, because only one of them
+# Workers that store results of one page at the same time delay each other, because only one of them
 # succeeds and the others repeat it. After so many quick runs the planner begins another page.
 RUNS_PER_PAGE = 32
 # For a unit that has to run alone, no others begin for so long. If some still run then, the batch
@@ -53,7 +53,7 @@ class Run(NamedTuple):
     number: int  # greater than that of any earlier run of the batch
     page: int
     units: int  # see `unitsets`
-    tries: Mapping[int, int]  # how often units have been tried before, by their place in the page
+    tries: Mapping[int, int]  # how often units have been tried before, by their offset in the page
     careful: bool = False  # call the function for one unit at a time, and store each answer first
     given_up: str = ""  # record the only unit as failed: it kills its workers, the last like this
 
@@ -61,17 +61,17 @@ class Run(NamedTuple):
 class RunReport(NamedTuple):
     """What the worker of a run says at its end."""
 
-    recorded: int  # the units of the page with an answer, of this run and of others
+    recorded: int  # the units of the page with a result, of this run and of others
     raised: int  # the units of this run that raised, and have attempts left
     executed: int  # the number of units that ran
     took_s: float  # to run them, divided by the worker's concurrency
-    overhead_s: float = 0.0  # to read their inputs, and to store their answers
+    overhead_s: float = 0.0  # to read their inputs, and to store their results
 
 
 class PagePlan(NamedTuple):
     """What the next planner has to know about a page."""
 
-    history: History
+    history: AttemptHistory
     runs: list[Run]  # under way
 
 
@@ -107,7 +107,7 @@ class RunPlanner:
         self._runs_of: Counter[int] = Counter()  # the other runs, by page
         self._drains_until = 0.0
         self._exclusive: int | None = None  # the number of a run that has to be the only one
-        self._histories: defaultdict[int, History] = defaultdict(History)  # by page
+        self._histories: defaultdict[int, AttemptHistory] = defaultdict(AttemptHistory)  # by page
         self.changed: set[int] = set()  # pages whose `plan_of` has to be stored before a run begins
 
     # --- the plan ---------------------------------------------------------------------------------
@@ -147,11 +147,11 @@ class RunPlanner:
     def plan_of(self, page: int) -> PagePlan:
         """What the next planner has to know about a page."""
         runs = [run for run in self._running.values() if run.page == page]
-        return PagePlan(self._histories.get(page, History()), runs)
+        return PagePlan(self._histories.get(page, AttemptHistory()), runs)
 
     @property
     def is_done(self) -> bool:
-        """Whether every unit has an answer."""
+        """Whether every unit has a result."""
         waiting = self._ready_count or self._alone or self._delayed or self._given_up
         return not (waiting or self._running)
 
@@ -232,7 +232,7 @@ class RunPlanner:
         if self.has_single_calls:
             return per_call
         # So that all end together. The first runs have as many units, too: they give back those for
-        # which they have no time, and then the pace is known.
+        # which they have no time, and then the throughput is known.
         count = self._ready_count / (RUNS_PER_SLOT * self.slots)
         if self._unit_s is not None:
             least_s = min(max(MIN_RUN_S, 2 * self._overhead_s), RUN_S)
@@ -242,10 +242,10 @@ class RunPlanner:
         return math.ceil(int(count) / per_call) * per_call
 
     def _begin(self, page: int, units: int, given_up: str = "") -> Run:
-        history, options = self._histories.get(page, History()), self._options
+        history, options = self._histories.get(page, AttemptHistory()), self._options
         # Where the first death counts, it must show which unit ran.
         is_suspect = units & history.all_suspects > 0 or options.max_deaths == 1
-        # To store the answer of a single unit at once costs nothing.
+        # To store the result of a single unit at once costs nothing.
         careful = units.bit_count() == 1 or (is_suspect and options.units_at_once == 1)
         self._last_number += 1
         run = Run(self._last_number, page, units, history.tries_of(units), careful, given_up)
@@ -267,7 +267,7 @@ class RunPlanner:
             present.units & units
             for units in (
                 from_bytes(status.given_back),
-                *map(set_of, (status.raised, status.postponed, status.overdue)),
+                *map(bitmap_of, (status.raised, status.postponed, status.overdue)),
             )
         )
         if not (gone := given_back | raised | postponed | overdue):
@@ -280,7 +280,7 @@ class RunPlanner:
             self._halve(run.page, overdue)
         self._make_ready(run.page, given_back | overdue)
         self._retry(run.page, raised, now)
-        self._delay(run.page, [(at, status.postponed[at]) for at in places_of(postponed)], now)
+        self._delay(run.page, [(at, status.postponed[at]) for at in offsets_of(postponed)], now)
 
     def finished(self, run: Run, report: RunReport, now: float) -> None:
         """The worker of `run` has ended it, or was ended for a reason that is not the run's."""
@@ -295,32 +295,32 @@ class RunPlanner:
         self._retry(run.page, left & report.raised, now)
 
     def suspect_of(self, run: Run, recorded: int) -> int | None:
-        """The place of the only unit that can have been running; None: there are several."""
+        """The offset of the only unit that can have been running; None: there are several."""
         units = self._running[run.number].units if run.number in self._running else 0
         if units & ~recorded and (run.careful or units.bit_count() == 1):
             return lowest_bits(units & ~recorded, 1).bit_length() - 1
         return None
 
-    def died(self, run: Run, recorded: int, death: Death, now: float) -> None:
-        """The worker of `run` has died; `recorded` are the units of its page with an answer now."""
-        place, page, options = self.suspect_of(run, recorded), run.page, self._options
+    def died(self, run: Run, recorded: int, death: WorkerDeath, now: float) -> None:
+        """The worker of `run` has died; `recorded` are the units of its page with a result now."""
+        offset, page, options = self.suspect_of(run, recorded), run.page, self._options
         left = self._end(run, recorded)
         if not left:
             return
         self._halve(page, left)
-        if place is not None and not run.given_up:
-            history, unit = self._histories[page], 1 << place
-            history.blame(place, death, attempts=options.attempts, max_deaths=options.max_deaths)
-            is_delayed = death.cause is not Cause.LOST and place not in history.given_up
-            delay_s = self._delay_after(history.tries.get(place, 1)) if is_delayed else 0.0
+        if offset is not None and not run.given_up:
+            history, unit = self._histories[page], 1 << offset
+            history.blame(offset, death, attempts=options.attempts, max_deaths=options.max_deaths)
+            is_delayed = death.cause is not DeathCause.LOST and offset not in history.given_up
+            delay_s = self._delay_after(history.tries.get(offset, 1)) if is_delayed else 0.0
             if history.alone & unit:
                 self._drains_until = now + delay_s + DRAIN_S
-            self._delay(page, [(place, delay_s)], now)
+            self._delay(page, [(offset, delay_s)], now)
             left &= ~unit
         self._make_ready(page, left)
 
     def _end(self, run: Run, recorded: int) -> int | None:
-        """Note the end of a run; returns its units without an answer. None: it had ended."""
+        """Note the end of a run; returns its units without a result. None: it had ended."""
         if (present := self._running.pop(run.number, None)) is None:
             return None  # Ray repeats calls
         if run.number in self._begun:
@@ -346,27 +346,27 @@ class RunPlanner:
         if units and page in self._histories:
             history = self._histories[page]
             for ready, some in (
-                (self._given_up, set_of(history.given_up)),
+                (self._given_up, bitmap_of(history.given_up)),
                 (self._alone, history.alone),
             ):
                 _add(ready, page, units & some)
                 units &= ~some
-            again |= history.all_suspects | set_of(history.tries)
+            again |= history.all_suspects | bitmap_of(history.tries)
         _add(self._again, page, units & again)
         _add(self._new, page, units & ~again)
         self._ready_count += units.bit_count()
 
     def _retry(self, page: int, units: int, now: float) -> None:
         """These units have raised, and have attempts left."""
-        tries = [(place, self._histories[page].count_try(place)) for place in places_of(units)]
-        self._delay(page, [(place, self._delay_after(count)) for place, count in tries], now)
+        tries = [(offset, self._histories[page].count_try(offset)) for offset in offsets_of(units)]
+        self._delay(page, [(offset, self._delay_after(count)) for offset, count in tries], now)
 
     def _delay(self, page: int, delays_s: Iterable[tuple[int, float]], now: float) -> None:
-        """Have the unit at each place run again after its delay."""
+        """Have the unit at each offset run again after its delay."""
         by_delay: defaultdict[float, int] = defaultdict(int)  # sets of units
-        for place, delay_s in delays_s:
+        for offset, delay_s in delays_s:
             step = self._random.randrange(JITTER_STEPS) if self._random else 0
-            by_delay[delay_s * (1 + JITTER * step / JITTER_STEPS)] |= 1 << place
+            by_delay[delay_s * (1 + JITTER * step / JITTER_STEPS)] |= 1 << offset
         for delay_s, delayed in by_delay.items():
             heapq.heappush(self._delayed, (now + delay_s, page, delayed))
 

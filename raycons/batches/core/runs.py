@@ -46,7 +46,7 @@ class RunOptions(NamedTuple):
 class RunningCall(NamedTuple):
     """A call of the user's function that has not returned."""
 
-    places: list[int]  # of its units in the page
+    offsets: list[int]  # of its units in the page
     began_at: float  # by the clock of the worker's host, in seconds since the epoch
 
 
@@ -61,8 +61,8 @@ class RunStatus(msgspec.Struct, frozen=True, array_like=True):
     has_waiting: bool = False  # whether some units have not begun
     given_back: bytes = b""  # units that will not begin here; see `unitsets.to_bytes`
     unit_s: float = 0.0  # the least that a unit takes of its worker's time, if some were given back
-    raised: list[int] = []  # the places of units that have attempts left
-    postponed: dict[int, float] = {}  # the seconds of each RetryAfter, by place
-    overdue: list[int] = []  # the places of units whose common call exceeded `at_most`
+    raised: list[int] = []  # the offsets of units that have attempts left
+    postponed: dict[int, float] = {}  # the seconds of each RetryAfter, by offset
+    overdue: list[int] = []  # the offsets of units whose common call exceeded `at_most`
     is_stuck: bool = False  # a call exceeded `at_most`, and only the end of its process stops it
     durations: Durations | None = None  # in the last status

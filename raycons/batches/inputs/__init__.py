@@ -1,6 +1,6 @@
 """The inputs of a batch, and how a later run recognizes them.
 
-intake     finds the unit of each input, and adds new ones
+matching   finds the unit of each input, and adds new ones
 digests    digests of inputs and of their keys
 keying     gives keys to a batch that began without
 limit      stops inputs that have no end

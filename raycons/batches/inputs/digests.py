@@ -50,10 +50,10 @@ class InputDigests:
                 self._others.setdefault(key, []).append(self.total)
             self.total += 1
 
-    def candidates(self, key: bytes, place: int) -> Sequence[int]:
-        """The units that the input with this key, at this place of the list, may be."""
+    def candidates(self, key: bytes, position: int) -> Sequence[int]:
+        """The units that the input with this key, at this position of the list, may be."""
         if not key:
-            return (place,) if place < self.total else ()
+            return (position,) if position < self.total else ()
         first = self._units.get(key)
         return () if first is None else (first, *self._others.get(key, ()))
 
@@ -80,7 +80,7 @@ class InputHasher:
     def __init__(self, key: Callable[[Any], object] | None) -> None:
         self._key = key
         self._count = 0
-        self._places: dict[bytes, int] = {}  # by key
+        self._positions: dict[bytes, int] = {}  # by key
         self._definitions: Definitions = {}
 
     def digest_input(self, value: Any) -> DigestedInput:
@@ -110,7 +110,7 @@ class InputHasher:
             return b""
         key = self._key(value)
         digest = key_digest(key)
-        before = self._places.setdefault(digest, self._count)
+        before = self._positions.setdefault(digest, self._count)
         if before != self._count:
             shown = reprlib.repr(key)
             raise BadArgument(f"inputs {before} and {self._count} have the same key, {shown}")

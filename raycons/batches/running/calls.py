@@ -50,7 +50,7 @@ in their order; it returned 2 for 3
 def timeout_error(at_most_s: float, frames: Sequence[tuple[FrameType, int]] = ()) -> TimeoutError:
     """The error of an overdue call, whose traceback has these frames with their lines."""
     words = f"the attempt took longer than at_most={at_most_s:g} s"
-    ours = [at for at, (frame, _) in enumerate(frames) if _is_of_worker(frame)]
+    ours = [at for at, (frame, _) in enumerate(frames) if _is_worker_frame(frame)]
     frames = frames[max(ours, default=-1) + 1 :]
     own = [each for each in frames if is_user_file(each[0].f_code.co_filename)]
     for frame, line in (own or frames)[-1:]:
@@ -61,7 +61,7 @@ def timeout_error(at_most_s: float, frames: Sequence[tuple[FrameType, int]] = ()
     return TimeoutError(words).with_traceback(traceback)
 
 
-def _is_of_worker(frame: FrameType) -> bool:
+def _is_worker_frame(frame: FrameType) -> bool:
     return frame.f_globals.get("__name__") in (f"{__package__}.lanes", f"{__package__}.time_limit")
 
 

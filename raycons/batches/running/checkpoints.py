@@ -34,20 +34,18 @@ async def _read(records: BatchRecords, unit: int) -> tuple[int, Checkpoint | Non
     return revision, None if data is None else msgspec.msgpack.decode(data, type=Checkpoint)
 
 
-async def has_saved(records: BatchRecords, run: Run, place: int) -> bool:
-    """Whether the unit at this place has saved something new in this run."""
-    _, stored = await _read(records, run.page * PAGE + place)
+async def has_saved(records: BatchRecords, run: Run, offset: int) -> bool:
+    """Whether the unit at this offset has saved something new in this run."""
+    _, stored = await _read(records, run.page * PAGE + offset)
     return stored is not None and stored.is_new_in(run.number)
 
 
 class Checkpoints:
     """The checkpoints of the units of one run."""
 
-    def __init__(
-        self, records: BatchRecords, run: Run, description: BatchSpec, present: set[int]
-    ) -> None:
+    def __init__(self, records: BatchRecords, run: Run, spec: BatchSpec, present: set[int]) -> None:
         """`present` are the units that had one when the run began."""
-        self.records, self.run, self.description = records, run, description
+        self.records, self.run, self.description = records, run, spec
         self.present = present
 
     async def load(self, unit: int) -> bytes | None:
@@ -70,15 +68,15 @@ class Checkpoints:
 class _Attempt(NotPicklable):
     """What both faces of a unit share."""
 
-    def __init__(self, client: BlockingClient, checkpoints: Checkpoints, place: int) -> None:
+    def __init__(self, client: BlockingClient, checkpoints: Checkpoints, offset: int) -> None:
         self._client = client
         self._checkpoints = checkpoints
-        self._place = place
-        self._unit = checkpoints.run.page * PAGE + place
+        self._offset = offset
+        self._unit = checkpoints.run.page * PAGE + offset
 
     @property
     def number(self) -> int:
-        """The place of its input in the list, from 0."""
+        """The offset of its input in the list, from 0."""
         if not self._checkpoints.description.is_keyed:
             return self._unit
         return self._client.run(lambda _: retry_until_served(self._number))
@@ -90,7 +88,7 @@ class _Attempt(NotPicklable):
     @property
     def attempt(self) -> int:
         """Which attempt this is, from 1. A death that does not count leaves it as it is."""
-        return self._checkpoints.run.tries.get(self._place, 0) + 1
+        return self._checkpoints.run.tries.get(self._offset, 0) + 1
 
     @property
     def checkpoint(self) -> Any:
@@ -148,7 +146,7 @@ class AsyncUnit(_Attempt):
         await asyncio.to_thread(self._store, self._pickled(value))
 
 
-# The worker sets it for each call; the list has the places of the call's units.
+# The worker sets it for each call; the list has the offsets of the call's units.
 running: ContextVar[tuple[BlockingClient, Checkpoints, list[int]] | None] = ContextVar("running")
 
 
@@ -168,9 +166,9 @@ def current_call() -> tuple[BlockingClient, Checkpoints, int]:
             "current_unit() works only in the function of a cluster.map, and there only in the "
             "thread that was called: pass the unit to other threads"
         )
-    client, checkpoints, places = found
+    client, checkpoints, offsets = found
     if checkpoints.description.batch_size:
         raise BadArgument(
             "current_unit() contradicts batch_size, with which a call has many units: leave out one"
         )
-    return client, checkpoints, places[0]
+    return client, checkpoints, offsets[0]

@@ -31,7 +31,7 @@ from raycons.client.shell import AsyncClient
 from raycons.cluster.joining import open_connection
 from raycons.cluster.runtime.shipping import lacks_raycons
 from raycons.errors import RayconsError
-from raycons.transport.asking import call_in_thread
+from raycons.transport.threads import call_in_thread
 
 log = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ from typing import Any
 
 RENEW_S = 2.0  # each slot that becomes free runs them all, so they are not replaced at once
 
-_OF_PLACES = (
+_PLACEMENT_OPTIONS = (
     "accelerator_type",
     "fallback_strategy",
     "label_selector",
@@ -28,7 +28,7 @@ _OF_PLACES = (
 )
 
 
-class Demand:
+class AutoscalerDemand:
     """The placeholders of one batch."""
 
     def __init__(self) -> None:
@@ -46,7 +46,7 @@ class Demand:
             self._tasks = {
                 future: task for future, task in self._tasks.items() if not future.done()
             }
-            needs = {name: value for name, value in options().items() if name in _OF_PLACES}
+            needs = {name: value for name, value in options().items() if name in _PLACEMENT_OPTIONS}
             for _ in range(count - len(self._tasks)):
                 task = _placeholder().options(**needs).remote()
                 self._tasks[task.future()] = task

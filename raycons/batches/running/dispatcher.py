@@ -22,10 +22,10 @@ from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, Compacted
 from raycons.kv.handle import AsyncKv
-from raycons.transport.asking import call_in_thread
+from raycons.transport.threads import call_in_thread
 
 LOOK_S = 5.0  # between two looks at the coordinators of jobs, while there are some
-ANSWER_S = 1.0  # without Ray's head there is no answer, and the last one holds
+ANSWER_S = 1.0  # without Ray's head there is no result, and the last one holds
 GRACE_S = 2.0  # for which a program still counts as waiting: it may only have lost its connection
 
 

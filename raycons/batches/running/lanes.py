@@ -29,7 +29,7 @@ from raycons.errors import GiveUp, RetryAfter
 from raycons.serialization.pickles import Definitions, dumps
 
 
-class Function(NamedTuple):
+class UserFunction(NamedTuple):
     """The user's function, as lanes call it."""
 
     call: Callable[[Any], Any]
@@ -48,7 +48,7 @@ class Room:
         self.coroutines = asyncio.Semaphore(concurrency)
 
 
-class Lanes:
+class ConcurrentCalls:
     """The calls of one run."""
 
     def __init__(
@@ -56,10 +56,10 @@ class Lanes:
         client: BlockingClient,
         room: Room,
         monitor: Monitor,
-        function: Function,
+        function: UserFunction,
         input_at: Callable[[int], Any],
     ) -> None:
-        """`input_at` loads the input at a place of the page."""
+        """`input_at` loads the input at an offset of the page."""
         self._client = client
         self._room = room
         self._monitor = monitor
@@ -138,17 +138,17 @@ class Lanes:
         if has_news:
             monitor.wake()
         if call is not None:
-            running.set((self._client, monitor.checkpoints, call.places))
+            running.set((self._client, monitor.checkpoints, call.offsets))
         return call
 
     def _argument(self, call: Call) -> Any:
         if self._function.takes_lists:
-            return [*map(self._input_at, call.places)]
-        return self._input_at(call.places[0])
+            return [*map(self._input_at, call.offsets)]
+        return self._input_at(call.offsets[0])
 
     def _returned(self, call: Call, returned: Any) -> None:
         has_list = self._function.takes_lists
-        results = results_of(returned, len(call.places)) if has_list else (returned,)
+        results = results_of(returned, len(call.offsets)) if has_list else (returned,)
         answers = [UnitResult(inline_value(dumps(each, self._definitions))) for each in results]
         with self._monitor.lock:
             self._execution.returned(call, answers, time.monotonic())

@@ -1,8 +1,8 @@
 """The part of a run that does not depend on the user's code returning.
 
-It runs on the client's event loop, in another thread than the calls. It stores answers, stores the
+It runs on the client's event loop, in another thread than the calls. It stores results, stores the
 run's status, gives back the units that have not begun, and finds overdue calls. A call in C that
-holds the interpreter's lock stops it, too; the conductor then enforces `at_most` from outside.
+holds the interpreter's lock stops it, too; the scheduler then enforces `at_most` from outside.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Monitor:
         check: Callable[[bool], Awaitable[None]],
         on_overdue: Callable[[Monitor], None],
     ) -> None:
-        """`check(has_failures)` raises if the answers cannot be trusted, and must not be stored."""
+        """`check(has_failures)` raises if the results cannot be trusted, and must not be stored."""
         self.execution = execution
         self.lock = threading.Lock()  # of `execution`
         self.checkpoints = checkpoints
@@ -72,7 +72,7 @@ class Monitor:
         self._loop.call_soon_threadsafe(self._wake.set)
 
     def catch_up(self) -> Future[None]:
-        """Store the answers and the status now; the future never raises."""
+        """Store the results and the status now; the future never raises."""
         return asyncio.run_coroutine_threadsafe(self._guarded(self._catch_up()), self._loop)
 
     def fail(self, error: BaseException) -> None:
@@ -90,7 +90,7 @@ class Monitor:
         self._spawn(self._watch(began_at))
 
     async def store(self) -> None:
-        """Store the answers that there are."""
+        """Store the results that there are."""
         async with self._storing:
             while not self.outcome.done():
                 with self.lock:
@@ -102,7 +102,7 @@ class Monitor:
         self._wake.set()
 
     async def report_stuck(self) -> None:
-        """Ask the conductor to end this process."""
+        """Ask the scheduler to end this process."""
         await self._reporting.acquire()  # for good: this is the last status
         with self.lock:
             status = self.execution.status()
@@ -140,22 +140,20 @@ class Monitor:
         await self._report()
 
     async def _store(self, change: StoreResults) -> bool:
-        await self._check(change.coverage.failed != self._page.coverage.failed)
-        packed = StoreResults(
-            change.coverage, [await self._packed(each) for each in change.records]
-        )
+        await self._check(change.bitmap.failed != self._page.bitmap.failed)
+        packed = StoreResults(change.bitmap, [await self._packed(each) for each in change.records])
         finished = [
             unit
-            for first, answers in (change.records if self.checkpoints.present else ())
-            for unit, answer in enumerate(answers, first)
-            if unit in self.checkpoints.present and not answer.failed
+            for first, results in (change.records if self.checkpoints.present else ())
+            for unit, result in enumerate(results, first)
+            if unit in self.checkpoints.present and not result.failed
         ]
         is_stored, self._page = await retry_while_full(partial(self._try_store, packed, finished))
         with self.lock:
             if is_stored:
                 self.execution.stored(change, time.monotonic())
             else:
-                self.execution.store_rejected(self._page.coverage)
+                self.execution.store_rejected(self._page.bitmap)
         return is_stored
 
     async def _try_store(self, change: StoreResults, finished: list[int]) -> tuple[bool, PageState]:
@@ -167,15 +165,15 @@ class Monitor:
 
     async def _packed(self, record: ResultRecord) -> ResultRecord:
         """The record, in which parts that were stored separately stand for the long answers."""
-        first, answers = record
+        first, results = record
         limit = self._records.record_bytes + 1
-        for at in [at for at, each in enumerate(answers) if len(each.data) > limit]:
+        for at in [at for at, each in enumerate(results) if len(each.data) > limit]:
             if first + at not in self._long:
-                data = inlined_value(answers[at].data) or b""
+                data = inlined_value(results[at].data) or b""
                 self._long[first + at] = await retry_while_full(
                     partial(self._records.put_large, data)
                 )
-            answers[at] = UnitResult(self._long[first + at], answers[at].failed)
+            results[at] = UnitResult(self._long[first + at], results[at].failed)
         return record
 
     async def _report(self) -> None:
@@ -187,7 +185,7 @@ class Monitor:
 
     async def _put(self, status: RunStatus) -> None:
         epoch = time.time() - time.monotonic()
-        calls = [RunningCall(places, epoch + began_at) for places, began_at in status.calls]
+        calls = [RunningCall(offsets, epoch + began_at) for offsets, began_at in status.calls]
         status = replace(status, calls=calls, host=socket.gethostname(), pid=os.getpid())
         await retry_while_full(partial(self._records.put_status, self._run.number, status))
 

@@ -20,7 +20,9 @@ async def is_gone(node: str) -> bool:
         return False
     await asyncio.sleep(SHUTDOWN_S)
     with suppress(Exception):  # without Ray's head, nothing speaks for it
-        found, is_draining = await asyncio.wait_for(asyncio.to_thread(_look, node), ANSWER_S)
+        found, is_draining = await asyncio.wait_for(
+            asyncio.to_thread(_inspect_node, node), ANSWER_S
+        )
         if not found["Alive"] or is_draining:
             return True
         try:
@@ -33,7 +35,7 @@ async def is_gone(node: str) -> bool:
     return False
 
 
-def _look(node: str) -> tuple[dict[str, Any], bool]:
+def _inspect_node(node: str) -> tuple[dict[str, Any], bool]:
     import ray
 
     untyped: Any = ray

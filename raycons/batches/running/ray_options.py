@@ -48,23 +48,23 @@ def drop_inherited_variables() -> None:
 
 
 class RayOptions:
-    """The options for the descriptions of one batch."""
+    """The options for the specs of one batch."""
 
     def __init__(self, inherited: bytes) -> None:
         """`inherited` is the `job_environment` of the coordinator, which Ray gives to its tasks."""
         self._inherited = {*json.loads(inherited or b"{}").get("env_vars", ())}
         self._without_files: bytes | None = None  # the job's environment whose files are gone
 
-    def of(self, description: BatchSpec) -> dict[str, Any]:
+    def of(self, spec: BatchSpec) -> dict[str, Any]:
         """The options for the next task or actor."""
-        options: dict[str, Any] = pickle.loads(description.options) if description.options else {}
-        job = json.loads(description.environment or b"{}")
-        if self._without_files == description.environment:
+        options: dict[str, Any] = pickle.loads(spec.options) if spec.options else {}
+        job = json.loads(spec.environment or b"{}")
+        if self._without_files == spec.environment:
             job = {part: job[part] for part in _PERSISTENT_FIELDS if part in job}
         wanted = nest_runtime_env(job, options.get("runtime_env") or {})
         variables = {OOM_RETRIES_VARIABLE: "-1"} | (wanted.get("env_vars") or {})  # Ray's default
         ours = {
-            PROGRAM_VARIABLE: description.program,
+            PROGRAM_VARIABLE: spec.program,
             _INHERITED_VARIABLE: json.dumps(sorted(self._inherited - variables.keys())),
         }
         options["runtime_env"] = merge_runtime_envs(
@@ -72,18 +72,18 @@ class RayOptions:
         )
         return options
 
-    def version(self, description: BatchSpec) -> object:
+    def version(self, spec: BatchSpec) -> object:
         """A value that changes when workers need other options than they have."""
         return (
-            description.program,
-            description.options,
-            description.environment,
+            spec.program,
+            spec.options,
+            spec.environment,
             self._without_files,
         )
 
-    def drop_uploaded_files(self, description: BatchSpec) -> None:
+    def drop_uploaded_files(self, spec: BatchSpec) -> None:
         """Ray could not make the environment. The function was stored with its modules."""
-        self._without_files = description.environment
+        self._without_files = spec.environment
 
 
 def nest_runtime_env(job: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:

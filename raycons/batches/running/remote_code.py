@@ -119,8 +119,12 @@ def _code_and_options(function: Any) -> tuple[Any, dict[str, Any]]:
         code = code.__ray_actor_class__
         if not is_callable_class(code):
             raise BadArgument(f"{code.__name__} needs a method __call__, which takes one input")
-        marks = {name: getattr(code.__call__, f"__ray_{name}__", None) for name in _METHOD_OPTIONS}
-        options = options | {name: value for name, value in marks.items() if value is not None}
+        input_digests = {
+            name: getattr(code.__call__, f"__ray_{name}__", None) for name in _METHOD_OPTIONS
+        }
+        options = options | {
+            name: value for name, value in input_digests.items() if value is not None
+        }
     if not callable(code):
         raise BadArgument(f"a batch needs a function or a class, not {reprlib.repr(function)}")
     call = code.__call__ if is_callable_class(code) and isinstance(code, type) else code

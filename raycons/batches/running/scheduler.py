@@ -1,6 +1,6 @@
 """Runs one batch to its end: hands out its units, and learns what became of them.
 
-A conductor keeps nothing that lasts, so another one can replace it at any time. Its `Executor` do
+A scheduler keeps nothing that lasts, so another one can replace it at any time. Its `Executor` do
 the work, in Ray tasks or actors.
 """
 
@@ -15,7 +15,7 @@ from functools import partial
 from random import Random
 from typing import Any, Protocol
 
-from raycons.batches.core.blame import Cause, Death
+from raycons.batches.core.blame import DeathCause, WorkerDeath
 from raycons.batches.core.durations import Durations
 from raycons.batches.core.live_runs import LiveRuns
 from raycons.batches.core.planner import Run, RunPlanner, RunReport
@@ -48,19 +48,19 @@ NOTHING_RAN = RunReport(recorded=0, raised=0, executed=0, took_s=0.0)
 class WorkerDied(Exception):
     """The process of a run has ended in the middle of it, for this reason."""
 
-    cause = Cause.CRASH
+    cause = DeathCause.CRASH
 
 
 class UnattributedDeath(WorkerDied):
     """The host lacked memory, or the process had several runs."""
 
-    cause = Cause.SHARED
+    cause = DeathCause.SHARED
 
 
 class WorkerLost(WorkerDied):
-    """The host has gone, as in a preemption, or the conductor that had started the run."""
+    """The host has gone, as in a preemption, or the scheduler that had started the run."""
 
-    cause = Cause.LOST
+    cause = DeathCause.LOST
 
 
 class WorkerKilled(Exception):
@@ -76,13 +76,13 @@ class Executor(Protocol):
     shortage: str  # why `slots` found no run begun, or no room for one; "": nothing keeps them
     has_single_calls: bool  # whether `slots` found that each run must have one call
 
-    async def slots(self, description: BatchSpec) -> int:
+    async def slots(self, spec: BatchSpec) -> int:
         """How many workers there is room for."""
 
-    def ask_for(self, slots: int, description: BatchSpec) -> None:
+    def ask_for(self, slots: int, spec: BatchSpec) -> None:
         """There is work for so many more workers."""
 
-    async def execute(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+    async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
         """Carry out a run; `alone`: in a process without other runs.
 
         Raises WorkerDied, WorkerKilled, BatchDeleted, or what kept the run from beginning.
@@ -101,18 +101,16 @@ class Executor(Protocol):
 class BatchScheduler:
     """Conducts one batch."""
 
-    def __init__(
-        self, client: AsyncClient, id: str, description: BatchSpec, hands: Executor
-    ) -> None:
-        self.trouble = ""  # why no unit can run now
+    def __init__(self, client: AsyncClient, id: str, spec: BatchSpec, executor: Executor) -> None:
+        self.blocked_reason = ""  # why no unit can run now
         self._client = client
         self._records = BatchRecords(client, id)
-        self._description = description
-        self._hands = hands
+        self._spec = spec
+        self._executor = executor
         self._plans = StoredPlans(self._records)
         self._planner: RunPlanner | None = None  # while there is work
         self._interrupted: RunPlanner | None = None  # by a pause or a cancel, and not yet stored
-        self._has_planned = False  # then the stored runs are this conductor's, which it has ended
+        self._has_planned = False  # then the stored runs are this scheduler's, which it has ended
         self._live = LiveRuns()
         self._failed: dict[int, int] = {}  # the number of failed units, by page
         self._selected: dict[int, int] = {}  # sets of units, by page
@@ -122,135 +120,133 @@ class BatchScheduler:
         self._paused_until = 0.0
         self._failed_inits = 0
         self._is_deleted = False
-        self._speedometer = RateMeter(time.monotonic())
+        self._rate_meter = RateMeter(time.monotonic())
         self._durations = Durations()
         self._told_at = time.monotonic()
         self._telling: asyncio.Task[None] | None = None
 
-    def update(self, description: BatchSpec) -> None:
-        """The batch has this description now."""
-        before, self._description = self._description, description
+    def update(self, spec: BatchSpec) -> None:
+        """The batch has this spec now."""
+        before, self._spec = self._spec, spec
         # The reason for other options or another function may be runs that never end.
-        is_mended = description.has_other_workers(before) or description.has_other_code(before)
-        if description.is_stopped:
+        is_mended = spec.has_other_workers(before) or spec.has_other_code(before)
+        if spec.is_stopped:
             self._interrupted = self._planner or self._interrupted
-        if description.is_stopped or is_mended:
+        if spec.is_stopped or is_mended:
             self._stop()
-        if description.code != before.code or before.paused:  # the runs may have waited for this
+        if spec.code != before.code or before.paused:  # the runs may have waited for this
             self._paused_until, self._pause_s, self._failed_inits = 0.0, MIN_BACKOFF_S, 0
         self._wake.set()
 
     async def run(self) -> None:
-        """Run all units, and those of later descriptions, until the batch is deleted."""
+        """Run all units, and those of later specs, until the batch is deleted."""
         try:
             while not self._is_deleted:
-                description = self._description
+                spec = self._spec
                 try:
-                    await self._store_interrupted(description)
-                    if not description.is_stopped:
-                        await self._run_until_done(description)
+                    await self._store_interrupted(spec)
+                    if not spec.is_stopped:
+                        await self._run_until_done(spec)
                 except BatchDeleted:
                     break
                 except Exception as error:  # noqa: BLE001  the disks are full, for example
                     await self._wait_before_retry(error)
                 else:
                     # Workers keep their models for the next inputs.
-                    if self._description is description and not description.is_growing:
+                    if self._spec is spec and not spec.is_growing:
                         self._stop()
-                    while self._is_current(description):
+                    while self._is_current(spec):
                         await self._next_event(None)
-            log.info("event=batch-deleted batch=%s", printable(self._description.name))
+            log.info("event=batch-deleted batch=%s", printable(self._spec.name))
         finally:
             self._stop()
 
     def _stop(self) -> None:
         """End all runs, and drop the plan."""
-        self._hands.stop()
+        self._executor.stop()
         for task in self._running:  # some may wait for a process, and must not begin
             task.cancel()
         self._planner, self._live = None, LiveRuns()
 
-    async def _store_interrupted(self, description: BatchSpec) -> None:
+    async def _store_interrupted(self, spec: BatchSpec) -> None:
         """The batch may go on in another coordinator, which must not count these runs as lost."""
         planner, self._interrupted = self._interrupted, None
-        if planner is not None and description.is_stopped:
+        if planner is not None and spec.is_stopped:
             if self._running:
                 await asyncio.wait(self._running)
-            await self._plans.store(planner, description)
+            await self._plans.store(planner, spec)
 
-    async def _run_until_done(self, description: BatchSpec) -> None:
-        """Run until all units have an answer, or the description changes."""
+    async def _run_until_done(self, spec: BatchSpec) -> None:
+        """Run until all units have a result, or the spec changes."""
         records = self._records
         await retry_until_served(
             partial(finish_code_change, records)
         )  # its program may have died in it
-        if description.retried:
-            await retry_until_served(partial(clear_failures, records, description.retried))
-        selection = await retry_until_served(partial(records.scheduled, description))
-        self.trouble = ""
+        if spec.retried:
+            await retry_until_served(partial(clear_failures, records, spec.retried))
+        selection = await retry_until_served(partial(records.scheduled, spec))
+        self.blocked_reason = ""
         self._selected = selection.pages
         # Look again at the end: an older run may have reported a failure that was released since.
-        while self._is_current(description):
+        while self._is_current(spec):
             pages = await retry_until_served(records.pages)
             missing = selection.without({page: each.recorded for page, each in pages.items()})
             self._failed = {}
-            for page, coverage in pages.items():
-                self._count_failed(page, coverage.failed)
+            for page, bitmap in pages.items():
+                self._count_failed(page, bitmap.failed)
             if self._planner is None:
-                await self._begin_planning(missing, description)
-            if (planner := self._planner) is None or not self._is_current(description):
+                await self._begin_planning(missing, spec)
+            if (planner := self._planner) is None or not self._is_current(spec):
                 return
-            planner.replan(missing, description.run_options)
+            planner.replan(missing, spec.run_options)
             if planner.is_done:
-                await self._plans.store(planner, description)
+                await self._plans.store(planner, spec)
                 await self._put_throughput(Throughput(durations=self._durations))
                 return
-            await self._dispatch_runs(planner, description)
+            await self._dispatch_runs(planner, spec)
 
-    async def _begin_planning(self, missing: dict[int, int], description: BatchSpec) -> None:
+    async def _begin_planning(self, missing: dict[int, int], spec: BatchSpec) -> None:
         """Make a planner that knows what the last one has stored, unless there is no work."""
         if not missing:
             if numbers := await retry_until_served(self._records.statuses):
                 await retry_until_served(partial(self._records.put_plans, {}, numbers))
             return
-        last_number, plans = await self._plans.begin(), await self._plans.load(description)
+        last_number, plans = await self._plans.begin(), await self._plans.load(spec)
         if not self._has_planned:
             self._durations = (await retry_until_served(self._records.throughput)).durations
-        planner = RunPlanner(
-            description.run_options, slots=1, last_number=last_number, random=Random()
-        )
+        planner = RunPlanner(spec.run_options, slots=1, last_number=last_number, random=Random())
         lost = WorkerLost("it ended together with the batch's coordinator")
         runs = planner.restore_deaths(plans, missing)
-        planner.replan(missing, description.run_options)
+        planner.replan(missing, spec.run_options)
         for run in runs:
             await self._end_run(planner, run, None if self._has_planned else lost)
-        if self._is_current(description):
+        if self._is_current(spec):
             self._planner, self._has_planned = planner, True
-            self._speedometer = RateMeter(time.monotonic())
+            self._rate_meter = RateMeter(time.monotonic())
             self._start(self._follow_statuses(planner))
 
-    async def _dispatch_runs(self, planner: RunPlanner, description: BatchSpec) -> None:
-        """Hand out runs until the plan has none left, or the description changes."""
+    async def _dispatch_runs(self, planner: RunPlanner, spec: BatchSpec) -> None:
+        """Hand out runs until the plan has none left, or the spec changes."""
         while not planner.is_done:
-            planner.slots = await self._hands.slots(description)
-            planner.has_single_calls = self._hands.has_single_calls
-            if 0 < description.max_failed <= sum(self._failed.values()):
-                await self._pause_for_failures(description)
-            if not self._is_current(description):
+            planner.slots = await self._executor.slots(spec)
+            planner.has_single_calls = self._executor.has_single_calls
+            if 0 < spec.max_failed <= sum(self._failed.values()):
+                await self._pause_for_failures(spec)
+            if not self._is_current(spec):
                 return
             now = time.monotonic()
             while now >= self._paused_until and (run := planner.next_run(now)):
                 self._live.add(run)
-                self._start(self._execute(planner, run, description))
-            self._hands.ask_for(planner.missing_slots, description)
+                self._start(self._execute(planner, run, spec))
+            self._executor.ask_for(planner.missing_slots, spec)
             for run in self._live.take_silent(now):
                 self._start(self._kill_if_silent(planner, run))
             times = self._paused_until, planner.wake_at, self._live.silent_at
             await self._next_event(min([POLL_S, *(at - now for at in times if at and at > now)]))
             self._publish_throughput()
 
-    def _is_current(self, description: BatchSpec) -> bool:
-        return self._description is description and not self._is_deleted
+    def _is_current(self, spec: BatchSpec) -> bool:
+        return self._spec is spec and not self._is_deleted
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)
@@ -263,26 +259,24 @@ class BatchScheduler:
 
     # --- one run ----------------------------------------------------------------------------------
 
-    async def _execute(self, planner: RunPlanner, run: Run, description: BatchSpec) -> None:
+    async def _execute(self, planner: RunPlanner, run: Run, spec: BatchSpec) -> None:
         live = self._live
         try:
-            await self._plans.store(planner, description)
+            await self._plans.store(planner, spec)
             try:
-                report = await self._hands.execute(
-                    run, description, alone=planner.has_suspects(run)
-                )
+                report = await self._executor.execute(run, spec, alone=planner.has_suspects(run))
             except (WorkerDied, WorkerKilled) as end:
                 await self._end_run(planner, run, end)
-                await self._plans.store(planner, description)
+                await self._plans.store(planner, spec)
             else:
-                self.trouble, self._pause_s, self._failed_inits = "", MIN_BACKOFF_S, 0
+                self.blocked_reason, self._pause_s, self._failed_inits = "", MIN_BACKOFF_S, 0
                 await self._take_report(planner, run, report)
         except BatchDeleted:
             self._is_deleted = True
         except InitFailed as error:
-            await self._count_failed_init(description, error)
+            await self._count_failed_init(spec, error)
         except Exception as error:  # noqa: BLE001  a module is missing, or Ray has no such resource
-            if self._description is description:  # otherwise the run was ended for that
+            if self._spec is spec:  # otherwise the run was ended for that
                 self._back_off(error)
         finally:  # nothing ran, unless the planner has heard of the end already
             planner.finished(run, NOTHING_RAN, time.monotonic())
@@ -290,17 +284,17 @@ class BatchScheduler:
                 self._plans.ended.add(run.number)
 
     async def _take_report(self, planner: RunPlanner, run: Run, report: RunReport) -> None:
-        status, description = None, self._description
+        status, spec = None, self._spec
         if report.raised or report.took_s + report.overhead_s >= STATUS_S or self._live.knows(run):
             status = await self._read_status(planner, run)
         if status is not None and status.durations is not None:
             self._durations.merge(status.durations)
         elif report.executed:  # quickly, so the mean is good enough
-            calls = -(-report.executed // description.run_options.units_per_call)
-            self._durations.add(report.took_s * description.concurrency / calls, report.executed)
-        if description.max_failed:
+            calls = -(-report.executed // spec.run_options.units_per_call)
+            self._durations.add(report.took_s * spec.concurrency / calls, report.executed)
+        if spec.max_failed:
             await self._read_page(run.page)
-        self._speedometer.record(report.executed - report.raised.bit_count(), time.monotonic())
+        self._rate_meter.record(report.executed - report.raised.bit_count(), time.monotonic())
         planner.finished(run, report, time.monotonic())
 
     async def _end_run(self, planner: RunPlanner, run: Run, end: Exception | None) -> None:
@@ -308,37 +302,35 @@ class BatchScheduler:
         await self._read_status(planner, run)
         recorded = await self._read_page(run.page)
         if isinstance(end, WorkerDied):
-            name = printable(self._description.name)
+            name = printable(self._spec.name)
             log.warning("event=worker-died batch=%s reason=%s", name, end)
-            place = planner.suspect_of(run, recorded)
-            is_new = place is not None and await retry_until_served(
-                partial(has_saved, self._records, run, place)
+            offset = planner.suspect_of(run, recorded)
+            is_new = offset is not None and await retry_until_served(
+                partial(has_saved, self._records, run, offset)
             )
-            planner.died(run, recorded, Death(str(end), end.cause, is_new), time.monotonic())
+            planner.died(run, recorded, WorkerDeath(str(end), end.cause, is_new), time.monotonic())
         elif isinstance(end, WorkerKilled) and self._live.was_silent(run):
-            cause = Cause.SHARED if end.is_shared else Cause.OVERDUE
-            planner.died(run, recorded, Death("it was silent", cause), time.monotonic())
+            cause = DeathCause.SHARED if end.is_shared else DeathCause.OVERDUE
+            planner.died(run, recorded, WorkerDeath("it was silent", cause), time.monotonic())
         else:  # the status has the unit that was overdue, and the others are not to blame
             planner.finished(run, NOTHING_RAN._replace(recorded=recorded), time.monotonic())
 
     async def _read_page(self, page: int) -> int:
-        """The units of a page with an answer."""
-        coverage = (await retry_until_served(partial(self._records.page, page))).coverage
-        self._count_failed(page, coverage.failed)
-        return coverage.recorded
+        """The units of a page with a result."""
+        bitmap = (await retry_until_served(partial(self._records.page, page))).bitmap
+        self._count_failed(page, bitmap.failed)
+        return bitmap.recorded
 
     def _count_failed(self, page: int, failed: int) -> None:
         self._failed[page] = (failed & self._selected.get(page, 0)).bit_count()
 
-    async def _pause_for_failures(self, description: BatchSpec) -> None:
+    async def _pause_for_failures(self, spec: BatchSpec) -> None:
         reason = (
             f"{sum(self._failed.values()):,} units have failed, and max_failed is "
-            f"{description.max_failed:,}: failed() has the errors, and retry() goes on"
+            f"{spec.max_failed:,}: failed() has the errors, and retry() goes on"
         )
-        await retry_until_served(
-            partial(pause, self._client, self._records.id, description, reason)
-        )
-        while self._is_current(description):
+        await retry_until_served(partial(pause, self._client, self._records.id, spec, reason))
+        while self._is_current(spec):
             await self._next_event(None)
 
     # --- statuses ---------------------------------------------------------------------------------
@@ -361,16 +353,16 @@ class BatchScheduler:
         self, planner: RunPlanner, number: int, revision: int, status: RunStatus
     ) -> None:
         now = time.monotonic()
-        run = self._live.take_status(number, revision, status, now, self._description.at_most_s)
+        run = self._live.take_status(number, revision, status, now, self._spec.at_most_s)
         if run is None:
             if number not in self._live:  # its worker was late, or of an earlier planner
                 self._plans.ended.add(number)
             return
         planner.progressed(run, status, now)
         if status.is_stuck:
-            self._hands.kill(run)
+            self._executor.kill(run)
         elif not status.has_waiting:
-            self._hands.has_begun(run)
+            self._executor.has_begun(run)
         self._wake.set()
 
     async def _kill_if_silent(self, planner: RunPlanner, run: Run) -> None:
@@ -383,12 +375,12 @@ class BatchScheduler:
         if not is_prompt:
             self._live.excuse(run, time.monotonic())
         elif self._live.was_silent(run):
-            self._hands.kill(run)
+            self._executor.kill(run)
 
-    # --- trouble and pace -------------------------------------------------------------------------
+    # --- trouble and throughput -------------------------------------------------------------------
 
     async def _count_failed_init(self, spec: BatchSpec, error: InitFailed) -> None:
-        if spec.code != self._description.code or time.monotonic() < self._paused_until:
+        if spec.code != self._spec.code or time.monotonic() < self._paused_until:
             return  # the runs that wait for an instance all fail with it
         self._back_off(error)
         self._failed_inits += 1
@@ -398,42 +390,40 @@ class BatchScheduler:
                 await pause(self._client, self._records.id, spec, reason, error.args[1])
 
     async def _wait_before_retry(self, error: Exception) -> None:
-        """Wait for a while, or for another description, because the work could not begin."""
+        """Wait for a while, or for another spec, because the work could not begin."""
         self._back_off(error)
-        await self._put_throughput(Throughput(0.0, self.trouble, self._durations))
+        await self._put_throughput(Throughput(0.0, self.blocked_reason, self._durations))
         await self._next_event(max(self._paused_until - time.monotonic(), 0.0))
 
     def _back_off(self, error: Exception) -> None:
         """Hand out nothing for a while, because no unit can run."""
         now, reason = time.monotonic(), str(error).strip() or repr(error)
         if now >= self._paused_until:  # the other runs of this moment failed for the same reason
-            log.warning(
-                "event=batch-waits batch=%s reason=%s", printable(self._description.name), reason
-            )
-            self.trouble = reason
+            log.warning("event=batch-waits batch=%s reason=%s", printable(self._spec.name), reason)
+            self.blocked_reason = reason
             self._paused_until = now + self._pause_s
             self._pause_s = min(2 * self._pause_s, MAX_BACKOFF_S)
 
     def _publish_throughput(self) -> None:
-        """Store the pace from time to time, for those who ask for the progress."""
+        """Store the throughput from time to time, for those who ask for the progress."""
         now = time.monotonic()
         if now - self._told_at < POLL_S or (self._telling and not self._telling.done()):
             return
         self._told_at = now
-        pace = Throughput(
-            self._speedometer.units_per_s(now),
-            self.trouble or self._hands.shortage,
+        throughput = Throughput(
+            self._rate_meter.units_per_s(now),
+            self.blocked_reason or self._executor.shortage,
             self._durations,
             self._live.straggler(time.time(), straggler_age_s(self._durations)),
         )
-        self._telling = asyncio.create_task(self._put_throughput(pace))
+        self._telling = asyncio.create_task(self._put_throughput(throughput))
 
-    async def _put_throughput(self, pace: Throughput) -> None:
+    async def _put_throughput(self, throughput: Throughput) -> None:
         with suppress(RayconsError):  # the next one may succeed
-            await self._records.put_throughput(pace)
+            await self._records.put_throughput(throughput)
 
     async def _next_event(self, timeout_s: float | None) -> None:
-        """Wait until a run ends or the description changes."""
+        """Wait until a run ends or the spec changes."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._wake.wait()

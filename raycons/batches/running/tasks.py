@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from raycons.batches.core.planner import RUNS_PER_SLOT, Run, RunReport
-from raycons.batches.running.demand import Demand
+from raycons.batches.running.demand import AutoscalerDemand
 from raycons.batches.running.instances import MAX_RUNS, ActorPool
 from raycons.batches.running.nodes import is_gone
 from raycons.batches.running.pending_workers import PendingWorkers
@@ -93,13 +93,13 @@ class Instance:
         return carry_out(*arguments)
 
 
-def worker_name(description: BatchSpec) -> str:
+def worker_name(spec: BatchSpec) -> str:
     """The name of a batch's tasks and actors, in Ray's dashboard and before their prints."""
-    return printable(": ".join(filter(None, (description.name, description.function_name))))
+    return printable(": ".join(filter(None, (spec.name, spec.function_name))))
 
 
 @dataclass
-class _Placed:
+class _RunLocation:
     """Where a run is."""
 
     worker: Any = None  # its task or its actor
@@ -121,9 +121,9 @@ class RayExecutor:
         self._starts = PendingWorkers()
         self._options = RayOptions(job_environment())
         self._tasks: set[Any] = set()  # references to those under way
-        self._placed: dict[int, _Placed] = {}  # by the numbers of the runs
+        self._placed: dict[int, _RunLocation] = {}  # by the numbers of the runs
         self._nodes: dict[Any, str] = {}  # of the actors that have started
-        self._demand = Demand()
+        self._demand = AutoscalerDemand()
         self._slots = 1
         self._present: Mapping[str, float] = {}  # the resources of the Ray cluster
         self._look: Future[tuple[Mapping[str, float], set[str]]] | None = None
@@ -133,13 +133,13 @@ class RayExecutor:
         self._retired: list[ActorPool] = []  # whose runs go on
         self._made_for: object = None  # what the instances depend on
 
-    async def slots(self, description: BatchSpec) -> int:
+    async def slots(self, spec: BatchSpec) -> int:
         """See Hands."""
         now = time.monotonic()
         if self._look is None and now - self._looked_at > POLL_S:
             self._looked_at = now
             self._look = asyncio.get_running_loop().run_in_executor(None, _resources_and_nodes)
-        # Without Ray's head there is no answer, and the work goes on with what was known.
+        # Without Ray's head there is no result, and the work goes on with what was known.
         if self._look is not None:
             await asyncio.wait([self._look], timeout=0.0 if self._present else FIRST_POLL_S)
             if self._look.done():
@@ -147,50 +147,50 @@ class RayExecutor:
                 with suppress(Exception):
                     self._present, dead = look.result()
                     self._starts.nodes_died(dead, now)
-        options = self._options.of(description)
+        options = self._options.of(spec)
         self.shortage = missing_resources(options, self._present) if self._present else ""
         if not self.shortage and self._starts.waiting_s(now) > START_S:
             self.shortage = pending_reason(options)
         self.has_single_calls = bool(options.get("max_calls"))
-        self._slots = description.parallel or slots_for(options, self._present)
+        self._slots = spec.parallel or slots_for(options, self._present)
         return self._slots
 
-    def ask_for(self, slots: int, description: BatchSpec) -> None:
+    def ask_for(self, slots: int, spec: BatchSpec) -> None:
         """See Hands."""
-        self._demand.keep(slots, lambda: self._options.of(description), time.monotonic())
+        self._demand.keep(slots, lambda: self._options.of(spec), time.monotonic())
 
-    async def execute(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+    async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
         """See Hands."""
         from ray.exceptions import RuntimeEnvSetupError
 
-        placed = self._placed[run.number] = _Placed()
+        placed = self._placed[run.number] = _RunLocation()
         try:
-            if description.is_class or description.concurrency > 1:
-                return await self._in_instance(run, description, placed, alone=alone)
-            arguments = *self._arguments(description), run
-            report: RunReport = await self._run_in_task(carry_out, arguments, description, placed)
+            if spec.is_class or spec.concurrency > 1:
+                return await self._in_instance(run, spec, placed, alone=alone)
+            arguments = *self._arguments(spec), run
+            report: RunReport = await self._run_in_task(carry_out, arguments, spec, placed)
         except RuntimeEnvSetupError:
-            self._options.drop_uploaded_files(description)
+            self._options.drop_uploaded_files(spec)
             raise
         except Exception as error:
             if placed.is_killed or isinstance(error, WorkerDied):
-                raise await self._explained(error, description, placed) from error
+                raise await self._explained(error, spec, placed) from error
             raise
         finally:
             del self._placed[run.number]
-        self._loaded = description.code
+        self._loaded = spec.code
         return report
 
     async def _explained(
-        self, error: Exception, description: BatchSpec, placed: _Placed
+        self, error: Exception, spec: BatchSpec, placed: _RunLocation
     ) -> Exception:
         """The error for a run whose process has ended with this one."""
         if await is_gone(placed.node):
             return WorkerLost("its host has left the Ray cluster")
         if placed.is_killed:
             return WorkerKilled(is_shared=placed.is_shared)
-        if placed.instances is None and self._loaded != description.code:
-            await self._load(self._arguments(description), description)  # perhaps no unit has begun
+        if placed.instances is None and self._loaded != spec.code:
+            await self._load(self._arguments(spec), spec)  # perhaps no unit has begun
         # Ray does not say whether it has killed an actor for lack of memory.
         has_neighbours = placed.instances is not None and self._slots > 1
         return (UnattributedDeath if placed.is_shared or has_neighbours else type(error))(
@@ -217,23 +217,23 @@ class RayExecutor:
         else:
             placed.instances.kill(placed.worker)
 
-    async def _load(self, arguments: tuple[Any, ...], description: BatchSpec) -> None:
+    async def _load(self, arguments: tuple[Any, ...], spec: BatchSpec) -> None:
         """Prove that the function can be loaded; raises CannotRun if that kills the worker."""
         try:
-            await self._run_in_task(load, arguments, description, _Placed())
+            await self._run_in_task(load, arguments, spec, _RunLocation())
         except WorkerDied as death:
             raise CannotRun(f"the function cannot be loaded: {death}") from death
-        self._loaded = description.code
+        self._loaded = spec.code
 
     async def _run_in_task(
         self,
         function: Callable[..., Any],
         arguments: tuple[Any, ...],
-        description: BatchSpec,
-        placed: _Placed,
+        spec: BatchSpec,
+        placed: _RunLocation,
     ) -> Any:
-        options = {"name": worker_name(description)} | self._options.of(description)
-        name = description.function_name if function is carry_out else ""
+        options = {"name": worker_name(spec)} | self._options.of(spec)
+        name = spec.function_name if function is carry_out else ""
         remote = _remote_task(function, options.pop("max_calls", 0), name)
         task = placed.worker = remote.options(max_retries=1, **options).remote(*arguments)
         self._tasks.add(task)
@@ -250,21 +250,19 @@ class RayExecutor:
         return result
 
     async def _in_instance(
-        self, run: Run, description: BatchSpec, placed: _Placed, *, alone: bool
+        self, run: Run, spec: BatchSpec, placed: _RunLocation, *, alone: bool
     ) -> RunReport:
         from ray.exceptions import RayError
 
-        instances = self._pool_for(description)
+        instances = self._pool_for(spec)
         actor = await instances.acquire(alone=alone)
         placed.worker, placed.instances, placed.node = actor, instances, self._nodes.get(actor, "")
         if len(together := [each for each in self._placed.values() if each.worker is actor]) > 1:
             for each in together:
                 each.is_shared = True
-        method = actor.carry_out.options(name=worker_name(description))
+        method = actor.carry_out.options(name=worker_name(spec))
         try:
-            report: RunReport = await _await_result(
-                method.remote(*self._arguments(description), run)
-            )
+            report: RunReport = await _await_result(method.remote(*self._arguments(spec), run))
         except (WorkerDied, RayError):
             instances.kill(actor)
             raise
@@ -272,33 +270,33 @@ class RayExecutor:
             instances.release(actor, has_made_room=placed.has_made_room)
         return report
 
-    def _pool_for(self, description: BatchSpec) -> ActorPool:
+    def _pool_for(self, spec: BatchSpec) -> ActorPool:
         needs = (
-            self._arguments(description),
-            description.parallel,
-            self._options.version(description),
+            self._arguments(spec),
+            spec.parallel,
+            self._options.version(spec),
         )
         if self._instances is None or self._made_for != needs:
             if self._instances is not None:
                 self._instances.drain()
                 self._retired = [each for each in self._retired if not each.is_gone]
                 self._retired.append(self._instances)
-            options, room = self._options.of(description), 1
-            if description.concurrency > 1:
+            options, room = self._options.of(spec), 1
+            if spec.concurrency > 1:
                 options["max_concurrency"], room = MAX_RUNS, RUNS_PER_SLOT
                 options.pop("max_pending_calls", None)  # Ray would count runs, and not calls
             else:
                 options.pop("max_concurrency", None)  # which earlier releases have stored
             actors = _RayActorFactory(
-                description, options, self._arguments(description), self._starts, self._nodes
+                spec, options, self._arguments(spec), self._starts, self._nodes
             )
             self._instances = ActorPool(actors, self._slots, room)
             self._made_for = needs
         self._instances.most = self._slots
         return self._instances
 
-    def _arguments(self, description: BatchSpec) -> tuple[Any, ...]:
-        return self._cluster, self._id, description.attempts, description.code
+    def _arguments(self, spec: BatchSpec) -> tuple[Any, ...]:
+        return self._cluster, self._id, spec.attempts, spec.code
 
     def stop(self) -> None:
         """See Hands."""
@@ -317,14 +315,14 @@ class _RayActorFactory:
 
     def __init__(
         self,
-        description: BatchSpec,
+        spec: BatchSpec,
         options: dict[str, Any],
         arguments: tuple[Any, ...],
         starts: PendingWorkers,
         nodes: dict[Any, str],
     ) -> None:
-        self._class = _remote_instance(description.function_name)
-        self._name = worker_name(description)
+        self._class = _remote_instance(spec.function_name)
+        self._name = worker_name(spec)
         self._nodes = nodes
         self._options = options
         self._arguments = arguments

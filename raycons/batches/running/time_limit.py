@@ -20,7 +20,7 @@ from raycons.system import processes
 
 CANCEL_S = 0.5  # for a cancelled coroutine to end
 NEIGHBOURS_S = 0.25  # for the other calls of a process to end, or to be overdue as well
-EXIT_S = 30.0  # the conductors of earlier releases end no worker
+EXIT_S = 30.0  # the schedulers of earlier releases end no worker
 
 
 async def within(call: Call, coroutine: Awaitable[Any], at_most_s: float) -> Any:

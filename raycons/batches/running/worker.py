@@ -1,4 +1,4 @@
-"""Carries out runs: reads their inputs, calls the function, and stores the answers.
+"""Carries out runs: reads their inputs, calls the function, and stores the results.
 
 `lanes` makes the calls. `monitor` does all else in another thread, so that it never waits for one.
 """
@@ -31,7 +31,7 @@ from raycons.batches.core.runs import OVERDUE
 from raycons.batches.provenance import CodeChanged, CodeVersionFence
 from raycons.batches.running.calls import timeout_error
 from raycons.batches.running.checkpoints import Checkpoints
-from raycons.batches.running.lanes import Function, Lanes, Room
+from raycons.batches.running.lanes import ConcurrentCalls, Room, UserFunction
 from raycons.batches.running.monitor import Monitor, retry_while_full
 from raycons.batches.running.time_limit import Watchdog
 from raycons.batches.storage.outcomes import encode_failure
@@ -43,7 +43,7 @@ from raycons.serialization.pickles import loads
 
 T = TypeVar("T")
 
-REASON_CHARS = 500  # of an error that becomes a part of the batch's description
+REASON_CHARS = 500  # of an error that becomes a part of the batch's spec
 ACTOR_S = 1.0  # a call of a dead actor fails sooner, if another call of this process has failed
 
 
@@ -61,7 +61,7 @@ class InitFailed(CannotRun):
 class _LoadedFunction(NamedTuple):
     """The function of a batch, in this process."""
 
-    function: Function
+    function: UserFunction
     fence: CodeVersionFence
     references: list[Any]  # of Ray, which the function holds
 
@@ -86,14 +86,14 @@ class BatchWorker:
         self._watchdog = Watchdog()
 
     def execute(self, run: Run) -> RunReport:
-        """Run units until all of `run` have an answer, or its time is over."""
+        """Run units until all of `run` have a result, or its time is over."""
         loaded = self._poison_stand_in(run.given_up) if run.given_up else self._load()
         _check_references(loaded.references)
         monitor, room, inputs = self._wait(partial(self._begin, run, loaded))
         # To load the input may be what kills the workers.
         input_at = (lambda _: None) if run.given_up else partial(self._input, inputs)
         try:
-            return Lanes(self._client, room, monitor, loaded.function, input_at).run()
+            return ConcurrentCalls(self._client, room, monitor, loaded.function, input_at).run()
         except CodeChanged as error:  # the next run loads the present function
             if self._loaded is loaded:
                 self._loaded = None
@@ -122,7 +122,7 @@ class BatchWorker:
             function = _instance_of(code) if is_callable_class(code) else code
             retry_on = load_retry_on(data)
             return _LoadedFunction(
-                Function(function, takes_lists(data), retry_on, _is_fatal), fence, references
+                UserFunction(function, takes_lists(data), retry_on, _is_fatal), fence, references
             )
         except PythonMismatch as error:
             raise CannotRun(f"{error}: call map again") from error
@@ -136,50 +136,50 @@ class BatchWorker:
 
         def fail(_: Any) -> None:
             if reason == OVERDUE:
-                _, description = self._wait(self._records.read_spec)
+                _, spec = self._wait(self._records.read_spec)
                 raise TimeoutError(
-                    f"{timeout_error(description.at_most_s)}, in a call that held Python's GIL"
+                    f"{timeout_error(spec.at_most_s)}, in a call that held Python's GIL"
                 )
             raise UnitFailed(f"its workers died too often; the last one: {reason}")
 
         return _LoadedFunction(
-            Function(fail, False, (), _is_fatal), CodeVersionFence(self._records), []
+            UserFunction(fail, False, (), _is_fatal), CodeVersionFence(self._records), []
         )
 
     async def _begin(
         self, run: Run, loaded: _LoadedFunction
     ) -> tuple[Monitor, Room, dict[int, bytes]]:
-        """Start the monitor of a run; also returns the inputs, by their places in the page."""
+        """Start the monitor of a run; also returns the inputs, by their offsets in the page."""
         await self._watchdog.wait_if_ending()
         records, began_at = self._records, time.monotonic()
-        place = lowest_bits(run.units, 1).bit_length() - 1
-        first, end = run.page * PAGE + place, run.page * PAGE + run.units.bit_length()
-        page, inputs, saved, (_, description) = await asyncio.gather(
+        offset = lowest_bits(run.units, 1).bit_length() - 1
+        first, end = run.page * PAGE + offset, run.page * PAGE + run.units.bit_length()
+        page, inputs, saved, (_, spec) = await asyncio.gather(
             records.page(run.page),
             records.inputs(first, end),
             records.with_checkpoints(first, end),
             records.read_spec(),
         )
-        batch_size = (description.batch_size or 1) if loaded.function.takes_lists else 0
-        description = replace(description, batch_size=batch_size)
-        if self._room is None or self._room.concurrency != description.concurrency:
-            self._room = Room(description.concurrency)
+        batch_size = (spec.batch_size or 1) if loaded.function.takes_lists else 0
+        spec = replace(spec, batch_size=batch_size)
+        if self._room is None or self._room.concurrency != spec.concurrency:
+            self._room = Room(spec.concurrency)
         execution = RunExecution(
             run,
-            page.coverage,
-            description.run_options,
+            page.bitmap,
+            spec.run_options,
             now=time.monotonic(),
             record_bytes=records.record_bytes,
         )
-        checkpoints = Checkpoints(records, run, description, saved)
+        checkpoints = Checkpoints(records, run, spec, saved)
         check = partial(_check_before_storing, loaded.references)
         monitor = Monitor(execution, page, checkpoints, loaded.fence, check, self._watchdog.look)
         self._watchdog.monitors.add(monitor)
         monitor.start(began_at)
-        return monitor, self._room, dict(enumerate(inputs, place))
+        return monitor, self._room, dict(enumerate(inputs, offset))
 
-    def _input(self, inputs: dict[int, bytes], place: int) -> Any:
-        packed = inputs[place]
+    def _input(self, inputs: dict[int, bytes], offset: int) -> Any:
+        packed = inputs[offset]
         data = inlined_value(packed)
         if data is None:
             data = self._wait(partial(self._records.get_large, packed))

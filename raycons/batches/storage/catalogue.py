@@ -1,7 +1,7 @@
 """The batches of a cluster, by their names.
 
 raycons/batches/names/NAME    the identity of the batch with this name
-raycons/batches/made/ID       its description, written with the name; see `publishing`
+raycons/batches/made/ID       its spec, written with the name; see `publishing`
 raycons/batches/drafts/ID     a program stores the first inputs; ends with the program
 
 `records` has the data of each.
@@ -38,7 +38,7 @@ class BatchCatalog:
         self._kv: AsyncKv[bytes] = AsyncKv(client, "bytes")
 
     async def find(self, name: str) -> tuple[str, BatchSpec] | None:
-        """The identity and the description of the batch with this name."""
+        """The identity and the spec of the batch with this name."""
         id = await self._kv.get(_name_key(name))
         found = None if id is None else await self._kv.get(MADE + id)
         if id is None or found is None:
@@ -51,11 +51,11 @@ class BatchCatalog:
         await self._kv.put(DRAFTS + id.encode(), b"", lease=lease)
         return BatchRecords(self._client, id, is_draft=True)
 
-    async def commit_draft(self, draft: BatchRecords, description: BatchSpec) -> bool:
+    async def commit_draft(self, draft: BatchRecords, spec: BatchSpec) -> bool:
         """Make a batch of what was stored; returns False if another one has the name."""
-        kv, id, name = self._kv, draft.id.encode(), _name_key(description.name)
+        kv, id, name = self._kv, draft.id.encode(), _name_key(spec.name)
         txn = kv.txn().when(kv.key(name).version == 0, kv.key(DRAFTS + id).version > 0)
-        txn.then(kv.op.put(name, id), kv.op.put(MADE + id, msgspec.msgpack.encode(description)))
+        txn.then(kv.op.put(name, id), kv.op.put(MADE + id, msgspec.msgpack.encode(spec)))
         done = await txn.then(kv.op.delete(DRAFTS + id)).otherwise(kv.op.get(DRAFTS + id)).commit()
         if not done.succeeded and done.results[0] is None:
             raise BatchDeleted(
@@ -66,19 +66,19 @@ class BatchCatalog:
         return done.succeeded
 
     async def all(self) -> dict[str, BatchSpec]:
-        """The descriptions of all batches, by identity."""
+        """The specs of all batches, by identity."""
         found = await self._kv.range(prefix=MADE)
         return {entry.key.removeprefix(MADE).decode(): _decode_spec(entry.value) for entry in found}
 
-    async def replace(self, id: str, revision: int, description: BatchSpec) -> bool:
-        """Store a description; returns False if `revision` has not stored the present one."""
+    async def replace(self, id: str, revision: int, spec: BatchSpec) -> bool:
+        """Store a spec; returns False if `revision` has not stored the present one."""
         kv, key = self._kv, MADE + id.encode()
         txn = kv.txn().when(kv.key(key).mod_revision == revision)
-        txn.then(kv.op.put(key, msgspec.msgpack.encode(description)))
+        txn.then(kv.op.put(key, msgspec.msgpack.encode(spec)))
         return (await txn.commit()).succeeded
 
     async def update(self, id: str, change: Callable[[BatchSpec], BatchSpec]) -> BatchSpec:
-        """Replace the description of a batch by `change(description)`; raises BatchDeleted."""
+        """Replace the spec of a batch by `change(spec)`; raises BatchDeleted."""
         while True:
             revision, before = await BatchRecords(self._client, id).read_spec()
             changed = change(before)

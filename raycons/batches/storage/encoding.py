@@ -1,4 +1,4 @@
-"""The stored form of a batch's inputs and answers."""
+"""The stored form of a batch's inputs and results."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ def decode_inputs(entry: Entry[bytes]) -> list[bytes]:
 
 
 def encode_record(record: ResultRecord) -> bytes:
-    """The stored form of a record's answers."""
-    return encode_list([(answer.data, answer.failed) for answer in record.answers])
+    """The stored form of a record's results."""
+    return encode_list([(result.data, result.failed) for result in record.results])
 
 
 def decode_record(entry: Entry[bytes]) -> ResultRecord:
@@ -45,5 +45,5 @@ def decode_record(entry: Entry[bytes]) -> ResultRecord:
 
 def decode_results(data: bytes) -> list[UnitResult]:
     """The inverse of `encode_record`."""
-    answers = msgspec.msgpack.decode(_decompressed(data), type=list[tuple[bytes, bool]])
-    return [UnitResult(*each) for each in answers]
+    results = msgspec.msgpack.decode(_decompressed(data), type=list[tuple[bytes, bool]])
+    return [UnitResult(*each) for each in results]

@@ -2,7 +2,7 @@
 
 raycons/batches/data/ID/plans/PAGE    the history of the page's units, and its runs under way
 
-A conductor stores them before a run begins, because a unit can take the conductor with it. They
+A scheduler stores them before a run begins, because a unit can take the scheduler with it. They
 count for one version of the batch: other code, other options and `retry` begin anew.
 """
 
@@ -15,7 +15,7 @@ from hashlib import blake2b
 import msgspec
 
 from raycons.batches.core.bitmaps import from_bytes, to_bytes
-from raycons.batches.core.blame import History
+from raycons.batches.core.blame import AttemptHistory
 from raycons.batches.core.planner import PagePlan, Run, RunPlanner
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
@@ -43,25 +43,25 @@ class StoredPlans:
         """The number after which the runs of a new planner follow, those of any earlier one."""
         return await retry_until_served(self._records.begin_planning) * RUNS_PER_PLANNER
 
-    async def load(self, description: BatchSpec) -> dict[int, PagePlan]:
+    async def load(self, spec: BatchSpec) -> dict[int, PagePlan]:
         """The plans under this version of the batch, by page."""
         found = {}
         for page, data in (await retry_until_served(self._records.plans)).items():
             stored = msgspec.msgpack.decode(data, type=_StoredDeaths)
-            if stored.version == _version(description):
+            if stored.version == _version(spec):
                 runs = [
                     Run(from_bytes(number), page, from_bytes(units), {}, careful, given_up)
                     for number, units, careful, given_up in stored.runs
                 ]
-                found[page] = PagePlan(History.decode(stored.history), runs)
+                found[page] = PagePlan(AttemptHistory.decode(stored.history), runs)
         return found
 
-    async def store(self, planner: RunPlanner, description: BatchSpec) -> None:
+    async def store(self, planner: RunPlanner, spec: BatchSpec) -> None:
         """Store the pages that the planner has changed; calls at the same time share a write."""
         async with self._storing:
             while planner.changed or self.ended:
                 pages, ended = sorted(planner.changed)[:PAGES_AT_ONCE], [*self.ended]
-                plans = {page: _encode(planner.plan_of(page), description) for page in pages}
+                plans = {page: _encode(planner.plan_of(page), spec) for page in pages}
                 planner.changed.difference_update(pages)
                 try:
                     await retry_until_served(partial(self._records.put_plans, plans, ended))
@@ -71,16 +71,16 @@ class StoredPlans:
                 self.ended.difference_update(ended)
 
 
-def _encode(plan: PagePlan, description: BatchSpec) -> bytes | None:
-    if plan == (History(), []):
+def _encode(plan: PagePlan, spec: BatchSpec) -> bytes | None:
+    if plan == (AttemptHistory(), []):
         return None
     runs = [
         (to_bytes(run.number), to_bytes(run.units), run.careful, run.given_up) for run in plan.runs
     ]
-    return msgspec.msgpack.encode(_StoredDeaths(_version(description), plan.history.encode(), runs))
+    return msgspec.msgpack.encode(_StoredDeaths(_version(spec), plan.history.encode(), runs))
 
 
-def _version(description: BatchSpec) -> bytes:
-    code = description.source, description.fingerprint
-    parts = *code, description.options, description.retried, description.redone
+def _version(spec: BatchSpec) -> bytes:
+    code = spec.source, spec.fingerprint
+    parts = *code, spec.options, spec.retried, spec.redone
     return blake2b(msgspec.msgpack.encode(parts), digest_size=8).digest()

@@ -1,11 +1,11 @@
 """The data of a batch, in the cluster's key-value store.
 
-raycons/batches/made/ID              the description; see `catalogue`
+raycons/batches/made/ID              the spec; see `catalogue`
 raycons/batches/data/ID/in/UNIT      the inputs from this unit on
 raycons/batches/data/ID/marks/UNIT   their digests; see `keys`
 raycons/batches/data/ID/keyed        it got keys later; whether all digests have them; see `keying`
-raycons/batches/data/ID/pages/PAGE   the units of a page with an answer; see `coverage`
-raycons/batches/data/ID/out/UNIT     the answers from this unit on
+raycons/batches/data/ID/pages/PAGE   the units of a page with a result; see `bitmap`
+raycons/batches/data/ID/out/UNIT     the results from this unit on
 raycons/batches/data/ID/code         the versions of the function; see `provenance`
 raycons/batches/data/ID/pace         the speed, and why it is 0 if there is a reason
 raycons/batches/data/ID/pause        the error for which it was paused last; see `pauses`
@@ -17,7 +17,7 @@ raycons/batches/data/ID/long/TOKEN/N a part of a value that exceeds the limit
 raycons/batches/readers/ID/LEASE     a program reads more inputs; see `leased_keys`
 raycons/batches/waiters/ID/LEASE     a program waits for it, and it is not detached
 
-Each write of data requires the draft or the description in the same transaction. So nothing arrives
+Each write of data requires the draft or the spec in the same transaction. So nothing arrives
 late for a batch that was deleted, and another one of the same name has another identity.
 """
 
@@ -59,21 +59,23 @@ READERS = ROOT + b"readers/"
 WAITERS = ROOT + b"waiters/"
 
 RECORDS_PER_BATCH = 8  # that a reader fetches, each with some hundred KB
-SEPARATE_BYTES = 1000  # a longer selection or function is stored outside the description
+SEPARATE_BYTES = 1000  # a longer selection or function is stored outside the spec
 DIGESTS_PER_READ = 50  # with up to 32 KB each
-CHECK_S = 5.0  # the time without an answer after which a reader checks that the batch exists
+CHECK_S = 5.0  # the time without a result after which a reader checks that the batch exists
 
 
 class Throughput(msgspec.Struct, frozen=True):
     """How fast a batch runs."""
 
     units_per_s: float = 0.0
-    trouble: str = ""  # why no unit can run
+    blocked_reason: str = msgspec.field(default="", name="trouble")  # why no unit can run
     durations: Durations = msgspec.field(default_factory=Durations)
     straggler: tuple[int, float] | None = None  # the oldest one's unit, and its age in seconds
 
 
-FULL_DISKS = Throughput(trouble="the disks of the cluster are full: enlarge them, or delete data")
+FULL_DISKS = Throughput(
+    blocked_reason="the disks of the cluster are full: enlarge them, or delete data"
+)
 
 
 class KeysAdded(Exception):
@@ -81,10 +83,10 @@ class KeysAdded(Exception):
 
 
 class PageState(NamedTuple):
-    """The coverage of a page, and the revision of the store that wrote it; 0: none has."""
+    """The done bitmap of a page, and the revision of the store that wrote it; 0: none has."""
 
     revision: int
-    coverage: DoneBitmap
+    bitmap: DoneBitmap
 
 
 class BatchRecords:
@@ -96,7 +98,7 @@ class BatchRecords:
         self._data = DATA + id.encode() + b"/"
         self._owner = (DRAFTS if is_draft else MADE) + id.encode()
         self._part_bytes = client.settings.max_value_bytes
-        # Inputs and answers are stored together as soon as they have so many bytes. A longer one is
+        # Inputs and results are stored together as soon as they have so many bytes. A longer one is
         # stored in parts, so that the record stays within the limit.
         self.record_bytes = min(RECORD_BYTES, self._part_bytes // 4)
 
@@ -129,7 +131,7 @@ class BatchRecords:
         return self.inline(value) or await self.put_large(value)
 
     async def pack_separately(self, value: bytes) -> bytes:
-        """What stands for a value in the description, which has to stay short."""
+        """What stands for a value in the spec, which has to stay short."""
         return inline_value(value) if len(value) <= SEPARATE_BYTES else await self.put_large(value)
 
     async def delete_large(self, packed: bytes) -> None:
@@ -152,8 +154,8 @@ class BatchRecords:
 
     async def function(self) -> tuple[str, bytes]:
         """The present `BatchSpec.program`, and its function."""
-        description, function = await self._spec_and_value(lambda each: each.function)
-        return description.program, function
+        spec, function = await self._spec_and_value(lambda each: each.function)
+        return spec.program, function
 
     async def add_inputs(
         self, first: int, inputs: Sequence[bytes], digests: bytes, *, is_keyed: bool = False
@@ -183,11 +185,11 @@ class BatchRecords:
             raise KeysAdded
         return False
 
-    async def begin_keys(self, description: BatchSpec, described_at: int) -> bool:
-        """Store a description with keys, if `described_at` has stored the present one."""
+    async def begin_keys(self, spec: BatchSpec, described_at: int) -> bool:
+        """Store a spec with keys, if `described_at` has stored the present one."""
         kv = self._kv
         txn = kv.txn().when(kv.key(self._owner).mod_revision == described_at)
-        txn.then(kv.op.put(self._owner, msgspec.msgpack.encode(description)))
+        txn.then(kv.op.put(self._owner, msgspec.msgpack.encode(spec)))
         return (await txn.then(kv.op.put(self._data + b"keyed", b"some")).commit()).succeeded
 
     async def lacks_keys(self) -> bool:
@@ -253,43 +255,43 @@ class BatchRecords:
             raise self._deleted_error()
         return found[: end - first]
 
-    # --- the description --------------------------------------------------------------------------
+    # --- the spec ---------------------------------------------------------------------------------
 
     async def read_spec(self) -> tuple[int, BatchSpec]:
-        """The description, and the revision that has stored it. Raises BatchDeleted."""
+        """The spec, and the revision that has stored it. Raises BatchDeleted."""
         entry = await self._kv.get_entry(self._owner)
         if entry is None:
             raise self._deleted_error()
         return entry.mod_revision, msgspec.msgpack.decode(entry.value or b"", type=BatchSpec)
 
     async def read_full_spec(self) -> BatchSpec:
-        """The description with its selection inside, where no later start can delete that."""
-        description, selection = await self._spec_and_value(lambda each: each.selection or b"=")
-        if not description.is_keyed:
-            return description
-        return msgspec.structs.replace(description, selection=inline_value(selection))
+        """The spec with its selection inside, where no later start can delete that."""
+        spec, selection = await self._spec_and_value(lambda each: each.selection or b"=")
+        if not spec.is_keyed:
+            return spec
+        return msgspec.structs.replace(spec, selection=inline_value(selection))
 
     async def _spec_and_value(self, part: Callable[[BatchSpec], bytes]) -> tuple[BatchSpec, bytes]:
-        """The description, and the value that a part of it stands for. Raises BatchDeleted."""
+        """The spec, and the value that a part of it stands for. Raises BatchDeleted."""
         while True:
-            _, description = await self.read_spec()
+            _, spec = await self.read_spec()
             with suppress(BatchDeleted):  # another program has just replaced it
-                return description, await self.unpack(part(description))
+                return spec, await self.unpack(part(spec))
 
-    async def selection(self, description: BatchSpec) -> UnitSelection:
+    async def selection(self, spec: BatchSpec) -> UnitSelection:
         """The units of the inputs; raises BatchDeleted, and Replaced if it has others now."""
-        if not description.is_keyed:
-            return UnitSelection([(0, description.total)])
+        if not spec.is_keyed:
+            return UnitSelection([(0, spec.total)])
         try:
-            return UnitSelection.decode(await self.unpack(description.selection))
+            return UnitSelection.decode(await self.unpack(spec.selection))
         except BatchDeleted:
             _, present = await self.read_spec()
             raise inputs_replaced_error(present) from None
 
-    async def scheduled(self, description: BatchSpec) -> UnitSelection:
+    async def scheduled(self, spec: BatchSpec) -> UnitSelection:
         """The units that run: as `selection`, with those `ahead` of it."""
-        first, end = description.ahead
-        selection = await self.selection(description)
+        first, end = spec.ahead
+        selection = await self.selection(spec)
         return selection.joined(UnitSelection([(first, end - first)])) if end else selection
 
     async def wait_for_spec(self, revision: int) -> bool:
@@ -327,9 +329,9 @@ class BatchRecords:
         await self._write([self._kv.op.put(self._data + b"code", code)])
 
     async def put_code(
-        self, code: bytes | None, revision: int, description: BatchSpec | None, described_at: int
+        self, code: bytes | None, revision: int, spec: BatchSpec | None, described_at: int
     ) -> bool:
-        """Replace that record, the description, or both; None leaves one as it is.
+        """Replace that record, the spec, or both; None leaves one as it is.
 
         Returns False unless the present ones were stored by `revision` and `described_at`.
         """
@@ -339,23 +341,23 @@ class BatchRecords:
         )
         if code is not None:
             txn.then(kv.op.put(self._data + b"code", code))
-        if description is not None:
-            txn.then(kv.op.put(self._owner, msgspec.msgpack.encode(description)))
+        if spec is not None:
+            txn.then(kv.op.put(self._owner, msgspec.msgpack.encode(spec)))
         return (await txn.commit()).succeeded
 
     # --- answers ----------------------------------------------------------------------------------
 
     async def page(self, page: int) -> PageState:
-        """Which units of a page have an answer."""
+        """Which units of a page have a result."""
         return _state(await self._kv.get_entry(self._page_key(page)))
 
     async def pages(self) -> dict[int, DoneBitmap]:
-        """The coverage of all pages with an answer."""
+        """The done bitmap of all pages with a result."""
         found = await self._kv.range(prefix=self._data + b"pages/")
-        return {unit_of_key(entry.key): _state(entry).coverage for entry in found}
+        return {unit_of_key(entry.key): _state(entry).bitmap for entry in found}
 
     async def missing(self, selection: UnitSelection) -> dict[int, int]:
-        """The sets of the selected units without an answer, by page."""
+        """The sets of the selected units without a result, by page."""
         return selection.without(
             {page: each.recorded for page, each in (await self.pages()).items()}
         )
@@ -368,14 +370,14 @@ class BatchRecords:
         conditions: Iterable[Condition] = (),
         steps: Iterable[Step] = (),
     ) -> tuple[bool, PageState]:
-        """Store answers, and take the steps, if the page is still in the state `before`.
+        """Store results, and take the steps, if the page is still in the state `before`.
 
         Returns whether it was and the conditions held, and the state now. Raises BatchDeleted.
         """
         kv, key = self._kv, self._page_key(page)
         txn = kv.txn().when(kv.key(self._owner).version > 0, *conditions)
         txn.when(kv.key(key).mod_revision == before.revision)
-        txn.then(kv.op.put(key, change.coverage.encode()), *steps)
+        txn.then(kv.op.put(key, change.bitmap.encode()), *steps)
         txn.then(
             *(
                 kv.op.put(self._unit_key("out", each.first), encode_record(each))
@@ -384,7 +386,7 @@ class BatchRecords:
         )
         done = await txn.otherwise(kv.op.get(self._owner), kv.op.get(key)).commit()
         if done.succeeded:
-            return True, PageState(done.revision, change.coverage)
+            return True, PageState(done.revision, change.bitmap)
         owner, entry = done.results
         if owner is None:
             raise self._deleted_error()
@@ -398,11 +400,11 @@ class BatchRecords:
             if unit_of_key(entry.key) != first:
                 break  # the next one is not there yet
             records.append(decode_record(entry))
-            first += len(records[-1].answers)
+            first += len(records[-1].results)
         return records
 
     async def record_with(self, unit: int) -> ResultRecord | None:
-        """The record that has the answer of a unit."""
+        """The record that has the result of a unit."""
         found = await self._kv.range(
             start=self._unit_key("out", unit // PAGE * PAGE),
             end=self._unit_key("out", unit + 1),
@@ -411,7 +413,7 @@ class BatchRecords:
             counted=False,
         )
         record = decode_record(found[0]) if found else ResultRecord(0, [])
-        return record if unit < record.first + len(record.answers) else None
+        return record if unit < record.first + len(record.results) else None
 
     async def results_of(self, page: int) -> AsyncIterator[tuple[int, ResultRecord]]:
         """All records of a page, with the revisions that stored them."""
@@ -421,7 +423,7 @@ class BatchRecords:
             for entry in found:
                 record = decode_record(entry)
                 yield entry.mod_revision, record
-                first = record.first + len(record.answers)
+                first = record.first + len(record.results)
             if len(found) < RECORDS_PER_BATCH:
                 return
 
@@ -439,7 +441,7 @@ class BatchRecords:
         revision: int,
         *conditions: Condition,
     ) -> tuple[bool, PageState]:
-        """Store answers instead of the record that begins with the unit `first`.
+        """Store results instead of the record that begins with the unit `first`.
 
         As `store`; the record must be the one that `revision` has stored.
         """
@@ -451,22 +453,26 @@ class BatchRecords:
         return await self.store(page, before, change, [is_same, *conditions], steps)
 
     async def clear(self, page: int, before: PageState, condition: Condition) -> bool:
-        """Delete all answers of a page; as `store`."""
+        """Delete all results of a page; as `store`."""
         start, end = self._unit_key("out", page * PAGE), self._unit_key("out", (page + 1) * PAGE)
         steps = [self._kv.op.delete_range(start=start, end=end)]
         return (await self.store(page, before, StoreResults(DoneBitmap(), []), [condition], steps))[
             0
         ]
 
-    async def put_throughput(self, pace: Throughput) -> None:
-        """Store the present pace. Full disks accept only deletions, so none stands for them."""
+    async def put_throughput(self, throughput: Throughput) -> None:
+        """Store the present throughput. Full disks accept only deletions, so none stands for
+        them.
+        """
         try:
-            await self._write([self._kv.op.put(self._data + b"pace", msgspec.msgpack.encode(pace))])
+            await self._write(
+                [self._kv.op.put(self._data + b"pace", msgspec.msgpack.encode(throughput))]
+            )
         except NoRoom:
             await self._kv.delete(self._data + b"pace")
 
     async def throughput(self) -> Throughput:
-        """The last stored pace."""
+        """The last stored throughput."""
         found = await self._kv.get(self._data + b"pace")
         return FULL_DISKS if found is None else msgspec.msgpack.decode(found, type=Throughput)
 
@@ -488,13 +494,13 @@ class BatchRecords:
         return (await self._kv.range(prefix=self._owner, limit=1, counted=False)).revision
 
     async def wait_for_result(self, unit: int) -> bool:
-        """Wait until a unit has an answer, or its page has others.
+        """Wait until a unit has a result, or its page has others.
 
         Returns False if some seconds have passed without any.
         """
         key = self._page_key(unit // PAGE)
         found = await self._kv.range(prefix=key, counted=False)
-        if found and _state(found[0]).coverage.recorded >> unit % PAGE & 1:
+        if found and _state(found[0]).bitmap.recorded >> unit % PAGE & 1:
             return True
         with suppress(Compacted):
             async for _ in self._kv.watch(key=key, after=found.revision, timeout=CHECK_S):

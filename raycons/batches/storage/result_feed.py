@@ -1,4 +1,4 @@
-"""Reads the answers of a batch in the order in which workers store them."""
+"""Reads the results of a batch in the order in which workers store them."""
 
 from __future__ import annotations
 

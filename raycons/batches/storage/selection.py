@@ -1,8 +1,8 @@
 """The units that a list of inputs selects, in its order.
 
-A batch with keys keeps every unit that it has had: its input never changes, so its answer is always
+A batch with keys keeps every unit that it has had: its input never changes, so its result is always
 the right one. The present list selects the units of its inputs. So a shorter list, another order or
-a changed input moves no answer, and an input that comes back has its answer at once.
+a changed input moves no result, and an input that comes back has its result at once.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a batch is apart from its data, and the errors for those whose answers will not come."""
+"""What a batch is apart from its data, and the errors for those whose results will not come."""
 
 from __future__ import annotations
 
@@ -44,13 +44,13 @@ class BatchSpec(msgspec.Struct, frozen=True):
     is_detached: bool = True  # whether it runs while no program waits for it
 
     def has_other_code(self, before: BatchSpec) -> bool:
-        """Whether the function has changed since that description."""
+        """Whether the function has changed since that spec."""
         if self.fingerprint and before.fingerprint and self.fingerprint != before.fingerprint:
             return True
         return self.source != before.source
 
     def has_other_workers(self, before: BatchSpec) -> bool:
-        """Whether workers have to run with other options than under that description."""
+        """Whether workers have to run with other options than under that spec."""
         names = "options", "batch_size", "concurrency", "at_most_s"
         return any(getattr(self, name) != getattr(before, name) for name in names)
 
@@ -89,12 +89,12 @@ def refusal(name: str, reason: str) -> BadArgument:
 
 
 class InputsReplaced(BadArgument):
-    """The batch has other inputs now, without some that have no answer."""
+    """The batch has other inputs now, without some that have no result."""
 
 
-def inputs_replaced_error(description: BatchSpec) -> InputsReplaced:
+def inputs_replaced_error(spec: BatchSpec) -> InputsReplaced:
     """The error for those who wait for an input that the batch has no longer."""
     return InputsReplaced(
-        f"batch {description.name!r} was started again without some of these inputs: "
-        f"cluster.batch({description.name!r}) has the present ones"
+        f"batch {spec.name!r} was started again without some of these inputs: "
+        f"cluster.batch({spec.name!r}) has the present ones"
     )

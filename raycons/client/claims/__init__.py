@@ -1,7 +1,7 @@
 """The leases of a client, and its claims on names, of which features make locks and more.
 
-leases        keeps leases alive, without clock and I/O
-presence      the lease under which the client holds its claims
-wanted        what a claim asks for
-coordinator   connects these to the client
+leases         keeps leases alive, without clock and I/O
+claim_session  the lease under which the client holds its claims
+claim_request  what a claim asks for
+lease_manager  connects these to the client
 """

@@ -1,4 +1,4 @@
-"""Waits, for asyncio, until `presence` has made, resumed or released a claim."""
+"""Waits, for asyncio, until `claim_session` has made, resumed or released a claim."""
 
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
 
@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from raycons import errors
-from raycons.client.claims.presence import ClaimHandle, ClaimSession, ignore
+from raycons.client.claims.claim_session import ClaimHandle, ClaimSession, ignore
 from raycons.client.requests import outcome
 
 OnLost = Callable[[str], object]  # called with the reason
@@ -21,7 +21,7 @@ REPLY_TIMEOUT_S = (
 
 
 async def acquire(
-    presence: ClaimSession, holder: ClaimHandle, name: str, timeout: float | None
+    claim_session: ClaimSession, holder: ClaimHandle, name: str, timeout: float | None
 ) -> bool:
     """Make a claim on `name`; returns whether it was granted within `timeout` seconds.
 
@@ -30,12 +30,12 @@ async def acquire(
     """
     granted: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
     holder.granted = partial(_resolve, granted)
-    presence.claim(holder)
+    claim_session.claim(holder)
     try:
         async with asyncio.timeout(timeout if holder.waits else timeout or REPLY_TIMEOUT_S):
             result = await granted
     except TimeoutError:
-        presence.release(holder, ignore)
+        claim_session.release(holder, ignore)
         if holder.waits or timeout:
             return False
         raise errors.Unavailable.timed_out(
@@ -43,28 +43,28 @@ async def acquire(
             " it was not acquired: a majority of the members may be down"
         ) from None
     except asyncio.CancelledError:
-        presence.release(holder, ignore)
+        claim_session.release(holder, ignore)
         raise
     if not isinstance(result, int):
         raise outcome.to_exception(result)
     return result > 0
 
 
-async def resume(presence: ClaimSession, lost: ClaimHandle) -> bool:
+async def resume(claim_session: ClaimSession, lost: ClaimHandle) -> bool:
     """Claim again what was lost with its lease; False if another program has had it since."""
     resumed: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-    presence.resume(lost, partial(_resolve, resumed))
+    claim_session.resume(lost, partial(_resolve, resumed))
     try:
         async with asyncio.timeout(REPLY_TIMEOUT_S):
             return await resumed
     except (TimeoutError, asyncio.CancelledError) as error:
-        presence.release(lost, ignore)
+        claim_session.release(lost, ignore)
         if isinstance(error, asyncio.CancelledError):
             raise
         return False
 
 
-async def release(presence: ClaimSession, holder: ClaimHandle) -> bool | errors.OutcomeUnknown:
+async def release(claim_session: ClaimSession, holder: ClaimHandle) -> bool | errors.OutcomeUnknown:
     """Release a claim; returns False if another program has had the same before.
 
     If the lease ended before the release arrived, the claim is resumed, and released again. If
@@ -73,9 +73,9 @@ async def release(presence: ClaimSession, holder: ClaimHandle) -> bool | errors.
     while True:
         released: asyncio.Future[bool | errors.OutcomeUnknown]
         released = asyncio.get_running_loop().create_future()
-        presence.release(holder, partial(_resolve, released))
+        claim_session.release(holder, partial(_resolve, released))
         held = await released
-        if held or not await resume(presence, holder):
+        if held or not await resume(claim_session, holder):
             return held
 
 

@@ -1,17 +1,17 @@
 """The client without clock, tasks and I/O: it finds the leader, batches, and retries.
 
-core             the events that it takes, and its outputs
-pending          the operations that have not ended
-calls            the requests that contain them
-outbox           forms calls, and sends their attempts
-attempts         which call went to which member
-routing          selects the member, and backs off
-follower_reads   reads that any member may answer
-replies          handles the members' messages
-outcome          selects the error of a failed operation
-recipients       passes an outcome to its caller
-session          the numbers that deduplicate commands
-registration     opens and renews the session
-searching        when to look for the members' addresses
-deadlines        many deadlines with one timer
+core                the events that it takes, and its outputs
+pending             the operations that have not ended
+calls               the requests that contain them
+outbox              forms calls, and sends their attempts
+attempts            which call went to which member
+routing             selects the member, and backs off
+follower_reads      reads that any member may answer
+replies             handles the members' messages
+outcome             selects the error of a failed operation
+receivers           passes an outcome to its caller
+session             the numbers that deduplicate commands
+session_keeper      opens and renews the session
+discovery_schedule  when to look for the members' addresses
+deadlines           many deadlines with one timer
 """

@@ -14,7 +14,6 @@ import msgspec
 
 from raycons.client.requests.session import Session
 from raycons.client.settings import ClientSettings
-from raycons.machines.kv.additions import PushDeduplicated, TakeAnother
 from raycons.machines.kv.commands import Append, CompareAndSwap, Delete, Put, Range, Txn
 from raycons.machines.kv.coordination import (
     Claim,
@@ -40,6 +39,7 @@ from raycons.machines.kv.etcd.messages import (
     EtcdRange,
     EtcdTxn,
 )
+from raycons.machines.kv.format3 import PushDeduplicated, TakeAnother
 from raycons.machines.kv.queues.messages import (
     Enqueue,
     FinishItems,
@@ -88,7 +88,7 @@ class PendingOperation(msgspec.Struct, eq=False):
 
     operation: Any  # None: it ended
     size_bytes: int
-    cohort: DeadlineGroup
+    deadline_group: DeadlineGroup
     queue: OperationQueue | None  # where it waits for a call; None: it gets its own call at once
     done: Done  # None: it ended
     call: Call | None = None  # None: in the queue, or it ended
@@ -198,7 +198,7 @@ def operation_bytes(operation: Any) -> int:
         case GrantLease(_, owner) | EtcdLeaseGrant(_, _, owner):
             return len(owner) + 2 * _OVERHEAD_BYTES
         case BorrowPermits(name, rules):
-            return len(name) + (8 + 2 * len(rules) + 2 * len(operation.places)) * _OVERHEAD_BYTES
+            return len(name) + (8 + 2 * len(rules) + 2 * len(operation.groups)) * _OVERHEAD_BYTES
         case CorrectUsage(name, rules):
             return len(name) + (4 + 2 * len(rules)) * _OVERHEAD_BYTES
         case RenewLeases(leases):
@@ -349,7 +349,7 @@ class ReadBatch(Call):
         """`level`: ReadLevel, or BOUNDED."""
         super().__init__(operations, settings)
         self._machine = settings.machine
-        self.doubts = 0  # writes with an unknown outcome that had ended before (`nearby.Seen`)
+        self.doubts = 0  # writes with an unknown outcome that had ended before (`read_router.Seen`)
         self.level = level
         self.member = None if level == ReadLevel.LINEARIZABLE else 0
         if self.member == 0 and all(pending.operation.end is None for pending in operations):

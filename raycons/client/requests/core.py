@@ -61,13 +61,13 @@ from raycons.client.requests.calls import (
     ReadBatch,
     StatusCall,
 )
+from raycons.client.requests.discovery_schedule import DiscoverySchedule
 from raycons.client.requests.follower_reads import ReadRouter, SessionReadBatch, StalenessBound
 from raycons.client.requests.outbox import DiscoverMembers, KeepConnected, Outbox, Output, Transmit
 from raycons.client.requests.pending import Callback, PendingOperations
-from raycons.client.requests.registration import SessionKeeper
 from raycons.client.requests.replies import ReplyHandler, StaleResult
 from raycons.client.requests.routing import Router
-from raycons.client.requests.searching import DiscoverySchedule
+from raycons.client.requests.session_keeper import SessionKeeper
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv import commands
 from raycons.machines.kv.formats import AnyOperation, Question
@@ -105,26 +105,28 @@ class ClientCore:
         """`home`: this host, as in the members' addresses; its member answers session reads."""
         self.routing = routing = Router(random, settings)
         self._registration = registration = SessionKeeper(random, settings)
-        self._nearby = nearby = ReadRouter(routing, random, settings, home)
-        self._gathering = gathering = PendingOperations(settings, tell)
+        self._read_router = read_router = ReadRouter(routing, random, settings, home)
+        self._pending_ops = pending_ops = PendingOperations(settings, tell)
         self._attempts = attempts = InFlightAttempts(settings)
-        self._outbox = outbox = Outbox(gathering, attempts, routing, registration, nearby, settings)
+        self._outbox = outbox = Outbox(
+            pending_ops, attempts, routing, registration, read_router, settings
+        )
         self._replies = ReplyHandler(
-            gathering, attempts, outbox, routing, registration, nearby, settings
+            pending_ops, attempts, outbox, routing, registration, read_router, settings
         )
         self._searching = DiscoverySchedule(random, settings, now)
-        self.seen = nearby.seen
+        self.seen = read_router.seen
         self._settings = settings
         self._now = now
         self._tell = tell
-        self._admit = gathering.admit  # until the client is closed
+        self._admit = pending_ops.admit  # until the client is closed
         self.absence = ""  # why the last search found no member, if it failed
         self._holds = b""  # what the members should know that this client holds
 
     @property
     def in_flight(self) -> int:
         """The number of operations that have not ended."""
-        return self._gathering.operations
+        return self._pending_ops.operations
 
     # --- operations -------------------------------------------------------------------------------
 
@@ -135,17 +137,17 @@ class ClientCore:
             Overloaded: the client is at its limit; nothing was sent.
             Closed: the client was closed.
         """
-        return self._admit(operation, deadline, done, self._gathering.queue_of[type(operation)])
+        return self._admit(operation, deadline, done, self._pending_ops.queue_of[type(operation)])
 
     def read(
         self, query: commands.Range, level: ReadLevel | StalenessBound, deadline: float, done: Done
     ) -> PendingOperation:
         """Read, with as many attempts as necessary; raises the same as `submit`."""
-        return self._admit(query, deadline, done, self._gathering.queries[level])
+        return self._admit(query, deadline, done, self._pending_ops.queries[level])
 
     def ask(self, question: Question, deadline: float, done: Done) -> PendingOperation:
         """Ask a question that a member answers when there is news; raises the same as `submit`."""
-        return self._admit(question, deadline, done, self._gathering.questions)
+        return self._admit(question, deadline, done, self._pending_ops.questions)
 
     def report_held_leases(self, data: bytes) -> None:
         """Report what this client holds to all members, now and when they connect."""
@@ -205,7 +207,7 @@ class ClientCore:
         if self.routing.connected:
             return  # these may have a leader soon
         self._searching.note_failure(now)
-        waiting = self._gathering.expired(math.inf)
+        waiting = self._pending_ops.expired(math.inf)
         for pending, error in [(pending, self._timeout_error(pending)) for pending in waiting]:
             if isinstance(error, errors.NotApplied):  # an earlier refusal does not matter any more
                 error = errors.Unreachable(f"{self.absence}; nothing was done")
@@ -249,14 +251,16 @@ class ClientCore:
         """Handle the deadlines that have passed."""
         self._now = now
         # Decide all errors first, because a cancellation can take the others out of their frame.
-        late = [(pending, self._timeout_error(pending)) for pending in self._gathering.expired(now)]
+        late = [
+            (pending, self._timeout_error(pending)) for pending in self._pending_ops.expired(now)
+        ]
         for pending, error in late:
             call = pending.call
             if call is not None and call.member is None:
                 for member in [*call.requests.values()]:
                     self.routing.note_failure(member, now)
             elif isinstance(call, ReadBatch) and call.latest in call.requests:
-                self._nearby.avoid(call.requests[call.latest], now)
+                self._read_router.avoid(call.requests[call.latest], now)
             self._give_up(pending, error)
         for call in self._attempts.timed_out(now):
             self._replies.handle_timeout(call, now)
@@ -270,13 +274,13 @@ class ClientCore:
     def next_deadline(self) -> float:
         """When to call `tick` if no event comes first; infinity: never."""
         due = min(
-            self._gathering.next_deadline(),
+            self._pending_ops.next_deadline(),
             self._attempts.next_deadline(),
             self._outbox.next_deadline(self._now),
             self._registration.renewal_due,
             self.routing.timeout_at(),
         )
-        if not self.routing.connected and self._gathering.operations:
+        if not self.routing.connected and self._pending_ops.operations:
             # While members are connected, an attempt times out before a search is due.
             due = min(due, self._searching.due(self.routing))
         return due
@@ -285,10 +289,10 @@ class ClientCore:
         """Send everything that can leave now; returns the effects to carry out, in order."""
         self._now = now
         self._outbox.send(now)
-        self._gathering.end_of_turn()
+        self._pending_ops.end_of_turn()
         routing, searching = self.routing, self._searching
         if not routing.connected or now >= routing.unserved_since + searching.patience_s:
-            if self._gathering.operations and now >= searching.due(routing):
+            if self._pending_ops.operations and now >= searching.due(routing):
                 searching.note_started(now)
                 self._outbox.start_discovery()
         return self._outbox.drain()
@@ -304,10 +308,10 @@ class ClientCore:
         """End every operation and the session; later calls raise Closed."""
         self._now = now
         self._admit = _reject
-        for pending in self._gathering.take_all() + self._outbox.take_all():
+        for pending in self._pending_ops.take_all() + self._outbox.take_all():
             error = outcome.closed_error(pending.call, _is_read_only(pending))
             self.seen.note_error(error)
-            self._gathering.finish(pending, error)
+            self._pending_ops.finish(pending, error)
         session = self._registration.end()
         if session is not None:
             self._outbox.send_close_session(CloseSessionCall(session, self._settings), now)
@@ -316,7 +320,7 @@ class ClientCore:
     def _remove(self, pending: PendingOperation) -> Done:
         """End an operation without a result; returns its `done`, or None if it has ended before."""
         call = pending.call
-        done = self._gathering.remove(pending)
+        done = self._pending_ops.remove(pending)
         if done is None:
             return None
         if call is not None:
@@ -334,7 +338,7 @@ class ClientCore:
             # The caller gets "not applied", so the client must not send this operation again. The
             # others join a frame with a new number.
             self._outbox.remove(call)
-            self._gathering.requeue_all(call)
+            self._pending_ops.requeue_all(call)
 
     def _give_up(self, pending: PendingOperation, error: Exception) -> None:
         done = self._remove(pending)

@@ -25,8 +25,8 @@ from raycons.client.requests.follower_reads import (
     StalenessBound,
 )
 from raycons.client.requests.pending import PendingOperations
-from raycons.client.requests.registration import SessionKeeper
 from raycons.client.requests.routing import NO_MEMBER, Router
+from raycons.client.requests.session_keeper import SessionKeeper
 from raycons.client.settings import ClientSettings
 from raycons.machines.contract import VERSION
 from raycons.member.protocol import ReadLevel
@@ -58,18 +58,18 @@ class Outbox:
 
     def __init__(
         self,
-        gathering: PendingOperations,
+        pending_ops: PendingOperations,
         attempts: InFlightAttempts,
         routing: Router,
         registration: SessionKeeper,
-        nearby: ReadRouter,
+        read_router: ReadRouter,
         settings: ClientSettings,
     ) -> None:
-        self._gathering = gathering
+        self._pending_ops = pending_ops
         self._attempts = attempts
         self._routing = routing
         self._registration = registration
-        self._nearby = nearby
+        self._read_router = read_router
         self._settings = settings
         self._for_leader: dict[Call, None] = {}
         self._for_others: dict[Call, None] = {}  # for any member, or for a particular one
@@ -121,10 +121,10 @@ class Outbox:
 
     def send(self, now: float) -> None:
         """Send everything that may leave now."""
-        gathering = self._gathering
-        if self._for_others or gathering.stale.members or gathering.bounded:
+        pending_ops = self._pending_ops
+        if self._for_others or pending_ops.stale.members or pending_ops.bounded:
             self._send_to_others(now)
-        needs_version = gathering.coordination.members or gathering.questions.members
+        needs_version = pending_ops.coordination.members or pending_ops.questions.members
         if needs_version and self._routing.version is None:
             self._routing.note_waiting(now)  # the connected members have not said what they accept
         if now >= self._routing.held_until and self._has_work():
@@ -136,16 +136,16 @@ class Outbox:
 
     def send_frame(self, queue: OperationQueue, now: float) -> None:
         """Send one frame of `queue`, unless its reads or writes have to wait."""
-        gathering = self._gathering
-        if queue is gathering.bounded.get(SESSION):
+        pending_ops = self._pending_ops
+        if queue is pending_ops.bounded.get(SESSION):
             self._send_to_others(now)
             return
         leader = self._routing.reachable_leader
         if leader == NO_MEMBER or now < self._routing.held_until:
             return
-        if queue is gathering.linearizable:
+        if queue is pending_ops.linearizable:
             self._form_queries(ReadLevel.LINEARIZABLE, 1)
-        elif queue is gathering.writes and self._registration.session is not None:
+        elif queue is pending_ops.writes and self._registration.session is not None:
             self._form_frames(queue, 1)
         self._transmit_waiting(leader, now)
 
@@ -173,22 +173,22 @@ class Outbox:
 
     def _has_work(self) -> bool:
         """Whether there is anything to send to a leader."""
-        gathering = self._gathering
-        if self._for_leader or gathering.linearizable.members:
+        pending_ops = self._pending_ops
+        if self._for_leader or pending_ops.linearizable.members:
             return True
-        if gathering.writes.members:
+        if pending_ops.writes.members:
             return not self._registration.is_opening
-        if gathering.coordination.members and not self._registration.is_opening:
+        if pending_ops.coordination.members and not self._registration.is_opening:
             return self._routing.version is not None
-        return bool(gathering.questions.members) and self._routing.version is not None
+        return bool(pending_ops.questions.members) and self._routing.version is not None
 
     def _send_to_leader(self, leader: PeerId, now: float) -> None:
-        gathering = self._gathering
-        if gathering.writes.members:
-            self._form_frames(gathering.writes)
-        if gathering.coordination.members or gathering.questions.members:
+        pending_ops = self._pending_ops
+        if pending_ops.writes.members:
+            self._form_frames(pending_ops.writes)
+        if pending_ops.coordination.members or pending_ops.questions.members:
             self._form_coordination()
-        if gathering.linearizable.members:
+        if pending_ops.linearizable.members:
             self._form_queries(ReadLevel.LINEARIZABLE)
         self._transmit_waiting(leader, now)
 
@@ -206,8 +206,8 @@ class Outbox:
         member = self._routing.next_to_probe(now)
         if member == NO_MEMBER:
             return
-        if self._first_fast_call() is None and self._gathering.writes:
-            self._form_frames(self._gathering.writes, 1)
+        if self._first_fast_call() is None and self._pending_ops.writes:
+            self._form_frames(self._pending_ops.writes, 1)
         if self._first_fast_call() is None:
             self._form_coordination()
         # Add reads to calls that only a leader accepts, because a follower may be able to answer
@@ -229,7 +229,7 @@ class Outbox:
 
     def _send_to_others(self, now: float) -> None:
         self._form_queries(ReadLevel.STALE)
-        for bound in [*self._gathering.bounded]:
+        for bound in [*self._pending_ops.bounded]:
             self._form_session_reads(bound)
         for call in [*self._for_others]:
             member = self._destination(call, now)
@@ -237,14 +237,14 @@ class Outbox:
                 del self._for_others[call]
                 self._transmit(call, member, now, call.wait_s)
                 if isinstance(call, ReadBatch):
-                    self._nearby.asked(call, member, now)
+                    self._read_router.asked(call, member, now)
 
     def _destination(self, call: Call, now: float) -> PeerId:
         """The member for a call that is not for the leader; NOBODY: it waits for a connection."""
         if type(call) is SessionReadBatch:
-            return self._nearby.destination(call, now)
+            return self._read_router.destination(call, now)
         if type(call) is ReadBatch:
-            return self._nearby.any_member(call.attempts, now)
+            return self._read_router.any_member(call.attempts, now)
         member = call.member or self._routing.any_connected(call.attempts)
         return member if member in self._routing.connected else NO_MEMBER
 
@@ -254,22 +254,22 @@ class Outbox:
         They have their own frames, because a member of the first release would refuse the whole
         frame.
         """
-        gathering = self._gathering
+        pending_ops = self._pending_ops
         version = self._routing.version
         if version is None:
             return
         if version < VERSION:
-            gathering.reject_newer_formats(version)
-        if gathering.coordination.members:
-            self._form_frames(gathering.coordination)
-        for pending in gathering.questions.take():
+            pending_ops.reject_newer_formats(version)
+        if pending_ops.coordination.members:
+            self._form_frames(pending_ops.coordination)
+        for pending in pending_ops.questions.take():
             self.wait(LongPoll(pending, self._settings))
 
     def _form_frames(self, queue: OperationQueue, at_most: int | None = None) -> None:
         """Form frames of the session from the queue, or register a session first."""
         session = self._registration.session
         if session is not None:
-            for operations in self._gathering.batches(queue, at_most):
+            for operations in self._pending_ops.batches(queue, at_most):
                 self.wait(CommandBatch(operations, session, self._settings))
             return
         opening = self._registration.begin()
@@ -277,27 +277,27 @@ class Outbox:
             self.wait(opening)
 
     def _form_queries(self, level: ReadLevel, at_most: int | None = None) -> None:
-        queue = self._gathering.queries[level]
-        for operations in self._gathering.batches(queue, at_most):
+        queue = self._pending_ops.queries[level]
+        for operations in self._pending_ops.batches(queue, at_most):
             queries = ReadBatch(operations, level, self._settings)
-            queries.doubts = self._nearby.seen.doubts
+            queries.doubts = self._read_router.seen.doubts
             self.wait(queries)
 
     def _form_session_reads(self, bound: StalenessBound) -> None:
         """Form calls from session reads, or linearizable reads where any member may not do."""
-        gathering = self._gathering
-        queue, seen = gathering.bounded[bound], self._nearby.seen
+        pending_ops = self._pending_ops
+        queue, seen = pending_ops.bounded[bound], self._read_router.seen
         if not queue.members:
             if bound != SESSION:
-                del gathering.bounded[bound]  # a program may compute each limit anew
+                del pending_ops.bounded[bound]  # a program may compute each limit anew
             return
         certain = not seen.needs_linearizable and self._routing.has_log
-        for operations in gathering.batches(queue):
+        for operations in pending_ops.batches(queue):
             # A member that is behind would refuse a revision that only others have.
             if certain and all(each.operation.revision <= seen.revision for each in operations):
                 self.wait(SessionReadBatch(operations, bound, seen.revision, self._settings))
             else:
-                gathering.make_linearizable(operations)
+                pending_ops.make_linearizable(operations)
 
     def _transmit(self, call: Call, member: PeerId, now: float, wait_s: float) -> None:
         if call.member is None and call.expects_fast_reply():

@@ -71,7 +71,7 @@ class PendingOperations:
         self._settings = settings
         self._tell = tell
         self._deadlines = DeadlineBuckets[DeadlineGroup](settings.deadline_grain_s)
-        self._cohort = _empty_group()  # of the operation that was admitted last
+        self._deadline_group = _empty_group()  # of the operation that was admitted last
 
     def admit(
         self, operation: Any, deadline: float, done: Done, queue: OperationQueue | None
@@ -92,12 +92,12 @@ class PendingOperations:
             raise self._overloaded_error(size_bytes)
         self.operations = operations
         self.size_bytes = total_bytes
-        cohort = self._cohort
-        if cohort.deadline != deadline:
-            cohort = self._new_deadline_group(deadline)
-        pending = PendingOperation(operation, size_bytes, cohort, queue, done)
-        cohort.live += 1
-        cohort.members.append(pending)
+        deadline_group = self._deadline_group
+        if deadline_group.deadline != deadline:
+            deadline_group = self._new_deadline_group(deadline)
+        pending = PendingOperation(operation, size_bytes, deadline_group, queue, done)
+        deadline_group.live += 1
+        deadline_group.members.append(pending)
         if queue is not None:
             queue.members.append(pending)
         return pending
@@ -120,24 +120,25 @@ class PendingOperations:
                 pending.done = pending.operation = pending.call = None
                 self.operations -= 1
                 self.size_bytes -= pending.size_bytes
-                cohort = pending.cohort
-                cohort.live -= 1
-                if not cohort.live:
-                    self._remove_deadline_group(cohort)
+                deadline_group = pending.deadline_group
+                deadline_group.live -= 1
+                if not deadline_group.live:
+                    self._remove_deadline_group(deadline_group)
                 tell(done, result)
 
     def remove(self, pending: PendingOperation) -> Done:
         """End an operation without a result; returns its `done`, or None if it has ended before."""
         done = pending.done
         if done is not None:
-            # Release its value and payload now: the cohort keeps `pending` until all have ended.
+            # Release its value and payload now: the deadline group keeps `pending` until all have
+            # ended.
             pending.done = pending.operation = pending.call = None
             self.operations -= 1
             self.size_bytes -= pending.size_bytes
-            cohort = pending.cohort
-            cohort.live -= 1
-            if not cohort.live:
-                self._remove_deadline_group(cohort)
+            deadline_group = pending.deadline_group
+            deadline_group.live -= 1
+            if not deadline_group.live:
+                self._remove_deadline_group(deadline_group)
         return done
 
     def requeue(self, frame: CommandBatch, chosen: Sequence[bool]) -> None:
@@ -190,11 +191,14 @@ class PendingOperations:
 
     def expired(self, now: float) -> list[PendingOperation]:
         """The operations whose deadline has passed."""
-        cohorts = self._deadlines.expired(now)
-        if cohorts:
-            self._cohort = _empty_group()  # no operation may join an expired cohort
+        deadline_groups = self._deadlines.expired(now)
+        if deadline_groups:
+            self._deadline_group = _empty_group()  # no operation may join an expired deadline group
         return [
-            pending for cohort in cohorts for pending in cohort.members if pending.done is not None
+            pending
+            for deadline_group in deadline_groups
+            for pending in deadline_group.members
+            if pending.done is not None
         ]
 
     def next_deadline(self) -> float:
@@ -238,17 +242,17 @@ class PendingOperations:
         return batches
 
     def _new_deadline_group(self, deadline: float) -> DeadlineGroup:
-        cohort = DeadlineGroup(deadline)
-        cohort.bucket = self._deadlines.add(cohort, deadline)
-        self._cohort = cohort
-        return cohort
+        deadline_group = DeadlineGroup(deadline)
+        deadline_group.bucket = self._deadlines.add(deadline_group, deadline)
+        self._deadline_group = deadline_group
+        return deadline_group
 
-    def _remove_deadline_group(self, cohort: DeadlineGroup) -> None:
-        """Remove a cohort whose members have all ended."""
-        self._deadlines.discard(cohort, cohort.bucket)
-        cohort.members.clear()
-        if cohort is self._cohort:
-            self._cohort = _empty_group()
+    def _remove_deadline_group(self, deadline_group: DeadlineGroup) -> None:
+        """Remove a deadline group whose members have all ended."""
+        self._deadlines.discard(deadline_group, deadline_group.bucket)
+        deadline_group.members.clear()
+        if deadline_group is self._deadline_group:
+            self._deadline_group = _empty_group()
 
     def _overloaded_error(self, size_bytes: int) -> errors.Overloaded:
         if self.operations >= self._settings.max_in_flight_operations:
@@ -264,5 +268,5 @@ class PendingOperations:
 
 
 def _empty_group() -> DeadlineGroup:
-    """A cohort that no operation joins, because no deadline equals NaN."""
+    """A deadline group that no operation joins, because no deadline equals NaN."""
     return DeadlineGroup(math.nan)

@@ -26,9 +26,9 @@ from raycons.client.requests.calls import (
 from raycons.client.requests.follower_reads import ReadRouter, SessionReadBatch, newest_revision
 from raycons.client.requests.outbox import Outbox
 from raycons.client.requests.pending import PendingOperations
-from raycons.client.requests.registration import SessionKeeper
 from raycons.client.requests.routing import NO_MEMBER, Router
 from raycons.client.requests.session import Session
+from raycons.client.requests.session_keeper import SessionKeeper
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv import commands, formats
 from raycons.machines.sessions import commands as sessions
@@ -54,22 +54,22 @@ class ReplyHandler:
 
     def __init__(
         self,
-        gathering: PendingOperations,
+        pending_ops: PendingOperations,
         attempts: InFlightAttempts,
         outbox: Outbox,
         routing: Router,
         registration: SessionKeeper,
-        nearby: ReadRouter,
+        read_router: ReadRouter,
         settings: ClientSettings,
     ) -> None:
         self.last_refusal: Refused | None = None  # since the last answer
-        self._gathering = gathering
+        self._pending_ops = pending_ops
         self._attempts = attempts
         self._outbox = outbox
         self._routing = routing
         self._registration = registration
-        self._nearby = nearby
-        self._seen = nearby.seen
+        self._read_router = read_router
+        self._seen = read_router.seen
         self._settings = settings
 
     # --- finished operations ----------------------------------------------------------------------
@@ -83,7 +83,7 @@ class ReplyHandler:
             self._seen.note_error(alone)
             results = [alone] * len(call.operations)
         operations, call.operations = call.operations, []  # leaves no reference cycle
-        self._gathering.finish_all(operations, results)
+        self._pending_ops.finish_all(operations, results)
 
     def _fail(self, call: Call, error: Exception, now: float) -> None:
         if isinstance(call, OpenSessionCall):
@@ -113,11 +113,11 @@ class ReplyHandler:
             # Only the last member counts: earlier ones may have answered other calls since.
             self._routing.timed_out(call.requests[call.latest], now)
         elif isinstance(call, ReadBatch):
-            silent_at = self._nearby.timeout_at(call)
+            silent_at = self._read_router.timeout_at(call)
             if silent_at > now:
                 self._attempts.extend_timeout(call, silent_at)
                 return
-            self._nearby.avoid(call.requests[call.latest], now)
+            self._read_router.avoid(call.requests[call.latest], now)
         if isinstance(call, CommandBatch) and call.session.ended:
             self._end_with_session(call, now)
         else:
@@ -206,7 +206,7 @@ class ReplyHandler:
         self, call: SessionReadBatch, member: PeerId, shortfall: str, now: float
     ) -> None:
         """`member` is behind: ask the leader at once, and after a pause the others."""
-        self._nearby.avoid(member, now)
+        self._read_router.avoid(member, now)
         call.shortfalls[member] = shortfall
         if call.attempts > 1:
             call.not_before = now + self._routing.pause_s(call.attempts)
@@ -269,9 +269,9 @@ class ReplyHandler:
             )
             return
         else:
-            self._nearby.answered(member, revision)
+            self._read_router.answered(member, revision)
             if answer.request != call.latest:
-                self._nearby.extend_timeout(now)
+                self._read_router.extend_timeout(now)
             results = [StaleResult(result, answer.lag_s) for result in results]
         seen.observe_revision(revision, now)
         asked = call.operations
@@ -310,7 +310,7 @@ class ReplyHandler:
                 if 0 < len(results) < len(call.operations) and not _is_failed(results):
                     # The answer had no room for the others, so the member did not carry them out.
                     places = range(len(call.operations))
-                    self._gathering.requeue(call, [place >= len(results) for place in places])
+                    self._pending_ops.requeue(call, [place >= len(results) for place in places])
                 if commands.FORGOTTEN in results or commands.DOUBTFUL in results:
                     results = self._requeue_forgotten(call, results, now)
                 self.complete(call, results)
@@ -366,7 +366,7 @@ class ReplyHandler:
         """
         if frame.unresolved == 1:
             undone = [result == commands.FORGOTTEN for result in results]
-            self._gathering.requeue(frame, undone)
+            self._pending_ops.requeue(frame, undone)
             results = [result for result in results if result != commands.FORGOTTEN]
         if not frame.session.ended:
             self._session_ended(frame.session, now)
@@ -379,7 +379,7 @@ class ReplyHandler:
         """Stop retrying `frame`, whose session has ended."""
         if frame.unresolved == 0:
             self._outbox.remove(frame)
-            self._gathering.requeue_all(frame)
+            self._pending_ops.requeue_all(frame)
         else:
             self._fail(frame, outcome.session_expired_error(), now)
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from raycons.cluster.runtime.heads import ProbeResult, probe
 from raycons.errors import ClusterError
 from raycons.store.host import make_directory
-from raycons.store.privacy import FILE
+from raycons.store.permissions import FILE
 from raycons.transport.contract import Address
 
 MODE = "RAY_AUTH_MODE"

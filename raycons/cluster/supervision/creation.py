@@ -32,7 +32,7 @@ class _Doubtful(ClusterError):
 
 
 async def create_cluster(
-    charter: ClusterSpec, hosts: Sequence[HostReport], seed: InitialState | None = None
+    cluster_spec: ClusterSpec, hosts: Sequence[HostReport], seed: InitialState | None = None
 ) -> MemberActors:
     """Create the members of a new cluster, on as many hosts as possible; each role separately.
 
@@ -48,28 +48,30 @@ async def create_cluster(
             raise MembersMissing(f"{why}; add a host, or change hosts=; nothing was created")
         raise ClusterError(why)
     nodes = {host.host: host.node for host in hosts}
-    fleet = MemberActors(charter)
-    founders = dict(enumerate(duties(charter.settings.roles, charter.settings.replicas), 1))
+    actors = MemberActors(cluster_spec)
+    founders = dict(
+        enumerate(duties(cluster_spec.settings.roles, cluster_spec.settings.replicas), 1)
+    )
     ids = [*founders]
     homes: dict[int, str] = {}
     for duty in Duty:
         alike = [id for id in ids if founders[id] == duty]
         homes.update(zip(alike, spread_replicas(len(alike), allowed), strict=True))
     try:
-        await _gather_members(fleet.spawn(id, nodes[homes[id]], founders[id]) for id in ids)
-        made = await _gather_members(fleet.create_store(id) for id in ids)
-        untold = await fleet.write_markers(homes.values())
+        await _gather_members(actors.spawn(id, nodes[homes[id]], founders[id]) for id in ids)
+        made = await _gather_members(actors.create_store(id) for id in ids)
+        untold = await actors.write_markers(homes.values())
         _check_markers_written(untold, [host for host in hosts if host.host in homes.values()])
         base: tuple[LogBase, ...] = ()
         if seed is not None:
-            await load_backup(fleet, [id for id in ids if founders[id].applies], seed)
+            await load_backup(actors, [id for id in ids if founders[id].applies], seed)
             base = (seed.base,)
-        configuration = _initial_configuration(made, charter.settings)
+        configuration = _initial_configuration(made, cluster_spec.settings)
         enough: Callable[[Collection[PeerId]], bool] = partial(has_quorum, configuration)
-        if charter.settings.roles is not None:
+        if cluster_spec.settings.roles is not None:
             enough = bool  # a few may be enough to acknowledge a write; missing ones are replaced
         began = await _gather_members(
-            (fleet.bootstrap(id, configuration, {}, *base) for id in ids), enough=enough
+            (actors.bootstrap(id, configuration, {}, *base) for id in ids), enough=enough
         )
     except _Doubtful as error:
         # The cluster may serve, and may have acknowledged writes: the next start examines it.
@@ -77,11 +79,16 @@ async def create_cluster(
     except ClusterError:
         # The members with a configuration are no quorum, so nothing was or can be acknowledged.
         # Remove everything, so that the next attempt can succeed.
-        await discard_cluster(fleet)
+        await discard_cluster(actors)
         raise
-    log.info("event=cluster-founded name=%s uuid=%s homes=%s", charter.name, charter.uuid, homes)
-    await fleet.send_addresses(_addresses(began))
-    return fleet
+    log.info(
+        "event=cluster-founded name=%s uuid=%s homes=%s",
+        cluster_spec.name,
+        cluster_spec.uuid,
+        homes,
+    )
+    await actors.send_addresses(_addresses(began))
+    return actors
 
 
 def _check_markers_written(untold: Mapping[str, str], homes: Sequence[HostReport]) -> None:
@@ -98,12 +105,12 @@ def _check_markers_written(untold: Mapping[str, str], homes: Sequence[HostReport
             )
 
 
-async def discard_cluster(fleet: MemberActors) -> None:
+async def discard_cluster(actors: MemberActors) -> None:
     """End a cluster that never acknowledged anything, and delete its data."""
-    charter = fleet.charter
-    await fleet.close(fleet.ids)
-    await fleet.wait_for_names_released()
-    await destroy_everywhere(charter.name, charter.settings.path, charter.uuid)
+    cluster_spec = actors.cluster_spec
+    await actors.close(actors.ids)
+    await actors.wait_for_names_released()
+    await destroy_everywhere(cluster_spec.name, cluster_spec.settings.path, cluster_spec.uuid)
 
 
 async def _gather_members(
@@ -158,7 +165,7 @@ def _addresses(members: Sequence[MemberInfo]) -> dict[int, Address]:
     return {each.id: Address(*each.address) for each in members if each.address is not None}
 
 
-async def resume_members(fleet: MemberActors, hosts: Sequence[HostReport]) -> None:
+async def resume_members(actors: MemberActors, hosts: Sequence[HostReport]) -> None:
     """Start an actor for every store of the cluster that a living host has and no actor serves.
 
     The stores found do not decide which members vote; the group's log does. A member that cannot
@@ -168,17 +175,19 @@ async def resume_members(fleet: MemberActors, hosts: Sequence[HostReport]) -> No
         (store.id, host)
         for host in hosts
         for store in host.stores
-        if store.uuid == fleet.charter.uuid
+        if store.uuid == actors.cluster_spec.uuid
     ]
-    wanted = {id: host.node for id, host in ours if id not in fleet.ids}
+    wanted = {id: host.node for id, host in ours if id not in actors.ids}
     outcomes = await asyncio.gather(
-        *(fleet.spawn(id, node) for id, node in wanted.items()), return_exceptions=True
+        *(actors.spawn(id, node) for id, node in wanted.items()), return_exceptions=True
     )
     up = [outcome for outcome in outcomes if isinstance(outcome, MemberInfo)]
     if any(each.state not in NOT_BEGUN for each in up):
         # This includes hosts that were away, or had an older release, when the cluster was created.
-        await fleet.write_markers({host.host for _, host in ours})
+        await actors.write_markers({host.host for _, host in ours})
     for outcome in outcomes:
         if isinstance(outcome, BaseException):
-            log.warning("event=resume-failed cluster=%s error=%s", fleet.charter.name, outcome)
-    await fleet.send_addresses(_addresses(up))
+            log.warning(
+                "event=resume-failed cluster=%s error=%s", actors.cluster_spec.name, outcome
+            )
+    await actors.send_addresses(_addresses(up))

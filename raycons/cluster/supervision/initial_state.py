@@ -30,13 +30,13 @@ class InitialState(NamedTuple):
         return InitialState, tuple(self) if self.link else self[:2]  # as earlier releases have it
 
 
-async def load_backup(fleet: MemberActors, ids: Iterable[PeerId], seed: InitialState) -> None:
+async def load_backup(actors: MemberActors, ids: Iterable[PeerId], seed: InitialState) -> None:
     """Load the state into these members. Raises ClusterError."""
     import ray
 
     ids = [*ids]
     if seed.link is not None:  # before they begin, so that they serve nobody yet
-        await asyncio.gather(*(fleet.keep_link(id, seed.link) for id in ids))
+        await asyncio.gather(*(actors.keep_link(id, seed.link) for id in ids))
     if seed.source is None:
         return
     next_piece = seed.source.next_piece.options(num_returns=2)
@@ -44,7 +44,7 @@ async def load_backup(fleet: MemberActors, ids: Iterable[PeerId], seed: InitialS
         piece, more = next_piece.remote()  # goes to the members, not through this process
         for number in count():
             following = next_piece.remote() if await more else None  # read while this one is loaded
-            await asyncio.gather(*(fleet.load_chunk(id, number, piece) for id in ids))
+            await asyncio.gather(*(actors.load_chunk(id, number, piece) for id in ids))
             if following is None:
                 return
             piece, more = following

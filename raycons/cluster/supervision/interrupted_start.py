@@ -17,41 +17,41 @@ log = logging.getLogger(__name__)
 
 
 async def clear_interrupted_start(
-    fleet: MemberActors, hosts: Sequence[HostReport] | None = None
+    actors: MemberActors, hosts: Sequence[HostReport] | None = None
 ) -> bool:
     """Remove the cluster if its first start was interrupted; returns whether it was.
 
     `hosts` are the reports from before its members were resumed; None: look at the hosts now.
     """
-    statuses = await fleet.statuses()
+    statuses = await actors.statuses()
     states = {id: str(status["state"]) for id, status in statuses.items()}
     if leader_status(statuses) is not None or not {*NOT_BEGUN} & {*states.values()}:
         return False
-    charter = fleet.charter
+    cluster_spec = actors.cluster_spec
     if hosts is None:  # `inspect_hosts` takes a while, so then check the members again
         return await clear_interrupted_start(
-            fleet, await inspect_hosts(charter.name, charter.settings)
+            actors, await inspect_hosts(cluster_spec.name, cluster_spec.settings)
         )
-    if not never_served(charter, states, hosts):
+    if not never_served(cluster_spec, states, hosts):
         return False
-    log.warning("event=founding-cut-short name=%s uuid=%s", charter.name, charter.uuid)
-    await discard_cluster(fleet)
+    log.warning("event=founding-cut-short name=%s uuid=%s", cluster_spec.name, cluster_spec.uuid)
+    await discard_cluster(actors)
     return True
 
 
 def never_served(
-    charter: ClusterSpec, states: Mapping[PeerId, str], hosts: Sequence[HostReport]
+    cluster_spec: ClusterSpec, states: Mapping[PeerId, str], hosts: Sequence[HostReport]
 ) -> bool:
     """Whether so few founders can have started that no write was acknowledged.
 
     `states` has the state of each member's actor.
     """
-    ids = range(1, charter.settings.size + 1)
+    ids = range(1, cluster_spec.settings.size + 1)
     if not states or max(states) > len(ids):
         return False  # only a cluster that has served can have additional members
-    if charter.settings.storage == "memory":  # ended members have lost their data
+    if cluster_spec.settings.storage == "memory":  # ended members have lost their data
         return all(state in (*NOT_BEGUN, "gone") for state in states.values())
-    uuids = (charter.uuid, "")  # "": an unreadable marker, which may be of this cluster
+    uuids = (cluster_spec.uuid, "")  # "": an unreadable marker, which may be of this cluster
     if not any(host.marker is not None and host.marker.uuid in uuids for host in hosts):
         # The founders' hosts record the cluster before the first founder starts. So if one of them
         # has a store but no record, no founder has started, even on an unreachable host.
@@ -60,8 +60,10 @@ def never_served(
         return all(states.get(id) in NOT_BEGUN for id in ids)
     # An unreachable founder may have started, and may have data.
     begun = [id for id in ids if states.get(id) != MemberState.MADE]
-    if charter.settings.roles is not None:
+    if cluster_spec.settings.roles is not None:
         return not begun
     voters = tuple(Peer(id=id, nonce=0, role=Role.VOTER) for id in ids)
-    founders = Configuration(peers=voters, next_id=len(ids) + 1, shape=charter.settings.quorums)
+    founders = Configuration(
+        peers=voters, next_id=len(ids) + 1, shape=cluster_spec.settings.quorums
+    )
     return not has_quorum(founders, begun)

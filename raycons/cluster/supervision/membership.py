@@ -54,7 +54,7 @@ class MemberManager:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._fleet: MemberActors | None = None
+        self._actors: MemberActors | None = None
         self._lock: int | None = None  # keeps other Rays on this host from running the cluster
         self._client: AsyncClient | None = None
         self._changing = asyncio.Lock()  # creation, repair and manual changes happen one at a time
@@ -90,24 +90,24 @@ class MemberManager:
         self, settings: ClusterSettings, asked: Collection[str], may_create: bool
     ) -> MemberActors:
         self._stopping = False
-        fleet = await self._find_running()
-        if fleet is not None and not (
-            await self._clear_if_lost(fleet) or await self._clear_if_unfinished(fleet)
+        actors = await self._find_running()
+        if actors is not None and not (
+            await self._clear_if_lost(actors) or await self._clear_if_unfinished(actors)
         ):
             compared = [each for each in COMPARED if each in asked]
             check_same_settings(
-                self._name, fleet.charter.settings, settings, compared, "is running"
+                self._name, actors.cluster_spec.settings, settings, compared, "is running"
             )
-            return fleet
+            return actors
         return await self._create_or_resume(settings, asked, None, may_create)
 
     async def _restore(self, settings: ClusterSettings, seed: InitialState) -> MemberActors:
         """A new cluster with the state of a backup; raises ClusterExists if there is one."""
         async with self._changing:
             self._stopping = False
-            fleet = await self._find_running()
-            if fleet is not None and not (
-                await self._clear_if_lost(fleet) or await self._clear_if_unfinished(fleet)
+            actors = await self._find_running()
+            if actors is not None and not (
+                await self._clear_if_lost(actors) or await self._clear_if_unfinished(actors)
             ):
                 raise_name_in_use(self._name, "is running")
             return await self._create_or_resume(settings, COMPARED, seed)
@@ -125,14 +125,14 @@ class MemberManager:
             lambda hosts: create_or_resume(self._name, settings, hosts, asked, seed, may_create),
         )
 
-    async def _founded(self, charter: ClusterSpec, seed: InitialState) -> MemberActors:
+    async def _founded(self, cluster_spec: ClusterSpec, seed: InitialState) -> MemberActors:
         """New members with this identity; raises ClusterExists if a cluster runs."""
         async with self._changing:
             self._stopping = False
             if await self._find_running() is not None:
                 raise ClusterExists(f"another program has started cluster {self._name!r} meanwhile")
             return await self._brought_up(
-                charter.settings, lambda hosts: create_cluster(charter, hosts, seed)
+                cluster_spec.settings, lambda hosts: create_cluster(cluster_spec, hosts, seed)
             )
 
     async def _brought_up(
@@ -143,13 +143,13 @@ class MemberManager:
         """Start the members on the living hosts; if that fails, another Ray here can do so."""
         await self._lock_cluster(settings)
         try:
-            self._fleet = await bring_up(await self._inspect_hosts(settings))
+            self._actors = await bring_up(await self._inspect_hosts(settings))
         except BaseException:
             if self._lock is not None:
                 os.close(self._lock)
                 self._lock = None
             raise
-        return self._fleet
+        return self._actors
 
     async def _lock_cluster(self, settings: ClusterSettings) -> None:
         """Keep other Rays on this host from running the cluster.
@@ -160,45 +160,45 @@ class MemberManager:
             self._lock = await asyncio.to_thread(lock_cluster, self._name)
 
     async def _find_running(self) -> MemberActors | None:
-        if self._fleet is not None and not await self._any_actor_left(self._fleet):
+        if self._actors is not None and not await self._any_actor_left(self._actors):
             await self._forget_actors()  # every actor has ended, so the stores decide what to do
-        if self._fleet is None:
-            self._fleet = await find_member_actors(self._name)
-        return self._fleet
+        if self._actors is None:
+            self._actors = await find_member_actors(self._name)
+        return self._actors
 
-    async def _clear_if_lost(self, fleet: MemberActors) -> bool:
+    async def _clear_if_lost(self, actors: MemberActors) -> bool:
         """Whether this cluster in memory has lost its data; if so, end its remaining actors."""
-        if fleet.charter.settings.storage != "memory":
+        if actors.cluster_spec.settings.storage != "memory":
             return False
-        if not is_lost_in_memory(await fleet.statuses()):
+        if not is_lost_in_memory(await actors.statuses()):
             return False
-        log.warning("event=cluster-lost name=%s uuid=%s", self._name, fleet.charter.uuid)
-        await fleet.close(fleet.ids)
-        await fleet.wait_for_names_released()
+        log.warning("event=cluster-lost name=%s uuid=%s", self._name, actors.cluster_spec.uuid)
+        await actors.close(actors.ids)
+        await actors.wait_for_names_released()
         await self._forget_actors()
         return True
 
-    async def _clear_if_unfinished(self, fleet: MemberActors) -> bool:
+    async def _clear_if_unfinished(self, actors: MemberActors) -> bool:
         """Whether the first start was interrupted; if so, remove its remains."""
-        if not await clear_interrupted_start(fleet):
+        if not await clear_interrupted_start(actors):
             return False
         await self._forget_actors()
         return True
 
     async def _forget_actors(self) -> None:
-        self._fleet = None
+        self._actors = None
         self._losses = DowntimeTracker()
         self._moves = Rebalancer()
         await self._drop_client()
 
-    async def _any_actor_left(self, fleet: MemberActors) -> bool:
-        await fleet.refresh()
-        statuses = await fleet.statuses()
+    async def _any_actor_left(self, actors: MemberActors) -> bool:
+        await actors.refresh()
+        statuses = await actors.statuses()
         return any(status["state"] != "gone" for status in statuses.values())
 
     async def _add(
         self,
-        fleet: MemberActors,
+        actors: MemberActors,
         host: str,
         present: Configuration,
         based_on: int,
@@ -217,17 +217,17 @@ class MemberManager:
         try:
             # Both at once, because a host that was cut off delays the second by some seconds.
             made, _ = await asyncio.gather(
-                _create_member(fleet, id, node, duty), fleet.write_markers(hosts)
+                _create_member(actors, id, node, duty), actors.write_markers(hosts)
             )
             client = await self._ensure_client()
-            await fleet.bootstrap(id, Configuration(peers=(), next_id=0), client.members)
+            await actors.bootstrap(id, Configuration(peers=(), next_id=0), client.members)
             add = AddLearner(id=id, nonce=made.nonce, host=made.host, voter=True, replaces=replaces)
             # If the outcome of an addition is unknown, the next configuration shows it.
             with contextlib.suppress(OutcomeUnknown):
                 await self._change_members(add, reserved.configuration_index)
         except (ClusterError, NotApplied, Refused):
             # It certainly did not join. Its id is used up; the next attempt takes another one.
-            await fleet.close([id])
+            await actors.close([id])
             raise
         return id
 
@@ -257,11 +257,11 @@ class MemberManager:
         return await client.change_members(action, based_on=based_on, timeout_s=CHANGE_S)
 
     async def _ensure_client(self) -> AsyncClient:
-        fleet = self._fleet
-        if fleet is None:
+        actors = self._actors
+        if actors is None:
             raise Unavailable(f"cluster {self._name!r} has no members at present")
         if self._client is None:
-            self._client = await open_client(fleet.charter)
+            self._client = await open_client(actors.cluster_spec)
         return self._client
 
     async def _drop_client(self) -> None:
@@ -270,7 +270,7 @@ class MemberManager:
             self._client = None
 
 
-async def _create_member(fleet: MemberActors, id: PeerId, node: str, duty: Duty) -> MemberInfo:
+async def _create_member(actors: MemberActors, id: PeerId, node: str, duty: Duty) -> MemberInfo:
     """Create a member's actor, and its store."""
-    await fleet.spawn(id, node, duty)
-    return await fleet.create_store(id)
+    await actors.spawn(id, node, duty)
+    return await actors.create_store(id)

@@ -103,8 +103,8 @@ async def create_or_resume(
         _check_no_marker(name, settings, hosts)
         if not may_create:
             raise ClusterNotFound(f"no host has data of cluster {name!r}")
-        charter = ClusterSpec(name=name, uuid=new_uuid(), secret=secret, settings=settings)
-        return await create_cluster(charter, hosts, seed)
+        cluster_spec = ClusterSpec(name=name, uuid=new_uuid(), secret=secret, settings=settings)
+        return await create_cluster(cluster_spec, hosts, seed)
     uuid, before = _stopped_cluster(name, stores)
     cautions: tuple[str, ...] = ()
     if before is None:
@@ -122,18 +122,18 @@ async def create_or_resume(
     present = settings_for_resume(
         before, settings, {*asked, "path"}
     )  # the user may have moved the stores
-    fleet = MemberActors(
+    actors = MemberActors(
         ClusterSpec(name=name, uuid=uuid, secret=secret, settings=present), cautions
     )
-    await resume_members(fleet, hosts)
-    if await clear_interrupted_start(fleet, hosts):
+    await resume_members(actors, hosts)
+    if await clear_interrupted_start(actors, hosts):
         found = await inspect_hosts(name, settings)
         return await create_or_resume(name, settings, found, asked, seed, may_create)
     if seed is not None:  # only the members could tell that this is no interrupted restore
-        await fleet.close(fleet.ids)
-        await fleet.wait_for_names_released()
+        await actors.close(actors.ids)
+        await actors.wait_for_names_released()
         raise_name_in_use(name, "was stopped")
-    return fleet
+    return actors
 
 
 def _with_recorded_root(hosts: Sequence[HostReport], settings: ClusterSettings) -> ClusterSettings:
@@ -245,25 +245,27 @@ def _stopped_cluster(
 
 
 async def wait_for_leader(
-    fleet: MemberActors, deadline: float
+    actors: MemberActors, deadline: float
 ) -> Mapping[PeerId, Mapping[str, Any]]:
     """Wait until a member leads; return the status of each member then.
 
     Raises MembersMissing at the deadline, with the missing members.
     """
     while True:
-        statuses = await fleet.statuses()
+        statuses = await actors.statuses()
         if leader_status(statuses) is not None:
             return statuses
         if boottime() >= deadline:
-            slow = slow_disk_warning(fleet.charter.name, fleet.charter.settings, statuses)
-            who = _describe_missing_members(fleet.charter, statuses)
+            slow = slow_disk_warning(
+                actors.cluster_spec.name, actors.cluster_spec.settings, statuses
+            )
+            who = _describe_missing_members(actors.cluster_spec, statuses)
             raise MembersMissing.timed_out("; ".join(slow) or who)
         await asyncio.sleep(SETTLE_S)
 
 
 def _describe_missing_members(
-    charter: ClusterSpec, statuses: Mapping[PeerId, Mapping[str, Any]]
+    cluster_spec: ClusterSpec, statuses: Mapping[PeerId, Mapping[str, Any]]
 ) -> str:
     serving = [id for id, status in statuses.items() if status["state"] == "serving"]
     reasons = [
@@ -278,7 +280,7 @@ def _describe_missing_members(
         if peer.id not in statuses
     ]
     return (
-        f"cluster {charter.name!r} has no leader, or no quorum: replicas {serving} are up; "
+        f"cluster {cluster_spec.name!r} has no leader, or no quorum: replicas {serving} are up; "
         "missing: "
         + ("; ".join(reasons) or "none is known by name")
         + ". Bring their hosts back and start again; nothing was created beside them"

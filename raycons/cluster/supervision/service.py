@@ -15,10 +15,10 @@ class Service:
 
     notes: tuple[str, ...] = ()  # for the cluster's status
 
-    def __init__(self, cluster: str, fleet: Callable[[], MemberActors | None]) -> None:
-        """`fleet` returns the cluster's members; None: it has none now, or is being stopped."""
+    def __init__(self, cluster: str, actors: Callable[[], MemberActors | None]) -> None:
+        """`actors` returns the cluster's members; None: it has none now, or is being stopped."""
 
-    def learn(self, fleet: MemberActors, statuses: Mapping[PeerId, Mapping[str, Any]]) -> None:
+    def learn(self, actors: MemberActors, statuses: Mapping[PeerId, Mapping[str, Any]]) -> None:
         """A start has found a leader among these members."""
 
     def follow(self, client: AsyncClient) -> None:

@@ -70,15 +70,15 @@ class SupervisorLoop(MemberManager):
         self._leader: PeerId = 0  # at the last check
         self._calm = False  # at the last check, there was nothing to do
         self._looked_at = float("-inf")
-        self._services = {kind: kind(name, self._serving_fleet) for kind in services}
+        self._services = {kind: kind(name, self._serving_actors) for kind in services}
         self._task = asyncio.get_running_loop().create_task(self._supervise())
 
     def service(self, kind: type[S]) -> S:
         """The service of this class."""
         return cast(S, self._services[kind])
 
-    def _serving_fleet(self) -> MemberActors | None:
-        return None if self._stopping else self._fleet
+    def _serving_actors(self) -> MemberActors | None:
+        return None if self._stopping else self._actors
 
     # --- start ------------------------------------------------------------------------------------
 
@@ -98,13 +98,13 @@ class SupervisorLoop(MemberManager):
         ClusterError if the cluster cannot be created; ClusterNotFound unless it `may_create` it.
         """
         deadline = boottime() + timeout_s
-        fleet = await self._open_cluster(settings, deadline, asked, may_create)
-        statuses = await wait_for_leader(fleet, deadline)
+        actors = await self._open_cluster(settings, deadline, asked, may_create)
+        statuses = await wait_for_leader(actors, deadline)
         for service in self._services.values():
-            service.learn(fleet, statuses)
-        slow = slow_disk_warning(self._name, fleet.charter.settings, statuses)
+            service.learn(actors, statuses)
+        slow = slow_disk_warning(self._name, actors.cluster_spec.settings, statuses)
         self._notes = slow + await head_warnings()
-        return fleet.charter
+        return actors.cluster_spec
 
     async def restore(
         self, settings: ClusterSettings, timeout_s: float, seed: InitialState
@@ -113,21 +113,21 @@ class SupervisorLoop(MemberManager):
 
         The timeout begins when the state is loaded. Raises ClusterExists, ClusterError.
         """
-        fleet = await self._restore(settings, seed)
-        await wait_for_leader(fleet, boottime() + timeout_s)
-        return fleet.charter
+        actors = await self._restore(settings, seed)
+        await wait_for_leader(actors, boottime() + timeout_s)
+        return actors.cluster_spec
 
     async def found(
         self, settings: ClusterSettings, timeout_s: float, uuid: str, seed: InitialState
     ) -> ClusterSpec:
         """As `restore`, with the identity `uuid`. Earlier stores must have been set aside."""
-        charter = ClusterSpec(
+        cluster_spec = ClusterSpec(
             name=self._name, uuid=uuid, secret=secrets.token_bytes(32), settings=settings
         )
         self._calm = False  # so the services follow the new members at the next check
-        fleet = await self._founded(charter, seed)
-        await wait_for_leader(fleet, boottime() + timeout_s)
-        return charter
+        actors = await self._founded(cluster_spec, seed)
+        await wait_for_leader(actors, boottime() + timeout_s)
+        return cluster_spec
 
     # --- supervision ------------------------------------------------------------------------------
 
@@ -145,28 +145,28 @@ class SupervisorLoop(MemberManager):
                 log.exception("event=supervision-failed cluster=%s", self._name)
 
     async def _check_members(self) -> None:
-        if self._fleet is None:
-            self._fleet = await find_member_actors(self._name)
-            if self._fleet is None:
+        if self._actors is None:
+            self._actors = await find_member_actors(self._name)
+            if self._actors is None:
                 return
         with contextlib.suppress(ClusterHeld):  # another Ray that tries to start it gives up soon
             # An earlier supervisor's lock ends with it.
-            await self._lock_cluster(self._fleet.charter.settings)
+            await self._lock_cluster(self._actors.cluster_spec.settings)
         if self._calm and boottime() - self._looked_at < FULL_CHECK_S:
             self._calm = await self._leader_sees_all()
             if self._calm:
                 return
         self._looked_at = boottime()
-        self._calm = await self._check_all_members(self._fleet)
-        if self._leader and self._fleet.charter.settings.protocol != "caspaxos":
+        self._calm = await self._check_all_members(self._actors)
+        if self._leader and self._actors.cluster_spec.settings.protocol != "caspaxos":
             for service in self._services.values():
                 service.follow(await self._ensure_client())
 
     async def _leader_sees_all(self) -> bool:
         """Whether the leader is connected to all members. This needs one call instead of many."""
         try:
-            if self._fleet is not None and self._fleet.charter.settings.roles is not None:
-                said = await self._fleet.status(self._leader)  # it accepts no clients
+            if self._actors is not None and self._actors.cluster_spec.settings.roles is not None:
+                said = await self._actors.status(self._leader)  # it accepts no clients
             else:
                 said = await (await self._ensure_client()).inspect(timeout_s=POLL_S)
         except RayconsError:
@@ -182,19 +182,21 @@ class SupervisorLoop(MemberManager):
             and all(follower["silent_s"] < POLL_S for follower in followers.values())
         )
 
-    async def _check_all_members(self, fleet: MemberActors) -> bool:
+    async def _check_all_members(self, actors: MemberActors) -> bool:
         """Check every member, and repair the cluster; returns whether nothing was necessary."""
-        await fleet.refresh()
+        await actors.refresh()
         # Both at once: silent members take some seconds, and so do silent hosts.
         surveys = (
-            [self._inspect_hosts_if_due(fleet.charter.settings)] if self._losses.down_since else []
+            [self._inspect_hosts_if_due(actors.cluster_spec.settings)]
+            if self._losses.down_since
+            else []
         )
-        statuses, *_ = await asyncio.gather(fleet.statuses(), *surveys)
+        statuses, *_ = await asyncio.gather(actors.statuses(), *surveys)
         view = leader_status(statuses)
         if view is None:
             # There is no leader to ask. If actors are missing, the group may need them to elect
             # one.
-            await self._restart_missing(fleet, statuses)
+            await self._restart_missing(actors, statuses)
             self._notes = ("no leader at present",)
             return False
         self._leader = int(view["id"])
@@ -208,18 +210,18 @@ class SupervisorLoop(MemberManager):
         lost_since = self._losses.down_since
         healthy = not lost_since and all(id in configuration.ids for id in statuses)
         if healthy and not _is_reconfiguring(configuration):
-            slow = slow_disk_warning(self._name, fleet.charter.settings, statuses)
+            slow = slow_disk_warning(self._name, actors.cluster_spec.settings, statuses)
             nodes = {id: str(status.get("node")) for id, status in statuses.items()}
-            spread, placement = await self._rebalance(fleet, configuration, nodes)
-            strays = self._stray_stores(fleet, configuration)
+            spread, placement = await self._rebalance(actors, configuration, nodes)
+            strays = self._stray_stores(actors, configuration)
             self._notes = spread.notes + placement + strays + slow + await head_warnings()
             for step in spread.steps:
                 await self._execute_step(
-                    step, fleet, configuration, int(view["configuration_index"])
+                    step, actors, configuration, int(view["configuration_index"])
                 )
             return not spread.notes
         if lost_since:
-            await self._inspect_hosts_if_due(fleet.charter.settings)
+            await self._inspect_hosts_if_due(actors.cluster_spec.settings)
         excluded = [host.host for host in self._hosts if host.host and host.excluded]
         decided = plan_repair(
             configuration=configuration,
@@ -227,23 +229,23 @@ class SupervisorLoop(MemberManager):
             lost_since=lost_since,
             alive=[host.host for host in self._hosts if host.host],
             now=now,
-            grace_s=fleet.charter.settings.repair_grace_s,
+            grace_s=actors.cluster_spec.settings.repair_grace_s,
             excluded=excluded,
-            last_resort=excluded if fleet.charter.settings.hosts is None else (),
+            last_resort=excluded if actors.cluster_spec.settings.hosts is None else (),
         )
-        self._notes = decided.notes + self._stray_stores(fleet, configuration)
+        self._notes = decided.notes + self._stray_stores(actors, configuration)
         for step in decided.steps:
-            await self._execute_step(step, fleet, configuration, int(view["configuration_index"]))
+            await self._execute_step(step, actors, configuration, int(view["configuration_index"]))
         return False
 
     async def _rebalance(
-        self, fleet: MemberActors, configuration: Configuration, homes: Mapping[PeerId, str]
+        self, actors: MemberActors, configuration: Configuration, homes: Mapping[PeerId, str]
     ) -> tuple[RepairPlan, tuple[str, ...]]:
         """Whether a member moves to a free host, now or soon; and notes on those that cannot.
 
         `homes` has the node of each member. One moves if it shares its host, or may not stay there.
         """
-        settings = fleet.charter.settings
+        settings = actors.cluster_spec.settings
         excluded = await excluded_nodes(settings.hosts)
         misplaced = {id: excluded[node] for id, node in homes.items() if node in excluded}
         notes = tuple(f"the host of replica {id} {why}" for id, why in misplaced.items())
@@ -262,43 +264,46 @@ class SupervisorLoop(MemberManager):
         move = move or next_rebalancing_step(configuration, allowed, self._leader)
         return self._moves.due(move, boottime(), grace_s), notes
 
-    def _stray_stores(self, fleet: MemberActors, configuration: Configuration) -> tuple[str, ...]:
+    def _stray_stores(self, actors: MemberActors, configuration: Configuration) -> tuple[str, ...]:
         """Stores of this cluster that belong to no listed replica: kept, and reported."""
         return tuple(
             f"{store.path} on {host.hostname} belongs to replica {store.id}, which is not a "
             "member; it is kept"
             for host in self._hosts
             for store in host.stores
-            if store.uuid == fleet.charter.uuid and store.id not in configuration.ids
+            if store.uuid == actors.cluster_spec.uuid and store.id not in configuration.ids
         )
 
     async def _restart_missing(
-        self, fleet: MemberActors, statuses: dict[PeerId, dict[str, Any]]
+        self, actors: MemberActors, statuses: dict[PeerId, dict[str, Any]]
     ) -> None:
         gone = any(status["state"] == "gone" for status in statuses.values())
-        if boottime() - self._surveyed_at < SURVEY_S or fleet.charter.settings.storage == "memory":
+        if (
+            boottime() - self._surveyed_at < SURVEY_S
+            or actors.cluster_spec.settings.storage == "memory"
+        ):
             return
         known = [configuration_of(each) for each in statuses.values() if "configuration" in each]
         missing = any(id not in statuses for each in known for id in each.ids)
         if gone or missing or not statuses:
-            await fleet.refresh()
-            await resume_members(fleet, await self._inspect_hosts(fleet.charter.settings))
+            await actors.refresh()
+            await resume_members(actors, await self._inspect_hosts(actors.cluster_spec.settings))
 
     async def _execute_step(
-        self, step: RepairStep, fleet: MemberActors, configuration: Configuration, based_on: int
+        self, step: RepairStep, actors: MemberActors, configuration: Configuration, based_on: int
     ) -> None:
         log.info("event=supervision cluster=%s step=%r", self._name, step)
         match step:
             case RestartReplica():
                 node = self._node_of(step.host)
-                if node is not None and step.id not in fleet.ids:
-                    await fleet.spawn(step.id, node)
+                if node is not None and step.id not in actors.ids:
+                    await actors.spawn(step.id, node)
             case KillStrayActor():
-                await fleet.close([step.id])
+                await actors.close([step.id])
             case DiscardLearner():
                 await self._change_members(RemoveReplica(step.id), based_on)
             case ReplaceReplica():
-                await self._add(fleet, step.host, configuration, based_on, replaces=step.lost)
+                await self._add(actors, step.host, configuration, based_on, replaces=step.lost)
 
     # --- changes by hand --------------------------------------------------------------------------
 
@@ -306,17 +311,17 @@ class SupervisorLoop(MemberManager):
         """Add a voter on the host with the fewest members; returns its id once it votes."""
         deadline = boottime() + timeout_s
         async with self._changing:
-            fleet, configuration, based_on = await self._stable_configuration(deadline)
+            actors, configuration, based_on = await self._stable_configuration(deadline)
             _check_resizable(self._name, configuration)
             _check_growth(configuration)
-            await self._inspect_hosts(fleet.charter.settings)
+            await self._inspect_hosts(actors.cluster_spec.settings)
             voters = [peer.host for peer in configuration.peers if peer.role == Role.VOTER]
             host = host_for_addition(usable(self._hosts), voters)
             if host is None:
                 raise Unavailable("no living host can hold one more replica")
-            id = await self._add(fleet, host, configuration, based_on, replaces=0)
+            id = await self._add(actors, host, configuration, based_on, replaces=0)
         while True:
-            view = leader_status(await fleet.statuses())
+            view = leader_status(await actors.statuses())
             if view is not None:
                 now = configuration_of(view)
                 if id in now.voters and not now.joint:
@@ -335,7 +340,7 @@ class SupervisorLoop(MemberManager):
         """
         deadline = boottime() + timeout_s
         async with self._changing:
-            fleet, configuration, based_on = await self._stable_configuration(deadline)
+            actors, configuration, based_on = await self._stable_configuration(deadline)
             if configuration.peer(id) is None:
                 raise NoSuchMember(
                     f"cluster {self._name!r} has no member {id}; it has {sorted(configuration.ids)}"
@@ -344,13 +349,13 @@ class SupervisorLoop(MemberManager):
             # A leader that removes itself may be gone before it can answer.
             with contextlib.suppress(OutcomeUnknown):
                 await self._change_members(RemoveReplica(id), based_on)
-            await self._wait_until_removed(fleet, id, deadline)
-            await fleet.close([id])
+            await self._wait_until_removed(actors, id, deadline)
+            await actors.close([id])
             self._notes = ()
 
-    async def _wait_until_removed(self, fleet: MemberActors, id: PeerId, deadline: float) -> None:
+    async def _wait_until_removed(self, actors: MemberActors, id: PeerId, deadline: float) -> None:
         while True:
-            view = leader_status(await fleet.statuses())
+            view = leader_status(await actors.statuses())
             if view is not None:
                 configuration = configuration_of(view)
                 if id not in configuration.ids and not configuration.joint:
@@ -368,19 +373,19 @@ class SupervisorLoop(MemberManager):
         """The fleet, and a configuration without a change in progress."""
         while True:
             try:
-                fleet = await self._find_running()
+                actors = await self._find_running()
             except MembersMissing as error:
                 if boottime() >= deadline:
                     raise Unavailable.timed_out(str(error)) from None
                 await asyncio.sleep(SETTLE_S)
                 continue
-            if fleet is None:
+            if actors is None:
                 raise Unavailable(f"cluster {self._name!r} has no members at present")
-            view = leader_status(await fleet.statuses())
+            view = leader_status(await actors.statuses())
             if view is not None:
                 configuration = configuration_of(view)
                 if not _is_reconfiguring(configuration):
-                    return fleet, configuration, int(view["configuration_index"])
+                    return actors, configuration, int(view["configuration_index"])
             if boottime() >= deadline:
                 raise Unavailable.timed_out(
                     f"cluster {self._name!r} has no leader, or another change has not finished"
@@ -399,7 +404,7 @@ class SupervisorLoop(MemberManager):
 
     def notes(self) -> tuple[str, ...]:
         """The repairs that are in progress or wait, for the status."""
-        cautions = self._fleet.cautions if self._fleet is not None else ()
+        cautions = self._actors.cautions if self._actors is not None else ()
         of_services = (note for service in self._services.values() for note in service.notes)
         return (*self._notes, *of_services, *cautions)
 

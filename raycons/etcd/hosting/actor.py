@@ -8,7 +8,7 @@ from typing import Any
 
 from raycons.cluster.member_actors import GONE_S, ClusterSpec
 from raycons.errors import ClusterError
-from raycons.etcd.hosting.orders import GatewayReport
+from raycons.etcd.hosting.gateway_config import GatewayReport
 from raycons.etcd.settings import EtcdSettings
 from raycons.member.runtime.lookup import actor_named, actor_names, call_in_thread
 from raycons.member.runtime.naming import NAMESPACE
@@ -20,14 +20,14 @@ CLOSE_S = 3.0  # for a gateway to end its calls and to free its port
 class EtcdGateway:
     """Every method forwards to `raycons.etcd.hosting.process.GatewayProcess`."""
 
-    def __init__(self, name: str, charter: ClusterSpec, settings: EtcdSettings) -> None:
+    def __init__(self, name: str, cluster_spec: ClusterSpec, settings: EtcdSettings) -> None:
         from raycons.etcd.hosting.process import GatewayProcess
         from raycons.member.monitoring.logs import log_to_file
         from raycons.member.runtime.raylet import exit_with_raylet
 
         log_to_file(name)
         exit_with_raylet()
-        self._process = GatewayProcess(charter, settings)
+        self._process = GatewayProcess(cluster_spec, settings)
 
     async def report(self) -> GatewayReport:
         """Its state, once it listens or has a reason why not."""
@@ -60,7 +60,7 @@ def running_gateways(cluster: str) -> list[str]:
     return sorted(name for name in actor_names() if name.startswith(_prefix(cluster)))
 
 
-def run_gateway(name: str, node: str, charter: ClusterSpec, settings: EtcdSettings) -> Any:
+def run_gateway(name: str, node: str, cluster_spec: ClusterSpec, settings: EtcdSettings) -> Any:
     """The actor `name`, which is started on `node` unless it exists. May block."""
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
@@ -74,7 +74,7 @@ def run_gateway(name: str, node: str, charter: ClusterSpec, settings: EtcdSettin
         get_if_exists=True,
         scheduling_strategy=NodeAffinitySchedulingStrategy(node, soft=False),
     )
-    return actor.remote(name, charter, settings)
+    return actor.remote(name, cluster_spec, settings)
 
 
 async def reload_gateway(name: str, timeout_s: float) -> str:

@@ -26,7 +26,7 @@ from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.runtime.connecting import join_ray
 from raycons.errors import BadArgument, ClusterError, ClusterLost, ClusterNotFound, RayconsError
 from raycons.etcd.gateway import Gateway, check_files
-from raycons.etcd.hosting.orders import GatewayReport
+from raycons.etcd.hosting.gateway_config import GatewayReport
 from raycons.etcd.settings import FILES, EtcdSettings
 from raycons.member.clock import boottime
 from raycons.member.runtime.lookup import call_in_thread
@@ -54,16 +54,18 @@ class RunningGateway(NamedTuple):
 
 
 async def listen(
-    charter: ClusterSpec, settings: EtcdSettings, *, beside_members: bool
+    cluster_spec: ClusterSpec, settings: EtcdSettings, *, beside_members: bool
 ) -> RunningGateway:
     """Open a gateway in this process, which has no other work. Raises as `Gateway.open` does."""
     raise_file_limit()
-    limits = msgspec.structs.replace(client_settings(charter.settings.member), timeout_s=REQUEST_S)
-    client = await open_client(charter, limits, await find_live_members(charter, REST_S))
+    limits = msgspec.structs.replace(
+        client_settings(cluster_spec.settings.member), timeout_s=REQUEST_S
+    )
+    client = await open_client(cluster_spec, limits, await find_live_members(cluster_spec, REST_S))
     async with contextlib.AsyncExitStack() as undo:
         undo.push_async_callback(client.close)
         gateway = Gateway(
-            client, settings, charter.secret, home=local_host(), beside_members=beside_members
+            client, settings, cluster_spec.secret, home=local_host(), beside_members=beside_members
         )
         undo.push_async_callback(gateway.close)
         await gateway.open()
@@ -78,8 +80,8 @@ async def listen(
 class GatewayProcess:
     """Opens a gateway as soon as that is possible, and ends its actor if the cluster is lost."""
 
-    def __init__(self, charter: ClusterSpec, settings: EtcdSettings) -> None:
-        self._charter = charter
+    def __init__(self, cluster_spec: ClusterSpec, settings: EtcdSettings) -> None:
+        self._cluster_spec = cluster_spec
         self._settings = settings
         self._problem = ""
         self._files: dict[str, bytes] = {}  # their contents at the last attempt to listen
@@ -125,7 +127,7 @@ class GatewayProcess:
                     await asyncio.sleep(POLL_S)
             finally:
                 await listening.close()
-        log.warning("event=gateway-without-cluster cluster=%s", self._charter.name)
+        log.warning("event=gateway-without-cluster cluster=%s", self._cluster_spec.name)
         ray.kill(ray.get_runtime_context().current_actor, no_restart=True)
 
     async def _opened(self) -> RunningGateway:
@@ -133,7 +135,7 @@ class GatewayProcess:
         while True:
             self._files = _read_files(self._settings)
             try:
-                listening = await listen(self._charter, self._settings, beside_members=True)
+                listening = await listen(self._cluster_spec, self._settings, beside_members=True)
             except ClusterLost:
                 raise
             except Exception as error:
@@ -163,34 +165,37 @@ def _read_files(settings: EtcdSettings) -> dict[str, bytes]:
 async def fetch_cluster_spec(name: str) -> ClusterSpec:
     """What the members of the running cluster `name` share. Raises as `open_connection` does."""
     async with await open_connection(name) as connection:
-        return connection.charter
+        return connection.cluster_spec
 
 
 class ClusterMonitor:
     """Follows the cluster of a gateway in the foreground through stops and starts, also of Ray."""
 
-    def __init__(self, charter: ClusterSpec, client: AsyncClient) -> None:
-        self._charter = charter
+    def __init__(self, cluster_spec: ClusterSpec, client: AsyncClient) -> None:
+        self._cluster_spec = cluster_spec
         self._client = client
         self._was_marked = self._is_marked()
 
     async def poll(self) -> None:
         """Join the next Ray, if the last one has ended. Raises ClusterLost."""
-        name = self._charter.name
+        name = self._cluster_spec.name
         if self._client.closed:
-            raise ClusterLost(f"cluster {name!r} ({self._charter.uuid}) and its data are gone")
+            raise ClusterLost(f"cluster {name!r} ({self._cluster_spec.uuid}) and its data are gone")
         if self._client.reachable:
             return
         if self._was_marked and not self._is_marked():
             raise ClusterLost(f"cluster {name!r} was destroyed")
         try:
             async with self._client.companions[ClusterLocator].asking:
-                await call_in_thread(join_ray, name, self._charter.settings.path)
+                await call_in_thread(join_ray, name, self._cluster_spec.settings.path)
         except ClusterError as error:
-            if isinstance(error, ClusterNotFound) and self._charter.settings.storage == "memory":
+            if (
+                isinstance(error, ClusterNotFound)
+                and self._cluster_spec.settings.storage == "memory"
+            ):
                 raise ClusterLost(f"cluster {name!r} was in memory, and its Ray ended") from None
 
     def _is_marked(self) -> bool:
         """Whether this host records the cluster; one that joined Ray later does not."""
-        marker = read_marker(self._charter.name)
-        return marker is not None and marker.uuid in ("", self._charter.uuid)
+        marker = read_marker(self._cluster_spec.name)
+        return marker is not None and marker.uuid in ("", self._cluster_spec.uuid)

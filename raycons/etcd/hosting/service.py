@@ -25,7 +25,7 @@ from raycons.etcd.hosting.actor import (
     stop_gateway,
     stop_gateways,
 )
-from raycons.etcd.hosting.orders import (
+from raycons.etcd.hosting.gateway_config import (
     FIELD,
     GatewayConfig,
     GatewayHost,
@@ -50,34 +50,34 @@ RECONCILE_S = 2.0  # between two checks of the members and the gateways, if ther
 class _QuorumView(NamedTuple):
     """The members at a moment at which a quorum answers, so that one has the newest order."""
 
-    fleet: MemberActors
+    actors: MemberActors
     configuration: Configuration
     statuses: Statuses
 
 
 class GatewayService(Service):
-    """The gateways of the cluster `name`, whose members `fleet` returns; None: it has none now."""
+    """The gateways of the cluster `name`, whose members `actors` returns; None: it has none now."""
 
-    def __init__(self, name: str, fleet: Callable[[], MemberActors | None]) -> None:
+    def __init__(self, name: str, actors: Callable[[], MemberActors | None]) -> None:
         self._name = name
-        self._current_actors = fleet
+        self._current_actors = actors
         self._turn = asyncio.Lock()
         self._load_config(None)
         self._task = asyncio.get_running_loop().create_task(self._reconcile_forever())
 
-    def _load_config(self, fleet: MemberActors | None) -> None:
+    def _load_config(self, actors: MemberActors | None) -> None:
         self.notes = ()  # about gateways that do not answer
-        self._fleet = fleet
+        self._members = actors
         self._order = GatewayConfig()
         self._homes: dict[PeerId, GatewayHost] = {}  # also of members that are silent now
         self._actors: dict[str, Any] = {}
         self._were_awaited = False  # since the members started: all answered, or a start failed
         self._idle_with: list[PeerId] | None = None  # no gateways: these members need no check
 
-    def learn(self, fleet: MemberActors, statuses: Statuses) -> None:
+    def learn(self, actors: MemberActors, statuses: Statuses) -> None:
         """Take note of what members have said."""
-        if fleet is not self._fleet:
-            self._load_config(fleet)
+        if actors is not self._members:
+            self._load_config(actors)
         self._order = max(
             self._order, newest_gateway_config(statuses), key=lambda order: order.number
         )
@@ -165,8 +165,8 @@ class GatewayService(Service):
                 log.exception("event=gateways-failed cluster=%s", self._name)
 
     async def _reconcile_once(self) -> None:
-        fleet = self._current_actors()
-        if fleet is None or (fleet is self._fleet and fleet.ids == self._idle_with):
+        actors = self._current_actors()
+        if actors is None or (actors is self._members and actors.ids == self._idle_with):
             return
         group = await self._quorum_view()
         if group is None:
@@ -177,16 +177,16 @@ class GatewayService(Service):
             self._idle_with = sorted(keeping)
 
     async def _quorum_view(self) -> _QuorumView | None:
-        fleet = self._current_actors()
-        if fleet is None:
+        actors = self._current_actors()
+        if actors is None:
             return None
-        statuses = await fleet.statuses()
-        self.learn(fleet, statuses)
+        statuses = await actors.statuses()
+        self.learn(actors, statuses)
         view = leader_status(statuses)
         serving = [id for id, said in statuses.items() if said["state"] == "serving"]
         if view is None or not has_quorum(configuration_of(view), serving):
             return None
-        return _QuorumView(fleet, configuration_of(view), statuses)
+        return _QuorumView(actors, configuration_of(view), statuses)
 
     async def _distribute_config(self, group: _QuorumView) -> set[PeerId]:
         """Give the order to the members that lack it; returns those that have it."""
@@ -194,7 +194,7 @@ class GatewayService(Service):
         keeping = {id for id, said in statuses.items() if gateway_config_of(said) == order}
         lacking = [id for id, said in statuses.items() if id not in keeping and FIELD in said]
         kept = await asyncio.gather(
-            *(group.fleet.store_gateway_config(id, order.encoded()) for id in lacking)
+            *(group.actors.store_gateway_config(id, order.encoded()) for id in lacking)
         )
         return keeping | {id for id, has in zip(lacking, kept, strict=True) if has}
 
@@ -223,7 +223,7 @@ class GatewayService(Service):
                 if id in listed
             }
             said = await asyncio.gather(
-                *(self._ensure_gateway(group.fleet, order, home, deadline) for home in at.values())
+                *(self._ensure_gateway(group.actors, order, home, deadline) for home in at.values())
             )
             problems = [
                 f"{address} does not answer etcd's protocol: {problem}"
@@ -239,7 +239,7 @@ class GatewayService(Service):
         return gateway_name(self._name, order.number, home.address if home else "")
 
     async def _ensure_gateway(
-        self, fleet: MemberActors, order: GatewayConfig, home: GatewayHost, deadline: float
+        self, actors: MemberActors, order: GatewayConfig, home: GatewayHost, deadline: float
     ) -> str:
         """Start the gateway of a host unless it exists; returns why it does not listen, or ""."""
         import ray
@@ -248,7 +248,7 @@ class GatewayService(Service):
         name = self._name_at(order, home)
         if name not in self._actors:
             self._actors[name] = await call_in_thread(
-                run_gateway, name, home.node, fleet.charter, order.settings
+                run_gateway, name, home.node, actors.cluster_spec, order.settings
             )
         actor = self._actors[name]
         try:
@@ -269,12 +269,12 @@ class GatewayService(Service):
 
 def _check_support(group: _QuorumView) -> None:
     """Raise Unsupported if the cluster cannot have gateways."""
-    charter = group.fleet.charter
-    if charter.settings.protocol not in WITH_A_LOG:
-        raise Unsupported(needs_log_error(charter.settings.protocol))
+    cluster_spec = group.actors.cluster_spec
+    if cluster_spec.settings.protocol not in WITH_A_LOG:
+        raise Unsupported(needs_log_error(cluster_spec.settings.protocol))
     statuses = sorted(group.statuses.items())
     if older := [id for id, said in statuses if said["state"] == "serving" and FIELD not in said]:
-        raise Unsupported(old_release_error(charter.name, f"replicas {older} run"))
+        raise Unsupported(old_release_error(cluster_spec.name, f"replicas {older} run"))
 
 
 def needs_log_error(protocol: str) -> str:

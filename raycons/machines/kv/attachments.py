@@ -1,12 +1,12 @@
-"""Bonds: which keys are deleted when a lease ends, or at a certain time.
+"""Attachments: which keys are deleted when a lease ends, or at a certain time.
 
     CURRENT  04 key                    lease (8) ends_us (8) [name (8)]    lease or ends_us is 0
     CURRENT  05 lease (8) ends_us (8) key
 
 The second table lists the keys of each lease, and the keys with their own time in the order of
-these times. Setting or deleting a key removes its bond. Since format 3 of commands, a change of the
-present value keeps it: an addition, or an append. A bond also has the name of its lease, if that
-has one (`etcd.names`), because the keys of a lease may be deleted long after it.
+these times. Setting or deleting a key removes its attachment. Since format 3 of commands, a change
+of the present value keeps it: an addition, or an append. An attachment also has the name of its
+lease, if that has one (`etcd.names`), because the keys of a lease may be deleted long after it.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Attachment(NamedTuple):
 
 
 class Attachments:
-    """The bonds of all keys."""
+    """The attachments of all keys."""
 
     __slots__ = ("_state", "any", "outlast_changes")
 
@@ -50,53 +50,53 @@ class Attachments:
         self.outlast_changes = False  # whether the command's format is 3 or later
 
     def load(self) -> None:
-        """Check whether there are any bonds."""
+        """Check whether there are any attachments."""
         first = next(iter(self._state.scan(_CURRENT, _ATTACHMENT, _INDEX)), None)
         self.any = first is not None
 
     def attach(self, key: bytes, lease: int = 0, ends_us: int = 0, name: int = 0) -> None:
-        """Delete `key`, which has no bond, when the lease ends or at a replicated time."""
-        bond = _pack(lease, ends_us)
+        """Delete `key`, which has no attachment, when the lease ends or at a replicated time."""
+        attachment = _pack(lease, ends_us)
         named = name.to_bytes(8, signed=True) if name else b""
-        self._state.put(_CURRENT, _ATTACHMENT + key, bond + named)
-        self._state.put(_CURRENT, _INDEX + bond + key, b"")
+        self._state.put(_CURRENT, _ATTACHMENT + key, attachment + named)
+        self._state.put(_CURRENT, _INDEX + attachment + key, b"")
         self.any = True
 
     def preserved(self, key: bytes) -> Attachment | None:
-        """The bond of `key`, if it remains when the value of the key changes."""
-        bond = (
+        """The attachment of `key`, if it remains when the value of the key changes."""
+        attachment = (
             self._state.get(_CURRENT, _ATTACHMENT + key)
             if self.any and self.outlast_changes
             else None
         )
-        if bond is None:
+        if attachment is None:
             return None
-        lease, ends_us = _unpack(bond)
-        return Attachment(key, lease, ends_us, _given_name(bond))
+        lease, ends_us = _unpack(attachment)
+        return Attachment(key, lease, ends_us, _given_name(attachment))
 
     def detach(self, key: bytes) -> int:
-        """Remove the bond of `key`, which is set or deleted; returns what `name` did."""
-        bond = self._state.get(_CURRENT, _ATTACHMENT + key)
-        if bond is None:
+        """Remove the attachment of `key`, which is set or deleted; returns what `name` did."""
+        attachment = self._state.get(_CURRENT, _ATTACHMENT + key)
+        if attachment is None:
             return 0
         self._state.delete(_CURRENT, _ATTACHMENT + key)
-        self._state.delete(_CURRENT, _INDEX + bond[: _ATTACHMENT_RECORD.size] + key)
-        return _name(bond)
+        self._state.delete(_CURRENT, _INDEX + attachment[: _ATTACHMENT_RECORD.size] + key)
+        return _name(attachment)
 
     def lease_name(self, key: bytes) -> int:
         """The name of the lease of `key`, or else its id; 0: the key has no lease."""
-        bond = self._state.get(_CURRENT, _ATTACHMENT + key) if self.any else None
-        return 0 if bond is None else _name(bond)
+        attachment = self._state.get(_CURRENT, _ATTACHMENT + key) if self.any else None
+        return 0 if attachment is None else _name(attachment)
 
     def lease(self, key: bytes) -> int:
         """The lease of `key`; 0: it has none."""
-        bond = self._state.get(_CURRENT, _ATTACHMENT + key)
-        return 0 if bond is None else int(_unpack(bond)[0])
+        attachment = self._state.get(_CURRENT, _ATTACHMENT + key)
+        return 0 if attachment is None else int(_unpack(attachment)[0])
 
     def lease_and_expiry(self, key: bytes) -> tuple[int, int]:
         """The lease of `key`, and the replicated time at which it expires; 0: it has none."""
-        bond = self._state.get(_CURRENT, _ATTACHMENT + key) if self.any else None
-        return (0, 0) if bond is None else _unpack(bond)
+        attachment = self._state.get(_CURRENT, _ATTACHMENT + key) if self.any else None
+        return (0, 0) if attachment is None else _unpack(attachment)
 
     def keys_of_lease(self, lease: int, key: bytes = b"", end: bytes = b"") -> Iterator[bytes]:
         """The keys of the lease from `key` to before `end`, in order."""
@@ -115,7 +115,7 @@ class Attachments:
         return [*islice(self._keys(_pack(0, 1), _pack(0, time_us)), at_most)]
 
     def first_keys(self, at_most: int) -> list[bytes]:
-        """Up to this many keys with a bond."""
+        """Up to this many keys with an attachment."""
         return [*islice(self._keys(b"", _pack(2**64 - 1, 2**64 - 1)), at_most)]
 
     def next_expiry_us(self) -> int:
@@ -131,9 +131,9 @@ class Attachments:
             yield stored[_PREFIX_BYTES:]
 
 
-def _given_name(bond: bytes) -> int:
-    return int.from_bytes(bond[_ATTACHMENT_RECORD.size :], signed=True)
+def _given_name(attachment: bytes) -> int:
+    return int.from_bytes(attachment[_ATTACHMENT_RECORD.size :], signed=True)
 
 
-def _name(bond: bytes) -> int:
-    return _given_name(bond) or int(_unpack(bond)[0])
+def _name(attachment: bytes) -> int:
+    return _given_name(attachment) or int(_unpack(attachment)[0])

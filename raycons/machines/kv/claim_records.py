@@ -3,7 +3,7 @@
     CURRENT  0A token (8)        a claim that ended with its lease, as msgpack
 
 Its owner may live, and finish its work when it reaches the cluster again. The work counts if nobody
-has claimed the same name, or the same item of a queue, since (`additions.ResumeClaim`).
+has claimed the same name, or the same item of a queue, since (`format3.ResumeClaim`).
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class StoredClaim(msgspec.Struct, array_like=True, gc=False):
     units: int
     capacity: int
     at_most_us: int
-    place: int  # the position among all claims of the group
+    item_id: int  # the position among all claims of the group
     token: int = 0  # 0: it waits
     since_us: int = 0  # the replicated time when it was granted, or began to wait
     item: int = 0  # the place of the queue's item that it holds; 0: none

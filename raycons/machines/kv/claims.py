@@ -62,20 +62,20 @@ class ClaimTable:
         self.remembers = False  # whether the command's format has `ExpiredClaims`
         self.is_fourth = False  # whether that format has the errors and ticks of items
         self.abandoned: set[int] = set()  # leases that have ended, but not all their claims
-        self._lapsed = ExpiredClaims(state)
+        self._expired_claims = ExpiredClaims(state)
         self._names: dict[bytes, _ClaimQueue] = {}
         self._claims: dict[ClaimId, StoredClaim] = {}
         self._limited: dict[ClaimId, int] = {}  # the end of each claim with a time limit
 
     def load(self) -> None:
         """Rebuild the queues from the state."""
-        self._lapsed.load()
+        self._expired_claims.load()
         self._names, self._claims, self._limited = {}, {}, {}
         decode = msgspec.msgpack.Decoder(StoredClaim).decode
         for key, stored in self._state.scan(_CURRENT, _CLAIM, _AFTER_CLAIMS):
             _, lease, number = _KEY.unpack(key)
             self._claims[lease, number] = decode(stored)
-        for id, held in sorted(self._claims.items(), key=lambda item: item[1].place):
+        for id, held in sorted(self._claims.items(), key=lambda item: item[1].item_id):
             name = self._names.setdefault(held.name, _ClaimQueue(held.capacity))
             if held.token:
                 self._take(id, held, name)
@@ -147,11 +147,11 @@ class ClaimTable:
         """Grant items that were just taken to claims like `first`, with the next numbers."""
         lease, number = first
         model = self._claims[first]
-        label, place = model.name, model.place
+        label, item_id = model.name, model.item_id
         at_most_us, limit, delays_us = model.at_most_us, model.most_deliveries, model.delays_us
         made = {
             (lease, number + step): StoredClaim(
-                label, 1, 0, at_most_us, place + step, token, time_us, item, limit, delays_us
+                label, 1, 0, at_most_us, item_id + step, token, time_us, item, limit, delays_us
             )
             for step, (token, item) in enumerate(zip(tokens, items, strict=True), 1)
         }
@@ -162,9 +162,9 @@ class ClaimTable:
         self.moved += made
         if at_most_us:
             self._limited |= dict.fromkeys(made, time_us + at_most_us)
-        if self._lapsed:
+        if self._expired_claims:
             for held in made.values():
-                self._lapsed.invalidate(held)
+                self._expired_claims.invalidate(held)
         records = {_KEY.pack(_CLAIM, *id): held.encode() for id, held in made.items()}
         self._state.put_all(_CURRENT, records)
 
@@ -173,7 +173,7 @@ class ClaimTable:
         return [id for id in ids if self._claims[id].token == token]
 
     def set_max_deliveries(self, id: ClaimId, most_deliveries: int) -> None:
-        """Change after how many returns the item of a claim is set aside; 0: never."""
+        """Change after how many returns the item of a claim is dead-lettered; 0: never."""
         held = self._claims[id]
         if held.most_deliveries != most_deliveries:
             held.most_deliveries = most_deliveries
@@ -188,9 +188,9 @@ class ClaimTable:
             self._queues.undo_take(held.name, held.item, due_us)
             held.item = 0
 
-    def resume(self, id: ClaimId, token: int, place: int, time_us: int) -> StoredClaim | None:
+    def resume(self, id: ClaimId, token: int, item_id: int, time_us: int) -> StoredClaim | None:
         """Grant again what ended with its lease, unless somebody has claimed the same since."""
-        former = self._lapsed.take(token)
+        former = self._expired_claims.take(token)
         if former is None:
             return None
         name = self._names.get(former.name, _ClaimQueue(former.capacity))
@@ -199,7 +199,7 @@ class ClaimTable:
         if former.item and not self._queues.undo_requeue(former.name, former.item):
             return None
         self._names[former.name] = name
-        held = self._claims[id] = msgspec.structs.replace(former, place=place)
+        held = self._claims[id] = msgspec.structs.replace(former, item_id=item_id)
         self._granted(id, held, name, time_us)
         return held
 
@@ -229,7 +229,7 @@ class ClaimTable:
                 name.taken -= held.units
                 self._limited.pop(id, None)
                 if lapse and self.remembers:
-                    self._lapsed.add(held)
+                    self._expired_claims.add(held)
                 if held.item and results is not None:
                     self._queues.complete(held.name, held.item, results.get(id), time_us)
                 elif held.item:
@@ -265,7 +265,7 @@ class ClaimTable:
             elif name.taken + held.units > name.capacity:
                 return
             del name.waiting[id]
-            self._lapsed.invalidate(held)
+            self._expired_claims.invalidate(held)
             self._granted(id, held, name, time_us)
 
     def _granted(self, id: ClaimId, held: StoredClaim, name: _ClaimQueue, time_us: int) -> None:

@@ -157,7 +157,7 @@ class DeleteDeferred(_Wire, tag=21, frozen=True):
     """
 
     revision: int
-    erasure: int
+    deletion: int
 
 
 class RangeDone(_Wire, tag=3, frozen=True):

@@ -143,7 +143,7 @@ class Push(_Wire, tag=22, frozen=True):
 class Take(_Wire, tag=23, frozen=True):
     """Claim the first free item of the queue `name`; the other fields are those of `Claim`.
 
-    After `most_deliveries` returns, an item is set aside; 0: never.
+    After `most_deliveries` returns, an item is dead-lettered; 0: never.
     """
 
     lease: int
@@ -155,7 +155,7 @@ class Take(_Wire, tag=23, frozen=True):
 
 
 class RetryOrDiscardAll(_Wire, tag=24, frozen=True):
-    """Return the items that were set aside to their old places in the queue, or delete them.
+    """Return the items that were dead-lettered to their old places in the queue, or delete them.
 
     One entry handles a limited number of them. The answer has this number; 0: there are no more.
     """
@@ -236,16 +236,16 @@ class GetQueueLengths(_Wire, tag=25, frozen=True):
 
 
 class ListDeadLetters(_Wire, tag=26, frozen=True):
-    """The next items that the queue `name` has set aside, in places above `after`."""
+    """The next items that the queue `name` has as dead letters, with ids above `after`."""
 
     name: bytes
     after: int = 0
 
 
 class GetDeletedCount(_Wire, tag=32, frozen=True):
-    """A question that stays open until all keys of an erasure are counted."""
+    """A question that stays open until all keys of a range deletion are counted."""
 
-    erasure: int
+    deletion: int
 
 
 # --- results --------------------------------------------------------------------------------------
@@ -273,7 +273,7 @@ class Revoked(_Wire, tag=11, frozen=True):
 class ItemV2(_Wire, frozen=True):
     """An item of a queue, in answers to commands of formats 2 and 3."""
 
-    place: int  # unique for all time in the group
+    item_id: int  # unique for all time in the group
     deliveries: int  # how often it was returned
     value: bytes
 
@@ -309,9 +309,9 @@ class Incremented(_Wire, tag=13, frozen=True):
 
 
 class Pushed(_Wire, tag=16, frozen=True):
-    """The new item's place."""
+    """The new item's id."""
 
-    place: int
+    item_id: int
 
 
 class RetriedOrDiscarded(_Wire, tag=17, frozen=True):
@@ -385,13 +385,13 @@ class QueueLengths(_Wire, tag=18, frozen=True):
 
 
 class DeadLetters(_Wire, tag=19, frozen=True):
-    """Items that were set aside, by place; empty: there are no more."""
+    """Items that were dead-lettered, by id; empty: there are no more."""
 
     items: tuple[Item, ...]
 
 
 class DeletedCount(_Wire, tag=22, frozen=True):
-    """How many keys the erasure has deleted, and whether these are all."""
+    """How many keys the range deletion has deleted, and whether these are all."""
 
     deleted: int
     finished: bool

@@ -7,7 +7,7 @@ its own.
 
     format 1    `commands`
     format 2    leases, claims, queues and counters: `coordination`
-    format 3    resumed claims, keys of items, work in slices: `coordination`, `additions`
+    format 3    resumed claims, keys of items, work in slices: `coordination`, `format3`
     format 4    what clients of etcd need: `etcd.messages`; quotas: `quotas.messages`;
                 priorities, delays, results and schedules of queues: `queues.messages`
     format 5    corrections of permits: `quotas.messages`; a history that is limited by bytes:
@@ -24,7 +24,6 @@ from __future__ import annotations
 from typing import Any, get_args
 
 from raycons.machines.contract import VERSION
-from raycons.machines.kv.additions import PushDeduplicated, ResumeClaim, TakeAnother
 from raycons.machines.kv.commands import Failed, Operation, Operations, Range, Result
 from raycons.machines.kv.coordination import (
     ApplyDeferred,
@@ -82,6 +81,7 @@ from raycons.machines.kv.etcd.messages import (
     ProgressRequested,
     RequestProgress,
 )
+from raycons.machines.kv.format3 import PushDeduplicated, ResumeClaim, TakeAnother
 from raycons.machines.kv.queues.messages import (
     Enqueue,
     FinishItems,

@@ -6,9 +6,9 @@ r"""The layout of the key-value store's state: the first byte of a stored key is
     CURRENT  02 key                        the key's current record
     HISTORY  01 until number               a page of overwritten records: see `undo`
     HISTORY  02 escape(key) 00 00 until    a landmark: a record, under the revision that ended it
-    HISTORY  03 until key                  keys that an erasure deleted: see `undo`
+    HISTORY  03 until key                  keys that a range deletion deleted: see `undo`
     HISTORY  04 until key                  keys that a long transaction set
-    HISTORY  05 and 06                     see `annals`
+    HISTORY  05 and 06                     see `details`
     HISTORY  07                            the size of the history: see `history_size`
 
 Revisions and page numbers are big-endian, so that they sort as bytes. A key before a revision needs

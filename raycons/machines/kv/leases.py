@@ -81,13 +81,13 @@ class StoredLease(msgspec.Struct, array_like=True):
 
 
 class LeaseTable:
-    """All leases of a group, with the claims made under them (`claiming`)."""
+    """All leases of a group, with the claims made under them (`claim_operations`)."""
 
     def __init__(
         self, versions: MvccStore, state: State, queues: QueueTable, settings: KeyValueSettings
     ) -> None:
         self._versions = versions
-        self._bonds: Attachments = versions.bonds
+        self._attachments: Attachments = versions.attachments
         self._state = state
         self._settings = settings
         self._encode = msgspec.msgpack.Encoder().encode
@@ -209,7 +209,7 @@ class LeaseTable:
         overdue = self.claims.overdue(time_us)[:MAX_EXPIRED]
         self.forget_claims(overdue)
         self.claims.end(overdue, time_us, error=OVERDUE)
-        keys = self._bonds.expired_keys(time_us, _MAX_KEYS_EXPIRED)
+        keys = self._attachments.expired_keys(time_us, _MAX_KEYS_EXPIRED)
         self._delete(keys)
         return Revoked(self._versions.revision, bool(over or overdue or keys))
 
@@ -249,7 +249,7 @@ class LeaseTable:
         over = [id for id, lease in self._leases.items() if lease.ends_us < time_us]
         ends = [RevokeLease(id, self._leases[id].renewals) for id in over[:MAX_EXPIRED]]
         deletions: list[Txn] = []
-        for key in self._bonds.expired_keys(time_us, _MAX_KEYS_EXPIRED):
+        for key in self._attachments.expired_keys(time_us, _MAX_KEYS_EXPIRED):
             pair = self._versions.get(key)
             if pair is None:
                 continue
@@ -265,12 +265,14 @@ class LeaseTable:
             # The stored bound may be too early, because renewals do not update it.
             ends = (lease.ends_us for lease in self._leases.values())
             self._first_end_us = min(ends, default=NEVER_US)
-        return min(self._first_end_us, self.claims.next_expiry_us(), self._bonds.next_expiry_us())
+        return min(
+            self._first_end_us, self.claims.next_expiry_us(), self._attachments.next_expiry_us()
+        )
 
     @property
     def any_expires(self) -> bool:
         """Whether there is a lease, or a key with a time to live."""
-        return bool(self._leases) or self._bonds.next_expiry_us() < NEVER_US
+        return bool(self._leases) or self._attachments.next_expiry_us() < NEVER_US
 
     def _end(self, id: int, time_us: int) -> None:
         del self._leases[id]
@@ -289,8 +291,8 @@ class LeaseTable:
     def _delete_keys(self, lease: int) -> None:
         """Delete the keys of a lease at one revision; if they are many, their records later."""
         versions = self._versions
-        bound = self._bonds.keys_of_lease(lease)
-        if not self._defers or versions.drafts.any:
+        bound = self._attachments.keys_of_lease(lease)
+        if not self._defers or versions.deferred_puts.any:
             self._delete([*bound])
             return
         examined = ((key, versions.record(key)) for key in bound)
@@ -305,7 +307,8 @@ class LeaseTable:
         """Delete keys at one revision."""
         versions = self._versions
         revision = versions.revision + 1
-        # A range with the key may be deleted already, although its bond remains (`erasures`).
+        # A range with the key may be deleted already, although its attachment remains
+        # (`range_deletions`).
         if sum([versions.delete(key, None, revision) for key in keys]):
             versions.revision = revision
 

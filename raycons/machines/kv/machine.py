@@ -14,10 +14,9 @@ from typing import TypeGuard, cast, get_args
 import msgspec
 
 from raycons.machines.contract import Client, Command, Live, Notify, State, Table, Ticket
-from raycons.machines.kv.additions import PushDeduplicated, ResumeClaim, TakeAnother
 from raycons.machines.kv.attachments import NEVER_US
 from raycons.machines.kv.checkpoints import TimeCheckpoints
-from raycons.machines.kv.claiming import ClaimOperations
+from raycons.machines.kv.claim_operations import ClaimOperations
 from raycons.machines.kv.commands import (
     Append,
     Compact,
@@ -50,25 +49,26 @@ from raycons.machines.kv.coordination import (
     Take,
     WriteWithTtl,
 )
+from raycons.machines.kv.decoding import MALFORMED, MAX_PER_BATCH, CommandDecoder
 from raycons.machines.kv.etcd.messages import EtcdOperation, EtcdRange
 from raycons.machines.kv.etcd.operations import EtcdOperations
 from raycons.machines.kv.etcd.views import EtcdReads
+from raycons.machines.kv.format3 import PushDeduplicated, ResumeClaim, TakeAnother
 from raycons.machines.kv.formats import AnyOperation, AnyOperations, AnyQueries, AnyResult
 from raycons.machines.kv.keys import PAIR
 from raycons.machines.kv.leases import LeaseTable
+from raycons.machines.kv.long_polls import LongPolls
 from raycons.machines.kv.mvcc.compaction import Compaction
 from raycons.machines.kv.mvcc.ranges import pairs_bytes, read_range, validate_range
 from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.owners import LeaseIds
-from raycons.machines.kv.questions import LongPolls
 from raycons.machines.kv.queues.messages import FireTimers, QueueOperation, ids_needed
 from raycons.machines.kv.queues.operations import QueueOperations, items_bytes
+from raycons.machines.kv.queues.producers import ProducerOperations
 from raycons.machines.kv.queues.schedules import ScheduleTable
-from raycons.machines.kv.queues.supply import ProducerOperations
 from raycons.machines.kv.queues.table import QueueTable
 from raycons.machines.kv.rate_limits.messages import RateLimitOperation
 from raycons.machines.kv.rate_limits.table import RateLimitTable
-from raycons.machines.kv.reading import MALFORMED, MAX_PER_BATCH, CommandDecoder
 from raycons.machines.kv.records import HEADER_BYTES, unpack_numbers
 from raycons.machines.kv.settings import (
     KeyValueSettings,
@@ -106,28 +106,32 @@ class KeyValueMachine:
         self._compaction = Compaction(self._versions, state, self._settings)
         self._queues = QueueTable(state)
         self._leases = LeaseTable(self._versions, state, self._queues, self._settings)
-        self._supply = ProducerOperations(self._queues, self._leases.claims, self._settings)
+        self._producers = ProducerOperations(self._queues, self._leases.claims, self._settings)
         self._claiming = ClaimOperations(self._versions, self._leases, self._queues, self._settings)
         self._writes = WriteOperations(self._versions, self._leases, self._claiming, self._settings)
-        self._timetable = ScheduleTable(state, self._supply)
+        self._schedule_table = ScheduleTable(state, self._producers)
         self._queue_operations = QueueOperations(
-            self._versions, self._supply, self._claiming, self._timetable, self._apply_operation
+            self._versions,
+            self._producers,
+            self._claiming,
+            self._schedule_table,
+            self._apply_operation,
         )
-        self._quotas = RateLimitTable(state, self._settings)
+        self._rate_limits = RateLimitTable(state, self._settings)
         self._views = EtcdReads(self._versions, state, self._settings)
         self._etcd = EtcdOperations(
             self._versions, self._views, self._leases, self._compaction, self._settings
         )
         self._statistics = Statistics(
-            self._queues, self._leases, self._quotas, self._versions.bonds
+            self._queues, self._leases, self._rate_limits, self._versions.attachments
         )
         self._questions = LongPolls(
             self._versions,
             self._views,
             self._leases,
             self._claiming,
-            self._supply,
-            self._timetable,
+            self._producers,
+            self._schedule_table,
             self._statistics,
             self._settings,
         )
@@ -154,8 +158,8 @@ class KeyValueMachine:
         self._compaction.load()
         self._queues.load()
         self._leases.load()
-        self._timetable.load()
-        self._quotas.load()
+        self._schedule_table.load()
+        self._rate_limits.load()
         self._questions.load()
 
     def prepare(self, command: Command) -> bool:
@@ -176,7 +180,7 @@ class KeyValueMachine:
             # have to store the same answer.
             return self._encoder.encode((invalid_failure("these bytes are no operations"),))
         versions = self._versions
-        versions.bonds.outlast_changes = command.version >= 3
+        versions.attachments.outlast_changes = command.version >= 3
         versions.command_format = command.version
         versions.command_term = command.term
         before = versions.revision
@@ -191,7 +195,7 @@ class KeyValueMachine:
         else:
             self._leases.begin_command(command.version)
             self._queues.begin_command(command.version, command.time_us)
-            self._quotas.begin_command(command)
+            self._rate_limits.begin_command(command)
             answer = self._encoder.encode(self._apply_all(operations, command))
             self._queues.save()
         versions.save()
@@ -299,7 +303,9 @@ class KeyValueMachine:
         operations: tuple[AnyOperation, ...] = self._leases.due(time_us, self._may_delete)
         if not operations:
             other = (
-                self._deferred_due() or self._quotas.due(time_us) or self._compaction.due(time_us)
+                self._deferred_due()
+                or self._rate_limits.due(time_us)
+                or self._compaction.due(time_us)
             )
             operations = () if other is None else (other,)
         timer_us = self._queues.timers.next_us(time_us)
@@ -382,9 +388,9 @@ class KeyValueMachine:
             case Release():
                 return self._claiming.release(operation, time_us)
             case Push() | PushDeduplicated():
-                return self._supply.push(operation, id, time_us)
+                return self._producers.push(operation, id, time_us)
             case RetryOrDiscardAll():
-                return self._supply.retry_or_discard_all(operation, time_us)
+                return self._producers.retry_or_discard_all(operation, time_us)
             case PutAttached():
                 return self._writes.attach(operation, time_us)
             case DeferredWrite(inner):
@@ -405,7 +411,7 @@ class KeyValueMachine:
                     inner, id, time_us
                 )
             case _ if isinstance(operation, RateLimitOperation):
-                return self._quotas.apply(operation, time_us)
+                return self._rate_limits.apply(operation, time_us)
             case _:
                 return self._etcd.apply(cast(EtcdOperation, operation), id, time_us)
 

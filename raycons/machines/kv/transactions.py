@@ -78,7 +78,7 @@ def apply_txn(versions: MvccStore, settings: KeyValueSettings, txn: Txn) -> TxnD
         done = PutDone(versions.revision)
         return TxnDone(versions.revision, succeeded, (done,) * len(steps))
     branch: list[Put | Delete | Range] = []
-    bonds: list[Attachment | None] = []  # of the keys that are appended to
+    attachments: list[Attachment | None] = []  # of the keys that are appended to
     for operation in steps:
         if isinstance(operation, Append):
             pair = versions.get(operation.key)
@@ -87,7 +87,7 @@ def apply_txn(versions: MvccStore, settings: KeyValueSettings, txn: Txn) -> TxnD
                 return longer
             branch.append(Put(operation.key, longer))
             if pair is not None:
-                bonds.append(versions.bonds.preserved(operation.key))
+                attachments.append(versions.attachments.preserved(operation.key))
             continue
         if isinstance(operation, Range):
             refused = validate_range(versions, operation)
@@ -121,8 +121,8 @@ def apply_txn(versions: MvccStore, settings: KeyValueSettings, txn: Txn) -> TxnD
                     found = read_range(versions, settings, step, now, room)
                     room_bytes -= pairs_bytes(found)
                     results.append(found)
-    for bond in filter(None, bonds):
-        versions.bonds.attach(*bond)
+    for attachment in filter(None, attachments):
+        versions.attachments.attach(*attachment)
     versions.revision = now
     return TxnDone(now, succeeded, tuple(results))
 

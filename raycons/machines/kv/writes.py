@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raycons.machines.kv.claiming import ClaimOperations
+from raycons.machines.kv.claim_operations import ClaimOperations
 from raycons.machines.kv.commands import (
     Append,
     CompareAndSwap,
@@ -54,11 +54,11 @@ class WriteOperations:
 
     def _replace(self, key: bytes, old: KeyValue | None, value: bytes) -> PutDone | Failed:
         """Set a key to its changed value; it keeps its lease or time to live."""
-        # A deleted key may still have a bond, which is removed later (`erasures`).
-        bond = None if old is None else self._versions.bonds.preserved(key)
+        # A deleted key may still have an attachment, which is removed later (`range_deletions`).
+        attachment = None if old is None else self._versions.attachments.preserved(key)
         done = self.put(key, value)
-        if bond is not None and isinstance(done, PutDone):
-            self._versions.bonds.attach(*bond)
+        if attachment is not None and isinstance(done, PutDone):
+            self._versions.attachments.attach(*attachment)
         return done
 
     def change_with_ttl(
@@ -68,10 +68,10 @@ class WriteOperations:
         if asked.ttl_us < 1:
             return invalid_failure("a time to live is above 0")
         done = self._claiming.validate_held(asked.claims) or self.change(asked.operation)
-        bonds, key = self._versions.bonds, asked.operation.key
+        attachments, key = self._versions.attachments, asked.operation.key
         failed = isinstance(done, Failed) or (isinstance(done, SwapDone) and not done.succeeded)
-        if not failed and bonds.preserved(key) is None:
-            bonds.attach(key, ends_us=time_us + asked.ttl_us)
+        if not failed and attachments.preserved(key) is None:
+            attachments.attach(key, ends_us=time_us + asked.ttl_us)
         return done
 
     def change(
@@ -100,7 +100,7 @@ class WriteOperations:
         done = self.put(key, asked.put.value)
         if isinstance(done, PutDone):
             ends_us = time_us + asked.ttl_us if asked.ttl_us else 0
-            self._versions.bonds.attach(key, lease=asked.lease, ends_us=ends_us)
+            self._versions.attachments.attach(key, lease=asked.lease, ends_us=ends_us)
         return done
 
     def _add(self, asked: Increment) -> Incremented | Failed:

@@ -1,10 +1,10 @@
 """A member of a CASPaxos cluster, in which each key is an independent register.
 
-engine         carries out the effects of the roles at the end of each turn
-ledger         the records of acceptor, proposer and configuration in the store
-service        requests of clients: frames of operations, each on its own register
-electorate     the configuration: how it is stored, distributed and changed
-reconfiguring  the register that contains the configuration
-copying        copies the registers to new voters
-tombstones     deleted keys that wait for their collection
+engine            carries out the effects of the roles at the end of each turn
+register_storage  the records of acceptor, proposer and configuration in the store
+service           requests of clients: frames of operations, each on its own register
+configurations    the configuration: how it is stored, distributed and changed
+reconfiguring     the register that contains the configuration
+copying           copies the registers to new voters
+tombstones        deleted keys that wait for their collection
 """

@@ -5,7 +5,7 @@ member is a proposer for its clients, and every voter is an acceptor. At the end
 event loop, all messages to one member leave in one bundle, and all changed registers are written in
 one batch. So one bundle and one sync cover many keys.
 
-    receive, client, tick, ...          proposer, collector, electorate  --Send--> bundles, or self
+    receive, client, tick, ...          proposer, collector, changes     --Send--> bundles, or self
         |                                   acceptor                     --answers-->
     end_of_turn --> bundles leave --> one batch is written, and a sync requested
     durable     --> the answers that waited for the sync leave
@@ -57,10 +57,10 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.machines.kv.settings import KeyValueSettings
 from raycons.machines.register import REMEDY, Quiesce, RegisterMachine, Request
 from raycons.member.caspaxos.bundles import pack_bundles
-from raycons.member.caspaxos.electorate import ConfigurationManager, quorums_of
-from raycons.member.caspaxos.holdings import list_registers
-from raycons.member.caspaxos.ledger import KnownConfiguration, RegisterStorage, bootstrap
+from raycons.member.caspaxos.configurations import ConfigurationManager, quorums_of
+from raycons.member.caspaxos.listing import list_registers
 from raycons.member.caspaxos.reconfiguring import Reconfigure, reconfigure
+from raycons.member.caspaxos.register_storage import KnownConfiguration, RegisterStorage, bootstrap
 from raycons.member.caspaxos.service import RegisterService
 from raycons.member.caspaxos.tombstones import Tombstones
 from raycons.member.contract import Addresses
@@ -75,7 +75,7 @@ from raycons.member.protocol import (
     Submit,
 )
 from raycons.store.contract import Store
-from raycons.store.openings import incarnation
+from raycons.store.incarnations import incarnation
 from raycons.transport.contract import ClientId
 
 __all__ = ["RegisterEngine", "bootstrap"]
@@ -138,20 +138,20 @@ class RegisterEngine:
         self.state = None  # a deletion replaces the value
         self._store = store
         self._ports = ports
-        self._ledger = RegisterStorage(store, group)
-        self.identity = self._ledger.identity
+        self._storage = RegisterStorage(store, group)
+        self.identity = self._storage.identity
         self.id = self.identity.id
-        known = self._ledger.known
+        known = self._storage.known
         registry = RegisterMachine(key_value, registers)
-        registry.highest = self._ledger.acceptor.erased
-        self.acceptor = Acceptor(self._ledger, self._ledger.acceptor, known.epoch)
+        registry.highest = self._storage.acceptor.erased
+        self.acceptor = Acceptor(self._storage, self._storage.acceptor, known.epoch)
         self.proposer = Proposer(
             self.id,
             random.getrandbits(48),
             RegisterTransition(registry),
             random,
             registers,
-            self._ledger.proposer,
+            self._storage.proposer,
             known.epoch,
             quorums_of(known.configuration, self.id),
         )
@@ -164,12 +164,12 @@ class RegisterEngine:
             incarnation(store),
             key_value.max_queries_bytes,
         )
-        self.electorate = ConfigurationManager(
-            self._ledger, self.proposer, ports, registers, random, self._adopted
+        self.config_manager = ConfigurationManager(
+            self._storage, self.proposer, ports, registers, random, self._adopted
         )
-        self.electorate.opened(now)
+        self.config_manager.opened(now)
         self._service.serves = self.id in known.configuration.ids
-        self._tombstones = Tombstones(self._ledger, self.collector, registers.collect_after_s, now)
+        self._tombstones = Tombstones(self._storage, self.collector, registers.collect_after_s, now)
 
         self._number = 0  # the number of the last write
         self._durable = 0
@@ -206,7 +206,7 @@ class RegisterEngine:
             case Read():
                 self._service.read(client, message, now)
             case ChangeMembership():
-                self.electorate.change_members(client, message, now)
+                self.config_manager.change_members(client, message, now)
             case GetStatus():
                 self._inspect(client, message, now)
             case _:
@@ -220,7 +220,7 @@ class RegisterEngine:
         status = self.status(now)
         if message.behind is not None:
             self._write()  # because the store lists the keys
-            status["registers"] = list_registers(self._ledger, message.behind)
+            status["registers"] = list_registers(self._storage, message.behind)
         self._ports.respond(client, StatusReply(message.request, _encode(status)))
 
     def update_addresses(self, addresses: Addresses) -> None:
@@ -243,7 +243,7 @@ class RegisterEngine:
         """See GroupEngine."""
         self.proposer.tick(now)
         self.collector.tick(now)
-        self.electorate.tick(now)
+        self.config_manager.tick(now)
         if now >= self._tombstones.due:
             self._write()  # because the store lists the keys
             self._tombstones.collect(self.configuration, now)
@@ -253,7 +253,7 @@ class RegisterEngine:
         return min(
             self.proposer.next_deadline(),
             self.collector.next_deadline(),
-            self.electorate.next_deadline(),
+            self.config_manager.next_deadline(),
             self._tombstones.due,
         )
 
@@ -278,7 +278,7 @@ class RegisterEngine:
         self._flush()
 
     def _write(self) -> None:
-        if self._ledger.write():
+        if self._storage.write():
             self._number += 1
             self._ports.sync(self._number)
 
@@ -297,7 +297,7 @@ class RegisterEngine:
                         self._gave_up(effect, now)
                     case Deleted(key):
                         self._tombstones.add(key, now)
-            for send in (*self.collector.drain(), *self.electorate.drain()):
+            for send in (*self.collector.drain(), *self.config_manager.drain()):
                 self._answer(send.to, send.message)
             if self._own:
                 continue
@@ -343,16 +343,16 @@ class RegisterEngine:
                 self._accept(sender, message)
             case Promise() | Accepted() | Refusal() | Outdated() | Told():
                 self.proposer.receive(sender, message, now)
-            case Outgrow(_, _, _, epoch) if epoch != self.electorate.epoch:
+            case Outgrow(_, _, _, epoch) if epoch != self.config_manager.epoch:
                 self._handle_other_epoch(
                     sender, epoch
                 )  # a member that is no acceptor learns of epochs only here
             case Outgrow(_, _, round):
-                older = self._ledger.proposer.older(round)
-                self._ledger.save_proposer(older)
+                older = self._storage.proposer.older(round)
+                self._storage.save_proposer(older)
                 self._answers.append((self.id, AgeRaised(sender, message, older)))
             case AgeRaised(collector, order, state):
-                if order.epoch == self.electorate.epoch:
+                if order.epoch == self.config_manager.epoch:
                     self.proposer.outgrow(order.keys, state)
                     self._send(collector, Outgrown(order.number, state.age))
             case Outgrown():
@@ -360,19 +360,19 @@ class RegisterEngine:
             case Forbidden():
                 self.collector.forbidden(sender, message)
             case Elsewhere(epoch):
-                if epoch < self.electorate.epoch:
-                    self.electorate.send_configuration(sender)
+                if epoch < self.config_manager.epoch:
+                    self.config_manager.send_configuration(sender)
             case Inform(epoch, configuration, round):
-                if epoch >= self.electorate.epoch:
+                if epoch >= self.config_manager.epoch:
                     self._advance_round(round)
-                    self.electorate.adopt(KnownConfiguration(epoch, configuration), now)
+                    self.config_manager.adopt(KnownConfiguration(epoch, configuration), now)
                     self._answer(sender, Informed(epoch))
             case Informed():
-                self.electorate.handle_epoch_ack(sender, message)
+                self.config_manager.handle_epoch_ack(sender, message)
             case Listed():
-                self.electorate.handle_page(sender, message, now)
+                self.config_manager.handle_page(sender, message, now)
             case Inherited():
-                self.electorate.handle_stamp_ack(sender, message, now)
+                self.config_manager.handle_stamp_ack(sender, message, now)
             case _:
                 self._accept(sender, message)
 
@@ -384,8 +384,8 @@ class RegisterEngine:
             # Let the proposer use a higher round than any that the acceptor has seen.
             self.proposer.notice(message)
         answer = self.acceptor.receive(message)
-        if self.acceptor.state is not self._ledger.acceptor:
-            self._ledger.save_acceptor(self.acceptor.state)
+        if self.acceptor.state is not self._storage.acceptor:
+            self._storage.save_acceptor(self.acceptor.state)
         if type(answer) is Elsewhere:
             self._handle_other_epoch(sender, message.epoch)
         else:
@@ -395,9 +395,9 @@ class RegisterEngine:
         """Handle a message of another epoch: of the two members, the one in the older epoch gets
         the configuration of the newer one.
         """
-        if epoch < self.electorate.epoch:
-            self.electorate.send_configuration(sender)
-        self._send(sender, Elsewhere(self.electorate.epoch))
+        if epoch < self.config_manager.epoch:
+            self.config_manager.send_configuration(sender)
+        self._send(sender, Elsewhere(self.config_manager.epoch))
 
     # --- chosen values ----------------------------------------------------------------------------
 
@@ -408,7 +408,7 @@ class RegisterEngine:
         elif request == COLLECT:
             self.collector.settled(effect.key, effect.ballot, effect.outcome, now)
         else:
-            self.electorate.decided(effect, now)
+            self.config_manager.decided(effect, now)
 
     def _gave_up(self, effect: GaveUp, now: float) -> None:
         if isinstance(effect.request, Request):
@@ -416,20 +416,20 @@ class RegisterEngine:
         elif effect.request == COLLECT:
             self.collector.unsettled(effect.key, now)
         else:
-            self.electorate.gave_up(effect)
+            self.config_manager.gave_up(effect)
 
     # --- configurations ---------------------------------------------------------------------------
 
     @property
     def configuration(self) -> Configuration:
         """See GroupEngine: the newest one known to be chosen."""
-        return self.electorate.configuration
+        return self.config_manager.configuration
 
     def _advance_round(self, round: int) -> None:
         self.proposer.rise_above(round)
-        known = self._ledger.proposer
+        known = self._storage.proposer
         if known.above(round) is not known:
-            self._ledger.save_proposer(known.above(round))
+            self._storage.save_proposer(known.above(round))
 
     def _adopted(self, known: KnownConfiguration) -> None:
         self.acceptor.epoch = known.epoch
@@ -449,8 +449,8 @@ class RegisterEngine:
             "id": self.id,
             "protocol": "caspaxos",
             "role": "acceptor" if voter else "proposer",
-            "epoch": self.electorate.epoch,
-            "configuration_index": self.electorate.epoch,
+            "epoch": self.config_manager.epoch,
+            "configuration_index": self.config_manager.epoch,
             # Without a leader and a log, these fields are constant; only configurations have an
             # index.
             "term": 0,
@@ -458,8 +458,8 @@ class RegisterEngine:
             "leader": 0,
             "log_first": 1,
             "log_last": 0,
-            "commit": self.electorate.epoch,
-            "applied": self.electorate.epoch,
+            "commit": self.config_manager.epoch,
+            "applied": self.config_manager.epoch,
             "followers": {},
             "configuration": msgspec.to_builtins(configuration),
             "joint": configuration.joint,

@@ -9,7 +9,7 @@ import msgspec
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.paxos.caspaxos.messages import Epoch, Key
 from raycons.machines.register import Quiesce
-from raycons.member.caspaxos.ledger import KnownConfiguration
+from raycons.member.caspaxos.register_storage import KnownConfiguration
 
 CONFIGURATION_KEY: Key = b""
 COPY = Quiesce("copy")

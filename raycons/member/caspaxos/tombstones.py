@@ -15,7 +15,7 @@ from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import NEVER
 from raycons.consensus.paxos.caspaxos.collection import COLLECTED_AT_ONCE, Collector
 from raycons.consensus.paxos.caspaxos.messages import Key
-from raycons.member.caspaxos.ledger import RegisterStorage
+from raycons.member.caspaxos.register_storage import RegisterStorage
 
 MAX_BACKOFF = 16  # times `after_s`, between attempts while a member is unreachable
 
@@ -29,13 +29,13 @@ class Tombstones:
     """The tombstones that this member knows. Each turn handles only some of them."""
 
     def __init__(
-        self, ledger: RegisterStorage, collector: Collector, after_s: float, now: float
+        self, storage: RegisterStorage, collector: Collector, after_s: float, now: float
     ) -> None:
         """`after_s` is the age at which a tombstone is collected."""
-        self._ledger = ledger
+        self._storage = storage
         self._collector = collector
         self._after_s = after_s
-        self._id = ledger.identity.id
+        self._id = storage.identity.id
         self._known: dict[Key, _PendingTombstone] = {}
         self._queue: list[tuple[float, Key]] = []  # when each is or was due
         self._collecting: dict[Key, None] = {}
@@ -85,7 +85,7 @@ class Tombstones:
 
     def _scan_disk(self, now: float) -> None:
         """Add tombstones from this member's disk, because perhaps no other member collects them."""
-        found = list(islice(self._ledger.tombstones(self._looked_behind), COLLECTED_AT_ONCE))
+        found = list(islice(self._storage.tombstones(self._looked_behind), COLLECTED_AT_ONCE))
         for key in found:
             if key not in self._known:
                 soon = self._is_own(key)
@@ -110,9 +110,9 @@ class Tombstones:
         return min(self._queue[0][0], self._look_at) if self._queue else self._look_at
 
     def _is_own(self, key: Key) -> bool:
-        register = self._ledger.get(key)
+        register = self._storage.get(key)
         return register is not None and register.accepted.proposer == self._id
 
     def _is_tombstone(self, key: Key) -> bool:
-        register = self._ledger.get(key)
+        register = self._storage.get(key)
         return register is not None and register.deleted

@@ -1,9 +1,9 @@
 """The Ray actor of a member.
 
 actor                the actor's class
-hosting              opens the store, serves, and restarts after a failure
+lifecycle            opens the store, serves, and restarts after a failure
 local_store          the store on this host
-wiring               the transports
+transports           the transports
 status               what the actor reports
 disk_watch           monitors the free space
 trace_subscription   records events while a tool asks for them

@@ -18,11 +18,11 @@ OTHER_CALLS = 1000  # concurrent calls reserved for peers, the supervisor and `s
 
 
 class Member:
-    """Every method forwards to `raycons.member.process.hosting.MemberProcess`."""
+    """Every method forwards to `raycons.member.process.lifecycle.MemberProcess`."""
 
     def __init__(self, spec: MemberSpec) -> None:
         from raycons.member.monitoring.logs import log_to_file
-        from raycons.member.process.hosting import MemberProcess
+        from raycons.member.process.lifecycle import MemberProcess
         from raycons.member.runtime.naming import member_name
         from raycons.member.runtime.raylet import exit_with_raylet
         from raycons.transport.files import raise_file_limit
@@ -30,82 +30,82 @@ class Member:
         raise_file_limit()
         log_to_file(member_name(spec.cluster, spec.id))
         exit_with_raylet()
-        self._hosting = MemberProcess(spec)
+        self._member_process = MemberProcess(spec)
 
     async def introduce(self) -> MemberInfo:
         """The member's identity, state and address."""
-        return await self._hosting.info()
+        return await self._member_process.info()
 
     async def make(self) -> MemberInfo:
         """Create the store; possible once."""
-        return await self._hosting.create_store()
+        return await self._member_process.create_store()
 
     async def load(self, number: int, piece: bytes) -> None:
         """Write a piece of a backup into a new store."""
-        await self._hosting.load_chunk(number, piece)
+        await self._member_process.load_chunk(number, piece)
 
     async def begin(
         self, configuration: Configuration, addresses: dict[PeerId, Address], *base: LogBase
     ) -> MemberInfo:
         """Write the first configuration into a new store, and serve."""
-        return await self._hosting.bootstrap(configuration, addresses, *base)
+        return await self._member_process.bootstrap(configuration, addresses, *base)
 
     async def locate(self, addresses: dict[PeerId, Address]) -> None:
         """Learn the addresses of the peers."""
-        self._hosting.update_addresses(addresses)
+        self._member_process.update_addresses(addresses)
 
     async def keep_gateways(self, order: str) -> None:
         """Keep the settings of the cluster's etcd gateways, and report them in the status."""
-        await self._hosting.local.save_gateways(order)
+        await self._member_process.local.save_gateways(order)
 
     async def keep_link(self, link: Link) -> None:
         """Record the cluster's archive, and the run that the store belongs to."""
-        await self._hosting.keep_link(link)
+        await self._member_process.keep_link(link)
 
     async def deliver(self, greeting: bytes, frames: bytes) -> bytes:
         """Receive messages of a peer, in clusters with transport="actor"."""
-        return await self._hosting.transports.peers.deliver(greeting, frames)
+        return await self._member_process.transports.peers.deliver(greeting, frames)
 
     async def attend(self, greeting: bytes) -> bytes:
         """Keep a call of a peer open, so that the peer notices when this member dies."""
-        return await self._hosting.transports.peers.attend(greeting)
+        return await self._member_process.transports.peers.attend(greeting)
 
     async def exchange(self, token: bytes, greeting: bytes, frames: bytes) -> bytes:
         """Receive messages of a client that does not use the member's port."""
-        return await self._hosting.transports.clients.exchange(token, greeting, frames)
+        return await self._member_process.transports.clients.exchange(token, greeting, frames)
 
     async def collect(self, token: bytes, greeting: bytes) -> bytes:
         """Return messages for such a client, once there are any."""
-        return await self._hosting.transports.clients.collect(token, greeting)
+        return await self._member_process.transports.clients.collect(token, greeting)
 
     async def status(self) -> dict[str, Any]:
         """The member's status; see `raycons.cluster.status`."""
-        return self._hosting.status()
+        return self._member_process.status()
 
     async def witness(self, most_messages: int, anew: bool) -> TraceEvents:
         """The events for a trace since the last call; `most_messages` limits the next answer."""
-        return self._hosting.trace_events(most_messages, anew=anew)
+        return self._member_process.trace_events(most_messages, anew=anew)
 
     async def fault(self, isolate: bool, clients: bool = True) -> None:
         """Disconnect this member from peers and clients, or reconnect it, for tests."""
-        faults = self._hosting.faults
+        faults = self._member_process.faults
         faults.isolate(clients=clients) if isolate else faults.heal()
 
     async def lose(self, outward: float, inward: float) -> None:
         """Drop these shares of the messages sent and received, for tests; 0 and 0 end it."""
-        self._hosting.faults.drop_messages(outward=outward, inward=inward)
+        self._member_process.faults.drop_messages(outward=outward, inward=inward)
 
     async def slow_disk(self, delay_s: float) -> None:
         """Delay each sync by `delay_s`, for tests; 0 ends it."""
-        self._hosting.faults.slow_disk(delay_s)
+        self._member_process.faults.slow_disk(delay_s)
 
     async def break_disk(self) -> None:
         """Let the next sync fail, for tests; the next process has a working disk."""
-        self._hosting.faults.break_disk()
+        self._member_process.faults.break_disk()
 
     async def close(self) -> None:
         """Write everything to disk and close the store."""
-        await self._hosting.close()
+        await self._member_process.close()
 
 
 def member_class(name: str, node: str | None) -> Any:

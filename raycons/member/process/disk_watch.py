@@ -8,8 +8,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from raycons.member.shell import EngineRunner
+from raycons.store.free_space import FreeSpace, SpaceLevel, SpaceReserve, run_exclusively
 from raycons.store.rocks import RocksStore
-from raycons.store.room import FreeSpace, SpaceLevel, SpaceReserve, run_exclusively
 
 log = logging.getLogger(__name__)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raycons.errors import BadArgument
 from raycons.member.process.local_store import LocalStore
 from raycons.member.process.trace_subscription import TraceSubscription
-from raycons.member.process.wiring import MemberTransports
+from raycons.member.process.transports import MemberTransports
 from raycons.member.spec import MemberSpec
 
 
@@ -16,7 +16,7 @@ class InjectedFaults:
         self._spec = spec
         self._local = local
         self._trace = trace
-        self.wiring: MemberTransports | None = None  # the member's transports, once it serves
+        self.transports: MemberTransports | None = None  # the member's transports, once it serves
         self.is_isolated = False
 
     def isolate(self, *, clients: bool) -> None:
@@ -24,16 +24,16 @@ class InjectedFaults:
         self._check_allowed()
         self.is_isolated = True
         self._trace.isolated()
-        if self.wiring is not None:
-            self.wiring.isolate(clients=clients)
+        if self.transports is not None:
+            self.transports.isolate(clients=clients)
 
     def heal(self) -> None:
         """End the isolation, and the loss of messages."""
         self._check_allowed()
         self.is_isolated = False
         self._trace.healed()
-        if self.wiring is not None:
-            self.wiring.heal()
+        if self.transports is not None:
+            self.transports.heal()
 
     def drop_messages(self, *, outward: float, inward: float) -> None:
         """Drop these shares of the messages that the member sends and receives."""
@@ -41,8 +41,8 @@ class InjectedFaults:
         for name, share in (("outward", outward), ("inward", inward)):
             if not 0 <= share <= 1:
                 raise BadArgument(f"{name}={share!r}: expected a share from 0 to 1")
-        if self.wiring is not None:
-            self.wiring.drop_messages(outward=outward, inward=inward)
+        if self.transports is not None:
+            self.transports.drop_messages(outward=outward, inward=inward)
 
     def slow_disk(self, delay_s: float) -> None:
         """Delay each sync by `delay_s`."""

@@ -18,17 +18,17 @@ from typing import NamedTuple, TypeVar
 import msgspec
 
 from raycons.errors import StoreCorrupt, StoreError
-from raycons.member.runtime.notices import publish_endpoint
+from raycons.member.runtime.local_endpoints import publish_endpoint
 from raycons.member.serving.archiving import Link
 from raycons.member.spec import MemberSpec, MemberState
 from raycons.store import directory
 from raycons.store.contract import Store
 from raycons.store.faulty import FaultyStore
+from raycons.store.free_space import SpaceReserve
+from raycons.store.incarnations import Incarnation, record_opening
 from raycons.store.memory import MemoryStore
-from raycons.store.openings import Incarnation, record_opening
-from raycons.store.privacy import restrict_new_files
+from raycons.store.permissions import restrict_new_files
 from raycons.store.rocks import RocksStore
-from raycons.store.room import SpaceReserve
 from raycons.transport.contract import Address
 
 log = logging.getLogger(__name__)
@@ -58,7 +58,7 @@ class LocalStore:
         self.nonce = 0
         self.opening = Incarnation(0, 0)
         self.host = ""
-        self.gateways = ""  # see `raycons.etcd.hosting.orders`; members only keep it
+        self.gateways = ""  # see `raycons.etcd.member_process.gateway_config`; members only keep it
         self.link: Link | None = None  # to the cluster's archive
         self._notice: int | None = None  # the open file, for a store in memory
 

@@ -12,61 +12,61 @@ from raycons.system.own import resident_bytes
 from raycons.version import __version__
 
 if TYPE_CHECKING:
-    from raycons.member.process.hosting import MemberProcess
+    from raycons.member.process.lifecycle import MemberProcess
 
 
-def member_info(hosting: MemberProcess) -> MemberInfo:
+def member_info(member_process: MemberProcess) -> MemberInfo:
     """The member's identity, state and address."""
-    spec, local, address = hosting.spec, hosting.local, hosting.address
+    spec, local, address = member_process.spec, member_process.local, member_process.address
     return MemberInfo(
         uuid=spec.uuid,
         id=spec.id,
-        state=hosting.state,
-        reason=hosting.reason,
+        state=member_process.state,
+        reason=member_process.reason,
         nonce=local.nonce,
         incarnation=local.opening.incarnation,
         host=local.host,
-        node=hosting.node,
+        node=member_process.node,
         pid=os.getpid(),
         address=(address.host, address.port) if address is not None else None,
         transport=spec.transport,
         storage=spec.storage,
-        duty=hosting.duty,
+        duty=member_process.duty,
         secret=spec.secret,
         settings=spec.settings,
     )
 
 
-def status(hosting: MemberProcess) -> dict[str, Any]:
+def status(member_process: MemberProcess) -> dict[str, Any]:
     """The fields of `ReplicaStatus` that the process, the store and the replica know."""
-    if hosting.shell is not None and hosting.state is MemberState.SERVING:
-        return hosting.shell.status()
-    return process_status(hosting)
+    if member_process.shell is not None and member_process.state is MemberState.SERVING:
+        return member_process.shell.status()
+    return process_status(member_process)
 
 
-def process_status(hosting: MemberProcess) -> dict[str, Any]:
+def process_status(member_process: MemberProcess) -> dict[str, Any]:
     """The fields that do not need a replica."""
-    local, address = hosting.local, hosting.address
+    local, address = member_process.local, member_process.address
     return {
-        "id": hosting.spec.id,
-        "duty": hosting.duty.name.lower(),
-        "uuid": hosting.spec.uuid,
-        "state": hosting.state.value,
-        "reason": hosting.reason,
+        "id": member_process.spec.id,
+        "duty": member_process.duty.name.lower(),
+        "uuid": member_process.spec.uuid,
+        "state": member_process.state.value,
+        "reason": member_process.reason,
         "nonce": local.nonce,
         "incarnation": local.opening.incarnation,
         "host": local.host,
         "hostname": platform.node(),
-        "node": hosting.node,
-        "node_address": hosting.node_address,
+        "node": member_process.node,
+        "node_address": member_process.node_address,
         "pid": os.getpid(),
         "niceness": os.nice(0),
-        "opened_in_s": hosting.opened_in_s,
+        "opened_in_s": member_process.opened_in_s,
         "resident_bytes": resident_bytes(),
         "processor_s": time.process_time(),
         "version": __version__,
         "address": str(address) if address is not None else "",
-        "isolated": hosting.faults.is_isolated,
+        "isolated": member_process.faults.is_isolated,
         "gateways": local.gateways,
         "store_bytes": local.store.size_bytes() if local.store is not None else 0,
     }

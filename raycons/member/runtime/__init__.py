@@ -1,10 +1,10 @@
 """What members and their clients need from Ray and from the host.
 
-naming        the names of actors
-lookup        finds actors by name
-rediscovery   finds the members' addresses
-portable      actor classes that other releases can call
-notices       shows a member to programs on its host
-raylet        ends a member with its Ray node
-processes     other processes on this host
+naming           the names of actors
+lookup           finds actors by name
+rediscovery      finds the members' addresses
+portable         actor classes that other releases can call
+local_endpoints  shows a member to programs on its host
+raylet           ends a member with its Ray node
+processes        other processes on this host
 """

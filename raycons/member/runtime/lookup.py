@@ -13,8 +13,8 @@ from typing import Any
 
 from raycons.errors import Unavailable
 from raycons.member.runtime.naming import NAMESPACE, member_name
-from raycons.transport.asking import call_in_thread
 from raycons.transport.contract import PeerId
+from raycons.transport.threads import call_in_thread
 
 __all__ = [
     "actor_named",

@@ -4,7 +4,7 @@ service          handles their requests
 requests         those that wait for an answer
 applier          applies committed entries
 bounded_reads    reads that any member answers
-watches          questions that wait for news
+pending_polls    questions that wait for news
 streams          whole states, for followers, backups and digests
 archiving        whom a cluster with an archive serves, and who waits for that
 management       changes of the members

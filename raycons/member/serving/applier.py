@@ -22,7 +22,7 @@ from raycons.consensus.quorum import Index
 from raycons.machines.contract import Command, Machine
 from raycons.member.ports import EnginePorts
 from raycons.member.serving.requests import PendingRequests
-from raycons.member.storage.ledger import ReplicaStorage
+from raycons.member.storage.replica_storage import ReplicaStorage
 from raycons.provocation import buggify
 
 DEFER_S = 0.02  # a follower defers applying until its disk is idle, but not longer than this
@@ -61,7 +61,7 @@ class Applier:
 
     def __init__(
         self,
-        ledger: ReplicaStorage,
+        storage: ReplicaStorage,
         machine: Machine,
         requests: PendingRequests,
         ports: EnginePorts,
@@ -75,8 +75,8 @@ class Applier:
         """
         self.write_out_at = NEVER  # when to call `flush_chunk`
         self.apply_at = NEVER  # when to call `apply` at the latest
-        self._ledger = ledger
-        self._state = ledger.state
+        self._storage = storage
+        self._state = storage.state
         self._machine = machine
         self._requests = requests
         self._ports = ports
@@ -90,7 +90,7 @@ class Applier:
         """The committed configurations not in force yet, with the entry that activates each."""
         return deque(
             (index + configuration.window, index, configuration)
-            for index, configuration in self._ledger.pending_configurations
+            for index, configuration in self._storage.pending_configurations
         )
 
     def add(self, entries: Iterable[Entry], now: float) -> None:
@@ -122,7 +122,7 @@ class Applier:
             self._apply_entry(entry)
             entries += 1
             size_bytes += len(entry.data)
-        self._ledger.entries_applied(entry.time_us)
+        self._storage.entries_applied(entry.time_us)
         while self._coming and self._coming[0][0] <= entry.index:
             self._activate_configuration(*self._coming.popleft()[1:])
         self.apply_at = 0.0 if committed else NEVER
@@ -144,7 +144,7 @@ class Applier:
     def flush_chunk(self, now: float) -> None:
         """Write one chunk to the store, after the answers of this turn have left."""
         self._ports.flush()
-        self._ledger.flush_chunk()
+        self._storage.flush_chunk()
         if self._state.full_chunks:
             self.write_out_at = now
         elif self._state.pending_chunks():
@@ -162,7 +162,7 @@ class Applier:
 
     def shutdown(self) -> None:
         """Write the applied state to the store, so that a restart replays almost nothing."""
-        while self._ledger.flush_chunk():
+        while self._storage.flush_chunk():
             pass
 
     def _apply_entry(self, entry: Entry) -> None:
@@ -197,7 +197,7 @@ class Applier:
 
     def _configuration_applied(self, entry: Entry) -> None:
         configuration = msgspec.msgpack.decode(entry.data, type=Configuration)
-        self._ledger.configuration_applied(entry.index, configuration)
+        self._storage.configuration_applied(entry.index, configuration)
         if configuration.window:
             at = entry.index + configuration.window
             self._coming.append((at, entry.index, configuration))
@@ -207,7 +207,7 @@ class Applier:
     def _activate_configuration(self, index: Index, configuration: Configuration) -> None:
         """The configuration of entry `index` takes effect."""
         self._configured(index, configuration)
-        me = self._ledger.identity.id
+        me = self._storage.identity.id
         members = {str(peer.id): peer.role.name.lower() for peer in configuration.peers}
         fields = {"index": index, "joint": configuration.joint, "members": members}
         self._ports.event("configuration", fields)

@@ -42,9 +42,9 @@ from raycons.member.protocol import (
 from raycons.member.serving.applier import MACHINE
 from raycons.member.serving.bounded_reads import BoundedStalenessReads
 from raycons.member.serving.management import CODES, plan_change
+from raycons.member.serving.pending_polls import PendingPolls
 from raycons.member.serving.requests import PendingChange, PendingCommand, PendingRequests
 from raycons.member.serving.streams import WITH_HISTORY, StateStreams
-from raycons.member.serving.watches import PendingPolls
 from raycons.member.storage.state import WriteBehindState
 from raycons.transport.contract import ClientId
 

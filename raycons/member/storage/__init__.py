@@ -1,14 +1,14 @@
 """A group's records in the store of a member.
 
-layout          their keys and formats
-ledger          log, hard state and applied state
-raft_ledger     the log of Raft
-slot_ledger     the slots of MultiPaxos
-log_size        where to cut the log
-state           the applied state, which is written later
-state_view      consistent views of it, for snapshots and digests
-regions         the keys of the states
-peers           the incarnations and addresses of the other members
-syncer          syncs without blocking the event loop
-kernel_syncer   the same with io_uring
+layout           their keys and formats
+replica_storage  log, hard state and applied state
+raft_storage     the log of Raft
+paxos_storage    the slots of MultiPaxos
+log_size         where to cut the log
+state            the applied state, which is written later
+state_view       consistent views of it, for snapshots and digests
+regions          the keys of the states
+peers            the incarnations and addresses of the other members
+syncer           syncs without blocking the event loop
+kernel_syncer    the same with io_uring
 """

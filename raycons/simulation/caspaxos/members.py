@@ -15,7 +15,7 @@ from raycons.consensus.paxos.caspaxos.rounds import ProposerState
 from raycons.consensus.paxos.caspaxos.transition import Change
 from raycons.consensus.quorum import ReplicaId
 from raycons.member.caspaxos.engine import RegisterEngine, bootstrap
-from raycons.member.caspaxos.ledger import KnownConfiguration
+from raycons.member.caspaxos.register_storage import KnownConfiguration
 from raycons.simulation.caspaxos.chains import Proposal
 from raycons.simulation.caspaxos.invariants import RegisterInvariants
 from raycons.simulation.environment.network import EndpointId, Network
@@ -87,21 +87,21 @@ class RegisterMember(RegisterProcess):
 
     def _open_engine(self, random: Random) -> RegisterEngine:  # type: ignore[override]
         engine = super()._open_engine(random)
-        ledger = engine.acceptor.registers
-        age, epoch = engine.proposer.state.age, engine.electorate.epoch
-        self._invariants.on_store_opened(self.id, ledger.get, age, epoch)
+        storage = engine.acceptor.registers
+        age, epoch = engine.proposer.state.age, engine.config_manager.epoch
+        self._invariants.on_store_opened(self.id, storage.get, age, epoch)
         for owner, name, watcher in (
-            (ledger, "put", self._on_put),
-            (ledger, "erase", self._on_erase),
+            (storage, "put", self._on_put),
+            (storage, "erase", self._on_erase),
             (engine.proposer, "_change", self._on_change),
             (engine.proposer, "_look", self._on_read),
             (engine.proposer, "outgrow", self._on_ballot_raised),
             (engine, "_send", self._on_send),
-            (engine.electorate, "_adopted", self._on_adopt),
+            (engine.config_manager, "_adopted", self._on_adopt),
         ):
             original = getattr(owner, name)
             setattr(owner, name, partial(watcher, original))
-        self._adopt(engine.electorate.epoch, engine.configuration)
+        self._adopt(engine.config_manager.epoch, engine.configuration)
         return engine
 
     def crash(self) -> None:

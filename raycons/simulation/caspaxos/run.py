@@ -13,7 +13,7 @@ from typing import Any
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.paxos.caspaxos.messages import Key
 from raycons.consensus.quorum import ReplicaId
-from raycons.member.caspaxos.ledger import KnownConfiguration, RegisterStorage
+from raycons.member.caspaxos.register_storage import KnownConfiguration, RegisterStorage
 from raycons.member.caspaxos.tombstones import MAX_BACKOFF
 from raycons.simulation.caspaxos.history import RegisterHistoryChecker
 from raycons.simulation.caspaxos.invariants import RegisterInvariants
@@ -132,9 +132,9 @@ class RegisterRun(PhasedRun):
         for id in self.invariants.configuration.electors:
             engine = self.members[id].engine
             if engine is not None:
-                ledger = engine.acceptor.registers
-                assert isinstance(ledger, RegisterStorage)
-                held[id] = [*ledger.tombstones(b"")]
+                storage = engine.acceptor.registers
+                assert isinstance(storage, RegisterStorage)
+                held[id] = [*storage.tombstones(b"")]
         return {id: keys for id, keys in held.items() if keys}
 
     def _configurations(self) -> list[Configuration]:
@@ -146,7 +146,7 @@ class RegisterRun(PhasedRun):
 
     def _describe_state(self) -> str:
         return "; ".join(
-            f"{member.id}: epoch {member.engine.electorate.epoch}, "
+            f"{member.id}: epoch {member.engine.config_manager.epoch}, "
             f"{member.engine.proposer.waiting} waiting"
             for member in self.members.values()
             if member.engine is not None

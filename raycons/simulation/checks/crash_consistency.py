@@ -135,7 +135,7 @@ class DiskChecker:
         """The process has started: check each entry that its engine applies from now on."""
         self._staged = 0, 0
         self._to_install.clear()
-        state, applier = engine._ledger.state, engine._applier
+        state, applier = engine._storage.state, engine._applier
         apply_entry = applier._apply_entry
 
         def check_and_apply(entry: Entry) -> None:

@@ -95,17 +95,17 @@ class HistoryChecker:
             )
         self.floor = max(self.floor, effect.revision)
 
-    def on_erased(self, erasure: int, result: object) -> None:
-        """A client was told how many keys an erasure has deleted."""
+    def on_erased(self, deletion: int, result: object) -> None:
+        """A client was told how many keys a range deletion has deleted."""
         self.outcomes[type(result).__name__] += 1
         if isinstance(result, errors.RayconsError):
             return
-        expected = self.oracle.erased[erasure]
+        expected = self.oracle.erased[deletion]
         if not isinstance(result, DeletedCount) or (
             result.deleted != expected if result.finished else result.deleted > expected
         ):
             raise Violation(
-                "client-answers", f"erasure {erasure} deleted {expected} keys, not {result}"
+                "client-answers", f"erasure {deletion} deleted {expected} keys, not {result}"
             )
 
     def _check_read(self, question: Range, result: object, floor: int) -> None:

@@ -69,7 +69,7 @@ class Oracle:
         self.revision = 0
         self.index = 0  # of the last executed entry
         self.effects: dict[bytes, LinearizationPoint] = {}
-        self.erased: dict[int, int] = {}  # the number of keys of each erasure
+        self.erased: dict[int, int] = {}  # the number of keys of each range deletion
         self._present: dict[bytes, KeyValue] = {}
         self._versions: dict[bytes, list[tuple[int, KeyValue | None]]] = {}
 
@@ -109,8 +109,8 @@ class Oracle:
     def with_expected_count(self, got: Any, expected: Any) -> Any:
         """`got`, with the expected number of deleted keys where the answer leaves it open."""
         match got, expected:
-            case DeleteDeferred(revision, erasure), DeleteDone(_, deleted):
-                self.erased[erasure] = deleted
+            case DeleteDeferred(revision, deletion), DeleteDone(_, deleted):
+                self.erased[deletion] = deleted
                 return DeleteDone(revision, deleted)
             case TxnDone(_, _, results), TxnDone(_, _, others) if len(results) == len(others):
                 return replace(got, results=tuple(map(self.with_expected_count, results, others)))

@@ -15,8 +15,8 @@ from typing import Any
 import msgspec
 
 from raycons import errors
+from raycons.client.claims.claim_session import ClaimSession
 from raycons.client.claims.leases import Callback, LeaseKeeper
-from raycons.client.claims.presence import ClaimSession
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.kv.commands import Range
 from raycons.machines.kv.coordination import (
@@ -82,7 +82,7 @@ class LockClient(WorkloadClient):
             calls.clear()
         self.ports = VirtualPorts(self)
         self.leases = LeaseKeeper(self.ports, b"%d" % self.id)
-        self.presence = ClaimSession(self.ports, self.leases, self.sharing.ttl_s)
+        self.claim_session = ClaimSession(self.ports, self.leases, self.sharing.ttl_s)
         self.callers = [LockCaller(self) for _ in range(self.sharing.hands)]
         for caller in self.callers:
             caller.schedule_next()

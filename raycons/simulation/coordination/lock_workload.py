@@ -10,9 +10,9 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from raycons.client.claims.claim_request import ClaimRequest
+from raycons.client.claims.claim_session import ClaimHandle, ignore
 from raycons.client.claims.leases import ClientLease
-from raycons.client.claims.presence import ClaimHandle, ignore
-from raycons.client.claims.wanted import ClaimRequest
 from raycons.errors import OutcomeUnknown
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import Put, Txn
@@ -23,7 +23,7 @@ from raycons.machines.kv.queues.messages import (
     QueueTransaction,
     QueueTransactionDone,
 )
-from raycons.queues.claims import DONE, FAILED, ClaimBeside, ItemClaim, ItemEnd
+from raycons.queues.claims import DONE, FAILED, AdditionalClaim, ItemClaim, ItemDisposition
 from raycons.simulation.coordination.model import without_error_text
 from raycons.simulation.coordination.queue_producer import QUEUE, QueueProducer
 from raycons.simulation.world import Violation
@@ -78,7 +78,7 @@ class LockCaller:
         self._began = self._client.world.now
         self._holder = holder = ClaimRequest(self._name).new_handle()
         holder.granted, holder.lost = self._on_held, self._on_lost
-        self._client.presence.claim(holder)
+        self._client.claim_session.claim(holder)
 
     def _on_held(self, token: Any) -> None:
         assert self._holder is not None
@@ -138,7 +138,7 @@ class LockCaller:
     def _request_claim(self, name: bytes, holder: ClaimHandle) -> None:
         self._name, self._holder = name, holder
         holder.granted, holder.lost = partial(self._on_granted, holder), self._on_lost
-        self._client.presence.claim(holder)
+        self._client.claim_session.claim(holder)
         # An item may never come.
         if isinstance(holder, ItemClaim) or self._random.random() < 0.2:
             patience_s = self._random.uniform(0.0, self._random.choice([0.005, 0.5]))
@@ -147,7 +147,7 @@ class LockCaller:
     def _cancel_claim(self, holder: ClaimHandle) -> None:
         """Cancel the claim."""
         if self._holder is holder and self._claim is None:
-            self._client.presence.release(holder, lambda held: self._end(False))
+            self._client.claim_session.release(holder, lambda held: self._end(False))
             self._holder = None
 
     def _on_granted(self, holder: ClaimHandle, result: Any) -> None:
@@ -190,20 +190,20 @@ class LockCaller:
         releases = [
             (other, partial(self._on_released, other, other.claim, done)) for other in others
         ]
-        self._client.presence.release_all(releases)
+        self._client.claim_session.release_all(releases)
 
     def _take_extra_item(self, first: ItemClaim) -> None:
         """Take another item, and return it at once."""
-        presence = self._client.presence
+        claim_session = self._client.claim_session
 
         def granted(token: Any) -> None:
             if isinstance(token, int) and token:
                 other.end = FAILED
-                presence.release(other, ignore)
+                claim_session.release(other, ignore)
 
-        other = ClaimBeside(QUEUE, first)
+        other = AdditionalClaim(QUEUE, first)
         other.granted = granted
-        presence.claim(other)
+        claim_session.claim(other)
 
     def _on_lost(self, reason: str) -> None:
         assert self._claim is not None
@@ -211,7 +211,7 @@ class LockCaller:
         self._client.lease_checker.on_lost(self._claim)
         if self._holder is not None and self._random.random() < 0.5:
             self._claim = None
-            self._client.presence.resume(self._holder, partial(self._on_resumed, self._holder))
+            self._client.claim_session.resume(self._holder, partial(self._on_resumed, self._holder))
         else:
             self._end(False)
 
@@ -236,9 +236,11 @@ class LockCaller:
             if done:
                 holder.result = b"a result"
             elif self._random.random() < 0.3:
-                holder.end = ItemEnd(Disposition.DECLINED, after_us=100_000)
+                holder.end = ItemDisposition(Disposition.DECLINED, after_us=100_000)
             else:
-                holder.end = ItemEnd(Disposition.FAILED, "an error", self._random.random() < 0.2)
+                holder.end = ItemDisposition(
+                    Disposition.FAILED, "an error", self._random.random() < 0.2
+                )
         if done and self._random.random() < 0.2:
             self._finish_with_a_key(holder)
             return
@@ -249,13 +251,13 @@ class LockCaller:
 
         if isinstance(holder, ItemClaim) and done:
             holder.end = DONE
-        self._client.presence.release(holder, released)
+        self._client.claim_session.release(holder, released)
 
     def _on_released(self, holder: ClaimHandle, claim: ClaimId, done: bool, held: Any) -> None:
         if not isinstance(held, OutcomeUnknown):
             self._client.lease_checker.on_released(claim, held)
             if held and done and isinstance(holder, ItemClaim):
-                self._client.lease_checker.on_finished(claim, holder.item.place)
+                self._client.lease_checker.on_finished(claim, holder.item.item_id)
 
     def _finish_with_a_key(self, holder: ClaimHandle) -> None:
         """Finish an item in a transaction; if that is not known to have happened, return it."""
@@ -264,10 +266,10 @@ class LockCaller:
 
         def answered(result: Any) -> None:
             if isinstance(result, QueueTransactionDone):
-                client.presence.forget(holder)
+                client.claim_session.forget(holder)
                 self._on_released(holder, claim, True, True)
             else:
-                client.presence.release(holder, lambda held: None)
+                client.claim_session.release(holder, lambda held: None)
             self._end(False)
 
         txn = Txn((), (Put(b"with items", client.unique_value()),), ())

@@ -20,7 +20,6 @@ from typing import Any, Protocol
 import msgspec
 
 from raycons.machines.contract import Command
-from raycons.machines.kv.additions import ResumeClaim
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import (
     Compact,
@@ -55,6 +54,7 @@ from raycons.machines.kv.coordination import (
     RevokeLease,
     Take,
 )
+from raycons.machines.kv.format3 import ResumeClaim
 from raycons.machines.kv.formats import AnyOperations, AnyResults, Replies
 from raycons.machines.kv.mvcc.recent import in_watch_range
 from raycons.machines.kv.queues.messages import ItemState
@@ -216,7 +216,7 @@ class CoordinationOracle(Oracle):
                 if lease and lease not in now.leases:
                     return Failed(FailureCode.LEASE_ENDED, lease, "")
                 done = super()._execute(put)
-                now.bonds[put.key] = lease, time_us + ttl_us if ttl_us else 0
+                now.attachments[put.key] = lease, time_us + ttl_us if ttl_us else 0
                 return done
             case Increment(key, amount):
                 pair = self._present.get(key)
@@ -251,7 +251,9 @@ class CoordinationOracle(Oracle):
 
     def _end_lease(self, id: int) -> None:
         now = self._now
-        self._delete_keys(sorted(key for key, bond in now.bonds.items() if bond == (id, 0)))
+        self._delete_keys(
+            sorted(key for key, attachment in now.attachments.items() if attachment == (id, 0))
+        )
         ended = [now.claims[claim] for claim in sorted(now.claims) if claim[0] == id]
         now.lapsed |= {claim.token: claim for claim in ended if claim.token}
         self._remove_claims([claim.id for claim in ended])
@@ -273,7 +275,7 @@ class CoordinationOracle(Oracle):
         )
         self.counts["claims overdue"] += len(overdue)
         self._remove_claims(overdue)
-        keys = sorted((end, key) for key, (_, end) in now.bonds.items() if 0 < end < time_us)
+        keys = sorted((end, key) for key, (_, end) in now.attachments.items() if 0 < end < time_us)
         self._delete_keys([key for _, key in keys])
         return Revoked(self.revision, bool(over or overdue or keys))
 
@@ -324,7 +326,7 @@ class CoordinationOracle(Oracle):
         name = former.wanted.name
         queue = now.names.setdefault(name, [])
         granted = [claim for claim in queue if claim.token]
-        item = None if former.item is None else now.lines[name].undo_give_back(former.item.place)
+        item = None if former.item is None else now.lines[name].undo_give_back(former.item.item_id)
         full = sum(claim.units for claim in granted) + former.units > former.capacity > 0
         if full or (former.item and not item):
             if not queue:
@@ -360,7 +362,7 @@ class CoordinationOracle(Oracle):
 
     def _decline(self, claim: ModelClaim, after_us: int = 0) -> None:
         if claim.item is not None:
-            work = self._now.lines[claim.wanted.name].items[claim.item.place]
+            work = self._now.lines[claim.wanted.name].items[claim.item.item_id]
             work.stage = ItemState.DELAYED if after_us else ItemState.FREE
             work.due_us = self._time_us + after_us
             self.counts["items postponed"] += after_us > 0
@@ -372,12 +374,12 @@ class CoordinationOracle(Oracle):
         assert isinstance(claim.wanted, Take)
         line = self._now.lines[claim.wanted.name]
         if done:
-            del line.items[claim.item.place]
+            del line.items[claim.item.item_id]
             self.counts["items done"] += 1
         else:
-            stage = line.give_back(claim.item.place, claim.wanted, self._time_us)
+            stage = line.give_back(claim.item.item_id, claim.wanted, self._time_us)
             self.counts["items returned"] += 1
-            self.counts["items set aside"] += stage is ItemState.ASIDE
+            self.counts["items set aside"] += stage is ItemState.DEAD_LETTER
 
     def _grant(self, name: bytes) -> None:
         taken = 0
@@ -399,9 +401,9 @@ class CoordinationOracle(Oracle):
                 )
             claim.token = self._tokens[name] = self.granted[claim.id] = self.revision
             claim.since_us = self._time_us
-            place = claim.item and claim.item.place
+            item_id = claim.item and claim.item.item_id
             for token, lapsed in [*self._now.lapsed.items()]:
-                if lapsed.wanted.name == name and (lapsed.item and lapsed.item.place) == place:
+                if lapsed.wanted.name == name and (lapsed.item and lapsed.item.item_id) == item_id:
                     del self._now.lapsed[token]
             self.counts["grants"] += 1
 
@@ -409,14 +411,14 @@ class CoordinationOracle(Oracle):
 
     def _set(self, key: bytes, pair: KeyValue | None) -> None:
         super()._set(key, pair)
-        self._now.bonds.pop(key, None)
+        self._now.attachments.pop(key, None)
         self._changes.append((self.revision, key, pair))
 
     def changes(self, asked: GetChanges, up_to: int) -> list[Change]:
         """The changes that a watch must report after `asked.after`, up to a revision."""
-        place = itemgetter(0)
-        first = bisect_right(self._changes, asked.after, key=place)
-        last = bisect_right(self._changes, up_to, key=place)
+        item_id = itemgetter(0)
+        first = bisect_right(self._changes, asked.after, key=item_id)
+        last = bisect_right(self._changes, up_to, key=item_id)
         found = sorted(self._changes[first:last], key=itemgetter(0, 1))
         return [
             Change(key, None, revision, 0, 0)

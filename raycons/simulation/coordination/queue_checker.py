@@ -16,9 +16,9 @@ from typing import Any
 import msgspec
 
 from raycons.machines.contract import Command
-from raycons.machines.kv.additions import ResumeClaim
 from raycons.machines.kv.commands import Operation
 from raycons.machines.kv.coordination import CancelTake, RetryOrDiscardAll
+from raycons.machines.kv.format3 import ResumeClaim
 from raycons.machines.kv.formats import AnyOperations, Replies
 from raycons.machines.kv.queues.messages import (
     Disposition,
@@ -68,7 +68,7 @@ class QueueChecker:
             isinstance(each, RetryOrDiscardAll | RetryOrDiscard) and not each.retry
             for each in operations
         )
-        for item in (before[place] for place in before.keys() - self._items.keys()):
+        for item in (before[item_id] for item_id in before.keys() - self._items.keys()):
             if discards or 0 < self._expires_us.get(item.value, 0) <= command.time_us:
                 self._firsts.pop(item.key, None)
         for item in self._items.values():
@@ -81,22 +81,22 @@ class QueueChecker:
             self._check_order(before)
 
     def _check_once(self, invariant: str, name: bytes | int, item: ItemRow) -> None:
-        if name and (first := self._firsts.setdefault(name, item.place)) != item.place:
-            raise Violation(invariant, f"{name!r} has put the items {first} and {item.place}")
+        if name and (first := self._firsts.setdefault(name, item.item_id)) != item.item_id:
+            raise Violation(invariant, f"{name!r} has put the items {first} and {item.item_id}")
 
     def _check_order(self, before: dict[int, ItemRow]) -> None:
         def rank(item: ItemRow) -> tuple[int, int]:
-            return -self._priorities.get(item.value, 0), item.place
+            return -self._priorities.get(item.value, 0), item.item_id
 
         items = self._items.values()
         stayed = [
             each
             for each in items
-            if each.stage is ItemState.FREE and before.get(each.place) == each
+            if each.stage is ItemState.FREE and before.get(each.item_id) == each
         ]
         first = min(stayed, key=rank, default=None)
         for item in items:
-            was_taken = item.place in before and before[item.place].stage is ItemState.TAKEN
+            was_taken = item.item_id in before and before[item.item_id].stage is ItemState.TAKEN
             if (
                 item.stage is ItemState.TAKEN
                 and not was_taken
@@ -113,7 +113,7 @@ class QueueChecker:
             assert isinstance(part, ItemsListed)
             if not part.items:
                 return items
-            items |= {item.place: item for item in part.items}
+            items |= {item.item_id: item for item in part.items}
 
 
 def _flatten_operations(operations: AnyOperations) -> Iterator[Any]:

@@ -7,7 +7,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from raycons.machines.contract import Command
-from raycons.machines.kv.additions import PushDeduplicated, TakeAnother
 from raycons.machines.kv.commands import Failed, FailureCode, TxnDone
 from raycons.machines.kv.coordination import (
     ClaimState,
@@ -18,6 +17,7 @@ from raycons.machines.kv.coordination import (
     Revoked,
     Take,
 )
+from raycons.machines.kv.format3 import PushDeduplicated, TakeAnother
 from raycons.machines.kv.queues.messages import (
     ClaimedMany,
     Disposition,
@@ -94,11 +94,13 @@ class QueueOracle(CoordinationOracle):
             case FinishItems():
                 return self._finish(operation)
             case RetryOrDiscardAll(name, retry):
-                return self._retry_or_discard(name, lines[name].items_in(ItemState.ASIDE), retry)
-            case RetryOrDiscard(name, places, retry):
+                return self._retry_or_discard(
+                    name, lines[name].items_in(ItemState.DEAD_LETTER), retry
+                )
+            case RetryOrDiscard(name, item_ids, retry):
                 items = lines[name].items
                 return self._retry_or_discard(
-                    name, [items[at] for at in places if at in items], retry
+                    name, [items[at] for at in item_ids if at in items], retry
                 )
             case FireTimers():
                 for name, line in lines.items():
@@ -127,15 +129,15 @@ class QueueOracle(CoordinationOracle):
     def _enqueue(self, asked: Enqueue, first: int, ticks_us: tuple[int, ...] = ()) -> Enqueued:
         line, terms, known = self._now.lines[asked.name], asked.terms, []
         for position, value in enumerate(asked.values):
-            place = first + position
+            item_id = first + position
             if asked.keys and asked.keys[position] in line.keys:
                 known.append((position, line.keys[asked.keys[position]]))
                 self.counts["items known"] += 1
                 continue
-            work = line.items[place] = ModelItem(place, value, terms.priority)
+            work = line.items[item_id] = ModelItem(item_id, value, terms.priority)
             if asked.keys:
                 work.key = asked.keys[position]
-                line.keys[work.key] = place
+                line.keys[work.key] = item_id
             work.keeps_result = terms.keep_us > 0
             work.tick_us = ticks_us[position] if ticks_us else 0
             work.expires_us = terms.expires_us and self._time_us + terms.expires_us

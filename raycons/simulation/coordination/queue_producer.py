@@ -8,9 +8,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from raycons.machines.kv.additions import PushDeduplicated
 from raycons.machines.kv.commands import Put, Txn
 from raycons.machines.kv.coordination import Push, RetryOrDiscardAll
+from raycons.machines.kv.format3 import PushDeduplicated
 from raycons.machines.kv.formats import Coordination
 from raycons.machines.kv.queues.messages import (
     Enqueue,
@@ -43,7 +43,7 @@ class QueueProducer:
         self._random = client.random
         self._end = end
         self._skew_s = client.random.uniform(0.0, 0.3)
-        self._place = 0  # of the last item that it has put
+        self._item_id = 0  # of the last item that it has put
         self._schedule = ScheduleState(
             -1, 0, 0
         )  # as it last saw it; others may have proposed since
@@ -65,7 +65,7 @@ class QueueProducer:
         elif kind < 0.7:
             self._submit(RetryOrDiscardAll(QUEUE, retry=random.random() < 0.5))
         elif kind < 0.75:
-            self._submit(RetryOrDiscard(QUEUE, (self._place,), retry=random.random() < 0.5))
+            self._submit(RetryOrDiscard(QUEUE, (self._item_id,), retry=random.random() < 0.5))
         elif kind < 0.77 or not self._schedule.id:
             rule = random.choice([b"a rule", b"another"])
             operation = random.choice([SetSchedule, ReplaceSchedule])
@@ -121,5 +121,5 @@ class QueueProducer:
         if isinstance(result, ScheduleState):
             self._schedule = result
         elif isinstance(result, Enqueued):
-            self._place = result.first
+            self._item_id = result.first
         self._end()

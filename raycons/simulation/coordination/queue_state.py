@@ -12,7 +12,7 @@ from raycons.machines.kv.queues.messages import ItemState, TakeMany
 class ModelItem:
     """An item; its times are replicated times."""
 
-    place: int
+    item_id: int
     value: bytes
     priority: int = 0
     due_us: int = 0
@@ -25,7 +25,7 @@ class ModelItem:
 
     def as_delivered(self) -> Item:
         """The item as a claim gets it."""
-        return Item(self.place, self.deliveries, self.value, self.tick_us, self.keeps_result)
+        return Item(self.item_id, self.deliveries, self.value, self.tick_us, self.keeps_result)
 
 
 @dataclass
@@ -45,7 +45,7 @@ class ModelQueue:
         if self.paused:
             return None
         for work in sorted(
-            self.items_in(ItemState.FREE), key=lambda work: (-work.priority, work.place)
+            self.items_in(ItemState.FREE), key=lambda work: (-work.priority, work.item_id)
         ):
             if not self._expires(work, time_us):
                 return work
@@ -59,9 +59,9 @@ class ModelQueue:
         work.stage = ItemState.TAKEN
         return work.as_delivered()
 
-    def give_back(self, place: int, wanted: Take, time_us: int) -> ItemState:
+    def give_back(self, item_id: int, wanted: Take, time_us: int) -> ItemState:
         """Return an item to its place, now or later, or set it aside."""
-        work = self.items[place]
+        work = self.items[item_id]
         work.deliveries += 1
         delays_us = (*wanted.delays_us,) if isinstance(wanted, TakeMany) else ()
         delay_us = (0, *delays_us)[: work.deliveries + 1][-1]
@@ -70,21 +70,25 @@ class ModelQueue:
             time_us + delay_us,
         )
         if 0 < wanted.most_deliveries <= work.deliveries:
-            work.stage = ItemState.ASIDE
+            work.stage = ItemState.DEAD_LETTER
         return work.stage
 
-    def undo_give_back(self, place: int) -> Item | None:
+    def undo_give_back(self, item_id: int) -> Item | None:
         """Undo `give_back`; None if the item is not there."""
-        work = self.items.get(place)
+        work = self.items.get(item_id)
         if work is None:
             return None
         work.stage, work.deliveries = ItemState.TAKEN, max(0, work.deliveries - 1)
         return work.as_delivered()
 
     def retry_or_discard(self, chosen: list[ModelItem], *, retry: bool) -> int:
-        """Return those of these items that were set aside, or delete those that are not taken."""
+        """Return those of these items that were dead-lettered, or delete those that are not
+        taken.
+        """
         stages = (
-            (ItemState.ASIDE,) if retry else (ItemState.FREE, ItemState.DELAYED, ItemState.ASIDE)
+            (ItemState.DEAD_LETTER,)
+            if retry
+            else (ItemState.FREE, ItemState.DELAYED, ItemState.DEAD_LETTER)
         )
         settled = [work for work in chosen if work.stage in stages]
         for work in settled:
@@ -101,16 +105,16 @@ class ModelQueue:
 
     def length(self, name: bytes) -> QueueLength:
         """The answer to `GetQueueLengths`."""
-        stages = ItemState.FREE, ItemState.TAKEN, ItemState.ASIDE, ItemState.DELAYED
+        stages = ItemState.FREE, ItemState.TAKEN, ItemState.DEAD_LETTER, ItemState.DELAYED
         free, taken, failed, delayed = (len(self.items_in(stage)) for stage in stages)
         return QueueLength(name, free, taken, failed, delayed, self.paused)
 
     def _expires(self, work: ModelItem, time_us: int) -> bool:
         if 0 < work.expires_us <= time_us:
             self._drop(work)
-        return work.place not in self.items
+        return work.item_id not in self.items
 
     def _drop(self, work: ModelItem) -> None:
         """Delete an item that is not done, which frees its key."""
-        del self.items[work.place]
+        del self.items[work.item_id]
         self.keys.pop(work.key, None)

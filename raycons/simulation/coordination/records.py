@@ -51,4 +51,4 @@ class CoordinationState:
     released: set[ClaimId] = field(default_factory=set)
     lapsed: dict[int, ModelClaim] = field(default_factory=dict)  # by token
     lines: dict[bytes, ModelQueue] = field(default_factory=lambda: defaultdict(ModelQueue))
-    bonds: dict[bytes, tuple[int, int]] = field(default_factory=dict)  # by key: lease, expiry
+    attachments: dict[bytes, tuple[int, int]] = field(default_factory=dict)  # by key: lease, expiry

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
+from raycons.client.claims.claim_session import ClaimSession
 from raycons.client.claims.leases import LeaseKeeper as ClientLeases
-from raycons.client.claims.presence import ClaimSession
 from raycons.kv.watch_feed import WatchFeed
-from raycons.machines.kv.claiming import ClaimOperations
+from raycons.machines.kv.claim_operations import ClaimOperations
 from raycons.machines.kv.claims import ClaimTable
 from raycons.machines.kv.coordination import ExpireDue, RevokeLease
 from raycons.machines.kv.leases import LeaseTable
 from raycons.machines.kv.mvcc import changes
-from raycons.machines.kv.queues.known import IdempotencyKeys
-from raycons.machines.kv.queues.order import ReadyItems
+from raycons.machines.kv.queues.idempotency_keys import IdempotencyKeys
+from raycons.machines.kv.queues.producers import ProducerOperations
+from raycons.machines.kv.queues.ready_items import ReadyItems
 from raycons.machines.kv.queues.schedules import ScheduleTable
-from raycons.machines.kv.queues.supply import ProducerOperations
 from raycons.machines.kv.queues.table import QueueTable
+from raycons.member.serving.pending_polls import PendingPolls
 from raycons.member.serving.service import ClientService
-from raycons.member.serving.watches import PendingPolls
 from raycons.simulation.mutants import lock_scenarios as worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
@@ -110,14 +110,16 @@ def release_by_name(patch: Patch) -> None:
 def lost_cancellation(patch: Patch) -> None:
     """A client that stops waiting does not tell the cluster, so its claim stays in the queue."""
     patch.edit(
-        ClaimSession.release_all, "or tenure.lease.ended", "or tenure.lease.ended or not held"
+        ClaimSession.release_all,
+        "or lease_claims.lease.ended",
+        "or lease_claims.lease.ended or not held",
     )
 
 
 @mutant("finished work is not lost with the network", worlds.contended_locks)
 def release_reported_as_a_loss(patch: Patch) -> None:
     """A client whose release is answered after its lease has ended reports the claim as lost."""
-    patch.edit(ClaimSession._release, "then(True)", "then(not tenure.lease.ended)")
+    patch.edit(ClaimSession._release, "then(True)", "then(not lease_claims.lease.ended)")
 
 
 @mutant("a message may arrive twice, and late", worlds.contended_locks)
@@ -139,7 +141,7 @@ def readers_pass_a_writer(patch: Patch) -> None:
 @mutant("the order of a queue survives a restart", worlds.contended_locks)
 def queue_reordered_in_a_restart(patch: Patch) -> None:
     """A replica that opens its store sorts the waiting claims by their ids."""
-    patch.edit(ClaimTable.load, "item[1].place", "item[0]")
+    patch.edit(ClaimTable.load, "item[1].item_id", "item[0]")
 
 
 @mutant("the write itself must check that the lock is still held", worlds.contended_locks)

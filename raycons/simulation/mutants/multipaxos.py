@@ -14,7 +14,7 @@ from raycons.consensus.paxos.multipaxos.reads import Reads
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.paxos.multipaxos.slots import Slots
 from raycons.consensus.shapes import Sizes
-from raycons.member.storage.slot_ledger import MultiPaxosStorage
+from raycons.member.storage.paxos_storage import MultiPaxosStorage
 from raycons.simulation.mutants import scenarios
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant

@@ -7,10 +7,10 @@ from raycons.consensus.paxos.caspaxos.collection import Collector
 from raycons.consensus.paxos.caspaxos.proposer import Proposer
 from raycons.consensus.quorum import Flexible
 from raycons.machines.register import RegisterMachine
+from raycons.member.caspaxos.configurations import ConfigurationManager, quorums_of
 from raycons.member.caspaxos.copying import RegisterCopier
-from raycons.member.caspaxos.electorate import ConfigurationManager, quorums_of
 from raycons.member.caspaxos.engine import RegisterEngine
-from raycons.member.caspaxos.ledger import RegisterStorage
+from raycons.member.caspaxos.register_storage import RegisterStorage
 from raycons.member.caspaxos.service import RegisterService
 from raycons.member.caspaxos.tombstones import Tombstones
 from raycons.simulation.mutants import register_scenarios as worlds

@@ -16,7 +16,7 @@ from raycons.simulation.mutants.registry import mutant
 @mutant("Raft paper, section 8")
 def retries_done_again(patch: Patch) -> None:
     """The session table does not find the answer to a retry."""
-    patch.attribute(Session, "recall", lambda session, number: None)
+    patch.attribute(Session, "cached_answer", lambda session, number: None)
 
 
 @mutant("commands of one session may overtake each other")

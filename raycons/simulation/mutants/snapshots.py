@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from raycons.consensus.raft.snapshot import Snapshots
 from raycons.member.serving.applier import Applier
-from raycons.member.storage.ledger import ReplicaStorage
-from raycons.member.storage.raft_ledger import RaftStorage
+from raycons.member.storage.raft_storage import RaftStorage
+from raycons.member.storage.replica_storage import ReplicaStorage
 from raycons.member.storage.state_view import SnapshotEncoder, SnapshotInstaller
 from raycons.simulation.mutants import scenarios
 from raycons.simulation.mutants.patch import Patch

@@ -8,8 +8,8 @@ from raycons.machines.kv.mvcc.deferred_puts import DeferredPuts
 from raycons.machines.kv.mvcc.range_deletions import RangeDeletions
 from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.member.storage import layout
-from raycons.member.storage.ledger import ReplicaStorage
-from raycons.member.storage.raft_ledger import RaftStorage
+from raycons.member.storage.raft_storage import RaftStorage
+from raycons.member.storage.replica_storage import ReplicaStorage
 from raycons.member.storage.state import WriteBehindState
 from raycons.member.storage.state_view import SnapshotInstaller
 from raycons.simulation.mutants import scenarios
@@ -82,7 +82,7 @@ def staged_state_not_swept(patch: Patch) -> None:
         "batch.delete_range(space, self._prefix, prefix_end(self._prefix))",
         "pass",
     )
-    patch.attribute(ReplicaStorage, "unstage", lambda ledger: setattr(ledger, "staging", None))
+    patch.attribute(ReplicaStorage, "unstage", lambda storage: setattr(storage, "staging", None))
 
 
 @mutant("a batch is on disk as a whole, or not at all", scenarios.frequent_crashes)
@@ -110,10 +110,10 @@ def put_lost_in_an_earlier_deletion(patch: Patch) -> None:
 @mutant("a deletion takes effect at once, however long it takes", long_operations)
 def deletion_seen_half_done(patch: Patch) -> None:
     """Reads return the keys of a deleted range until their records are deleted, too."""
-    patch.attribute(RangeDeletions, "hides", lambda erasures, key, revision=0: False)
+    patch.attribute(RangeDeletions, "hides", lambda deletions, key, revision=0: False)
 
 
 @mutant("a transaction is the last change of a key until another one", long_operations)
 def draft_written_over_a_later_change(patch: Patch) -> None:
     """A long transaction that is carried out later replaces what others have set since."""
-    patch.attribute(DeferredPuts, "take", lambda drafts, key: drafts.value(key))
+    patch.attribute(DeferredPuts, "take", lambda deferred_puts, key: deferred_puts.value(key))

@@ -201,8 +201,8 @@ class Buggifier:
 
 def instrumented_parts(engine: Engine) -> tuple[object, ...]:
     """The objects of a member that have marked methods; some are private."""
-    replica, ledger = engine.replica, engine._ledger
-    return replica, replica.log, ledger._size, ledger.state, engine._applier
+    replica, storage = engine.replica, engine._storage
+    return replica, replica.log, storage._size, storage.state, engine._applier
 
 
 def draw_rates(random: Random, points: Mapping[str, float] = POINTS) -> dict[str, float]:

@@ -197,8 +197,8 @@ class ResultChecker(Protocol):
     def on_success(self, operation: Operation, result: object, floor: int) -> None:
         """A client was told `result`; `floor` is the earliest place that the operation may have."""
 
-    def on_erased(self, erasure: int, result: object) -> None:
-        """A client was told how many keys an erasure has deleted."""
+    def on_erased(self, deletion: int, result: object) -> None:
+        """A client was told how many keys a range deletion has deleted."""
 
 
 class RangeScan:
@@ -360,9 +360,9 @@ class KvClient(WorkloadClient):
     def _read_counts(self, result: TxnDone) -> None:
         for step in result.results:
             if isinstance(step, DeleteDeferred):
-                told = partial(self._history.on_erased, step.erasure)
+                told = partial(self._history.on_erased, step.deletion)
                 self.core.ask(
-                    GetDeletedCount(step.erasure), self.now + self.scenario.timeout_s, told
+                    GetDeletedCount(step.deletion), self.now + self.scenario.timeout_s, told
                 )
 
     def _record_result(self, operation: Operation, result: Any) -> None:

@@ -24,7 +24,7 @@ from raycons.simulation.environment.disk import Disk
 from raycons.simulation.environment.network import EndpointId, Network, replica_at
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.world import World
-from raycons.store.openings import Incarnation, record_opening
+from raycons.store.incarnations import Incarnation, record_opening
 from raycons.transport.contract import SUPPORTED_VERSIONS, ClientId, Greeting
 
 GROUP = 1

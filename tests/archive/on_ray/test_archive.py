@@ -42,7 +42,7 @@ def test_a_cluster_continues_from_its_archive_when_all_its_disks_are_gone(
     assert f"was created, with the archive {archive}" in said(capsys)
     first.kv().put("kept", b"1")
     first.queue("mails").put("hello")
-    stored_handle, secret = pickle.dumps(first), first._cluster.charter.secret
+    stored_handle, secret = pickle.dumps(first), first._cluster.cluster_spec.secret
     assert first.once("charge", lambda: "paid") == "paid"  # waits for the archive by itself
     assert not any(secret in each.read_bytes() for each in archive.glob("*/*"))
     with away(archive):

@@ -19,7 +19,7 @@ from raycons.api.arguments import parse_etcd_argument
 from raycons.cluster.settings import ClusterSettings
 from raycons.errors import ClusterError, Unsupported
 from raycons.etcd.hosting.actor import running_gateways
-from raycons.etcd.hosting.orders import GatewayConfig, gateway_urls
+from raycons.etcd.hosting.gateway_config import GatewayConfig, gateway_urls
 from raycons.member.runtime.lookup import actor_named
 from raycons.member.runtime.naming import supervisor_name
 from tests.cluster.cluster_factory import ClusterFactory

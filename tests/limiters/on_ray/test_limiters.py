@@ -1,4 +1,4 @@
-"""Limiters on a real Ray: passed to tasks, and while the leader and a taker are killed."""
+"""Limiters on a real Ray: passed to tasks, and while the leader and a borrower are killed."""
 
 from __future__ import annotations
 

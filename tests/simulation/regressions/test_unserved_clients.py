@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raycons.client.requests.searching import DiscoverySchedule
+from raycons.client.requests.discovery_schedule import DiscoverySchedule
 from raycons.errors import Unavailable
 from raycons.machines.kv.commands import PutDone
 from raycons.simulation.mutants.patch import Patch

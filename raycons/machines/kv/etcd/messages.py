@@ -147,13 +147,13 @@ class GetEvents(GetChanges, tag=60, frozen=True):
     # The client has followed all changes so far, so a compaction does not concern it as long as the
     # changes are in memory.
     follows: bool = False
-    asker: int = 0  # a random number, for `RequestProgress`
+    poller: int = 0  # a random number, for `RequestProgress`
 
 
 class RequestProgress(_Wire, tag=61, frozen=True):
-    """Answer the `GetEvents` of this asker now, also if nothing has changed."""
+    """Answer the `GetEvents` of this poller now, also if nothing has changed."""
 
-    asker: int
+    poller: int
 
 
 # --- results --------------------------------------------------------------------------------------
@@ -192,13 +192,13 @@ class EtcdPutResult(_Wire, tag=63, frozen=True):
 
 
 class EtcdDeleteResult(_Wire, tag=64, frozen=True):
-    """The result of `EtcdDelete`. With an `erasure`, `GetDeletedCount` asks for the number of
+    """The result of `EtcdDelete`. With a `deletion`, `GetDeletedCount` asks for the number of
     keys.
     """
 
     revision: int
     deleted: int
-    erasure: int | None
+    deletion: int | None
     previous: EtcdRangeResult | RangeDeferred | None
 
 

@@ -127,7 +127,7 @@ class EtcdOperations:
             return EtcdLeaseResult(versions.revision, 0)
         keys: list[bytes] = []
         room_bytes = self._settings.max_value_bytes
-        for key in versions.bonds.keys_of_lease(id) if asked.keys else ():
+        for key in versions.attachments.keys_of_lease(id) if asked.keys else ():
             room_bytes -= len(key) + PAIR_OVERHEAD_BYTES
             if room_bytes < 0:
                 bound = self._settings.max_value_bytes

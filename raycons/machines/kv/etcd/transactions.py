@@ -114,7 +114,7 @@ class EtcdTransaction:
         versions = self._versions
         results = tuple(map(self._apply_step, self._steps, movable))
         if self._now > versions.revision and _in_key_order(writes) < len(writes):
-            versions.annals.add_order(self._now, [*map(_span, writes)])
+            versions.details.add_order(self._now, [*map(_span, writes)])
         versions.revision = self._now
         return EtcdTxnResult(self._now, tuple(self._succeeded), results)
 
@@ -166,7 +166,7 @@ class EtcdTransaction:
             hides = self._versions.command_format >= HIDES_FROM_FORMAT
             return b"" if hides and key.startswith(HIDDEN) else record[HEADER_BYTES:]
         if subject is CompareTarget.LEASE:
-            return self._versions.bonds.lease_name(key)
+            return self._versions.attachments.lease_name(key)
         mod, create, version = unpack_numbers(record)
         return int((version, create, mod)[subject])
 
@@ -240,13 +240,13 @@ class EtcdTransaction:
     def _put(self, step: EtcdPut) -> EtcdPutResult:
         versions, key = self._versions, step.key
         old = self._views.get(key) if step.previous or step.keep_value else None
-        bond = versions.bonds.preserved(key) if step.keep_lease else None
+        attachment = versions.attachments.preserved(key) if step.keep_lease else None
         self._now = versions.revision + 1
         versions.put(key, (old.value or b"") if old and step.keep_value else step.value, self._now)
-        if bond is not None:
-            versions.bonds.attach(*bond)
+        if attachment is not None:
+            versions.attachments.attach(*attachment)
         elif step.lease:
-            versions.bonds.attach(key, self._leases.id_by_name(step.lease), name=step.lease)
+            versions.attachments.attach(key, self._leases.id_by_name(step.lease), name=step.lease)
         return EtcdPutResult(self._now, old if step.previous else None)
 
     def _remove(self, step: EtcdDelete, movable: bool) -> EtcdDeleteResult:
@@ -259,7 +259,7 @@ class EtcdTransaction:
         versions.deletes_at_once = 0
         self._now = done.revision
         if isinstance(done, DeleteDeferred):
-            return EtcdDeleteResult(self._now, 0, done.erasure, previous)
+            return EtcdDeleteResult(self._now, 0, done.deletion, previous)
         self._deletable -= done.deleted
         return EtcdDeleteResult(self._now, done.deleted, None, previous)
 

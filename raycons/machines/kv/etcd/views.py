@@ -85,7 +85,7 @@ class EtcdReads:
         if record is None:
             return None
         mod, create, version = unpack_numbers(record)
-        lease = self._versions.bonds.lease_name(key)
+        lease = self._versions.attachments.lease_name(key)
         return EtcdKeyValue(key, record[HEADER_BYTES:], create, mod, version, lease)
 
     def with_leases(self, found: RangeDone, revision: int) -> EtcdRangeResult:
@@ -95,22 +95,22 @@ class EtcdReads:
 
     def _with_lease(self, pair: KeyValue, revision: int) -> EtcdKeyValue:
         key, mod = pair.key, pair.mod_revision
-        lease = self._lease(key, mod) if revision else self._versions.bonds.lease_name(key)
+        lease = self._lease(key, mod) if revision else self._versions.attachments.lease_name(key)
         return EtcdKeyValue(key, pair.value, pair.create_revision, mod, pair.version, lease)
 
     def _lease(self, key: bytes, mod: int) -> int:
         """The name of the lease of the record that set `key` at `mod`."""
-        name = self._versions.bonds.lease_name(key)
+        name = self._versions.attachments.lease_name(key)
         record = self._state.get(Table.CURRENT, PAIR + key) if name else None
         if record is not None and unpack_revision(record)[0] == mod:
             return name
-        return self._versions.annals.lease(key, mod)
+        return self._versions.details.lease(key, mod)
 
     def events(self, found: ChangesDone | ChangesPart) -> EventsDone | EventsPart:
         """The changes, each with its lease and its place."""
-        annals = self._versions.annals
-        leased = annals.any or self._versions.bonds.any
-        order = cache(lambda revision: _StepOrder(annals.order(revision)))
+        details = self._versions.details
+        leased = details.any or self._versions.attachments.any
+        order = cache(lambda revision: _StepOrder(details.order(revision)))
         events = tuple(
             [
                 EtcdEvent(
@@ -120,7 +120,7 @@ class EtcdReads:
                     each.create_revision,
                     each.version,
                     self._lease(each.key, each.revision) if leased and each.version else 0,
-                    order(each.revision).step_index(each.key) if annals.any else 0,
+                    order(each.revision).step_index(each.key) if details.any else 0,
                 )
                 for each in found.changes
             ]

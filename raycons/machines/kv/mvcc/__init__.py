@@ -1,7 +1,7 @@
 """Versioned pairs: the present records of keys, and their history.
 
 versions          writes them
-present           the present records, as readers see them
+current_records   the present records, as readers see them
 ranges            reads pairs, now and at older revisions
 undo              the undo log, which leads to earlier records
 changes           the changes after a revision, for watches

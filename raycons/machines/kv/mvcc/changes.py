@@ -51,7 +51,11 @@ def read_changes(
         events = [event for event in recent.after(asked.after) if in_watch_range(event[1], asked)]
         known = _reply_from(asked, events, revision, room_bytes)
         # Otherwise only the deletions of long ranges are missing.
-        return known if complete else ChangesPart(known.revision, known.changes, history.ERASURES)
+        return (
+            known
+            if complete
+            else ChangesPart(known.revision, known.changes, history.RANGE_DELETIONS)
+        )
     if asked.parts:
         return _part(versions, asked, history.WHOLE, revision, work)
     return _reply_from(asked, history.read_all(versions, asked), revision, room_bytes)

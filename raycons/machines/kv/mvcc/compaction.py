@@ -50,7 +50,7 @@ class _SweepProgress(msgspec.Struct, frozen=True, array_like=True):
 
     swept: int = 0  # the last compaction whose dead records are all deleted
     cursor: bytes = PAGE  # where the first remaining page may be
-    noted: bytes = b""  # the cursor in the annals
+    noted: bytes = b""  # the cursor in the history details
 
 
 class Compaction:
@@ -120,7 +120,7 @@ class Compaction:
         if swept == compacted:  # all dead pages are deleted
             listed, finished = self._sweep_lists(left - deleted)
             deleted += listed
-            swept_notes, noted = self._versions.annals.sweep(
+            swept_notes, noted = self._versions.details.sweep(
                 compacted, noted, max(0, left - deleted)
             )
             deleted += swept_notes

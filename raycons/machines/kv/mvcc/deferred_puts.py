@@ -7,8 +7,9 @@
 There is at most one such transaction. Its entry only stores the list of its puts, and readers look
 there first. Logged commands then write the records, a limited number at a time (`MvccStore`).
 
-Rule: the transaction is the last change of every key that is still in its list, except that an
-erasure (`erasures`) may have deleted it since. A write to such a key first takes it out.
+Rule: the transaction is the last change of every key that is still in its list, except that a
+range deletion (`range_deletions`) may have deleted it since. A write to such a key first takes it
+out.
 """
 
 from __future__ import annotations
@@ -56,8 +57,8 @@ class DeferredPuts:
         stored = self._state.get(_CURRENT, _DEFERRED)
         if stored is None:
             return
-        draft = msgspec.msgpack.decode(stored, type=_StoredPuts)
-        self._begin(draft.puts, draft.revision)
+        deferred = msgspec.msgpack.decode(stored, type=_StoredPuts)
+        self._begin(deferred.puts, deferred.revision)
         reached = self._state.get(_CURRENT, _REACHED)
         if reached is not None:
             self._next = bisect_left(self._keys, reached)

@@ -2,8 +2,8 @@
 
 Every record written since a revision is a change: the present ones, and those that were overwritten
 or deleted later. To find all, five stages read the present records, the pages of overwritten ones
-(`undo`), the lists of those that a long transaction replaced, the records that an erasure still
-hides, and the lists of those that it has deleted.
+(`undo`), the lists of those that a long transaction replaced, the records that a range deletion
+still hides, and the lists of those that it has deleted.
 
 Each part is a question of its own, which names the place where the last one ended. Commands may
 come between. They only move records on to a later stage, so every change up to the revision of the
@@ -35,7 +35,7 @@ from raycons.machines.kv.records import pack_revision, unpack_revision
 WHOLE = b"1"  # the first stage, if the last changes in memory do not reach back
 _OVERWRITTEN = b"2"
 _REPLACED = b"3"
-ERASURES = b"4"  # the first stage, if they lack only what erasures deleted
+RANGE_DELETIONS = b"4"  # the first stage, if they lack only what range deletions deleted
 _ERASED = b"5"
 
 # Of `part_work`: a record takes 2, and one more for each of these bytes. A deletion takes more,
@@ -93,7 +93,7 @@ def _scan_current(versions: MvccStore, asked: GetChanges, position: bytes) -> It
 
 def _events_of(versions: MvccStore, key: bytes, record: bytes | None) -> list[Event]:
     events = [] if record is None else [_put_event(key, record)]
-    if versions.drafts.any and versions.drafts.value(key) is not None:
+    if versions.deferred_puts.any and versions.deferred_puts.value(key) is not None:
         replaced = versions.state.get(Table.CURRENT, PAIR + key)
         if replaced is not None:
             events.append(_put_event(key, replaced))
@@ -161,13 +161,13 @@ _STAGES = {
     WHOLE: _scan_current,
     _OVERWRITTEN: _scan_overwritten,
     _REPLACED: _scan_replaced,
-    ERASURES: _scan_hidden,
+    RANGE_DELETIONS: _scan_hidden,
     _ERASED: _scan_deleted,
 }
 _NEXT = {
     WHOLE: _OVERWRITTEN,
     _OVERWRITTEN: _REPLACED,
-    _REPLACED: ERASURES,
-    ERASURES: _ERASED,
+    _REPLACED: RANGE_DELETIONS,
+    RANGE_DELETIONS: _ERASED,
     _ERASED: b"",
 }

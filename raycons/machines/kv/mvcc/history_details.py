@@ -4,7 +4,7 @@
     HISTORY  06 revision    the keys or ranges of a transaction whose steps are not in key order
 
 Commands write these since format 4. Records have no field for a lease, so keys without one cost
-nothing. While a record is current, its bond names its lease (`bonds`).
+nothing. While a record is current, its attachment names its lease (`attachments`).
 """
 
 from __future__ import annotations

@@ -2,11 +2,11 @@
 
     CURRENT  25 lease (8)    revision (8)    a lease that has ended, and may still have keys
 
-The entry that ends a lease with many keys only notes the revision. The bonds of the keys (`bonds`)
-then show that they are deleted. Logged commands delete the records, a limited number at a time
-(`MvccStore.apply_deferred`).
+The entry that ends a lease with many keys only notes the revision. The attachments of the keys
+(`attachments`) then show that they are deleted. Logged commands delete the records, a limited
+number at a time (`MvccStore.apply_deferred`).
 
-Rule: before a write to such a key, its old record and its bond are deleted.
+Rule: before a write to such a key, its old record and its attachment are deleted.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ _NOW = 2**64  # after all revisions
 class OrphanedKeys:
     """The keys of the leases that have ended."""
 
-    __slots__ = ("_bonds", "_reached", "_revisions", "_state", "any")
+    __slots__ = ("_attachments", "_reached", "_revisions", "_state", "any")
 
-    def __init__(self, state: State, bonds: Attachments) -> None:
+    def __init__(self, state: State, attachments: Attachments) -> None:
         self._state = state
-        self._bonds = bonds
+        self._attachments = attachments
         self.load()
 
     def load(self) -> None:
@@ -51,7 +51,7 @@ class OrphanedKeys:
         self._state.put(_CURRENT, _lease_key(lease), pack_revision(revision))
         self._revisions[lease] = revision
         self.any = True
-        return self._bonds.span(lease)
+        return self._attachments.span(lease)
 
     def hides(self, key: bytes, revision: int = 0) -> bool:
         """Whether a present record of `key` is deleted at `revision`; 0: now."""
@@ -59,7 +59,7 @@ class OrphanedKeys:
 
     def deleted_at(self, key: bytes) -> int:
         """The revision at which a present record of `key` is deleted; 0: it is not."""
-        return self._revisions.get(self._bonds.lease(key), 0)
+        return self._revisions.get(self._attachments.lease(key), 0)
 
     def after(self, key: bytes, end: bytes, revision: int) -> Iterator[tuple[int, bytes]]:
         """The keys in a range that were deleted after `revision`, in order, with their revision."""
@@ -73,12 +73,14 @@ class OrphanedKeys:
         )
 
     def _of(self, lease: int, at: int, key: bytes, end: bytes) -> Iterator[tuple[int, bytes]]:
-        return ((at, each) for each in self._bonds.keys_of_lease(lease, key, end))
+        return ((at, each) for each in self._attachments.keys_of_lease(lease, key, end))
 
     def next(self, at_most: int) -> list[bytes]:
         """The next keys to carry out, all of one lease; none: this lease has no more."""
         lease = min(self._revisions)
-        return [*islice(self._bonds.keys_of_lease(lease, self._reached.get(lease, b"")), at_most)]
+        return [
+            *islice(self._attachments.keys_of_lease(lease, self._reached.get(lease, b"")), at_most)
+        ]
 
     def advance_past(self, key: bytes) -> None:
         """The keys of that lease are deleted up to and including `key`."""

@@ -40,7 +40,7 @@ from raycons.machines.kv.keys import (
     landmark_prefix,
     user_key,
 )
-from raycons.machines.kv.mvcc.present import Examined
+from raycons.machines.kv.mvcc.current_records import Examined
 from raycons.machines.kv.mvcc.undo import UndoLog
 from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.records import REVISION_BYTES, decode_pair, pack_revision, unpack_revision

@@ -12,9 +12,9 @@ deletion, and every 32nd version.
                until, key, nil         the key was deleted: its record is a landmark
     landmark   the record
 
-What a command left for later (`erasures`, `drafts`) replaces records at an earlier revision than
-that of the command that carries it out. These records are all landmarks, and the lists of their
-keys are apart from the pages, which would no longer be in order.
+What a command left for later (`deletions`, `deferred_puts`) replaces records at an earlier revision
+than that of the command that carries it out. These records are all landmarks, and the lists of
+their keys are apart from the pages, which would no longer be in order.
 
 Items are in the order of `until`, and in reverse key order within a revision. Pages are in the
 order of their items; a command with many items writes several pages.

@@ -7,7 +7,7 @@ Rules of this file
   records do not: watches see their deletion, but reads of older revisions no longer find them.
 - Every command ends with `save`.
 - Before a change of a key, `_apply_deferred_for` carries out what earlier commands left for later
-(`present`).
+(`current_records`).
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from collections.abc import Iterable, Sequence
 from raycons.machines.contract import State, Table
 from raycons.machines.kv.commands import Delete, DeleteDeferred, DeleteDone, Put
 from raycons.machines.kv.keys import BULK, ERASED, PAIR, REPLACED, REVISIONS, current_bounds
+from raycons.machines.kv.mvcc.current_records import CurrentRecords, Examined, next_record
 from raycons.machines.kv.mvcc.history_details import HistoryDetails
 from raycons.machines.kv.mvcc.history_size import HistorySize
-from raycons.machines.kv.mvcc.present import CurrentRecords, Examined, next_record
 from raycons.machines.kv.mvcc.recent import RecentChanges
 from raycons.machines.kv.mvcc.undo import DISCARDED, Item, UndoLog
 from raycons.machines.kv.records import (
@@ -60,11 +60,11 @@ class MvccStore(CurrentRecords):
         "_put_all",
         "_recent_bytes",
         "_stored",
-        "annals",
         "command_format",
         "command_term",
         "compacted",
         "deletes_at_once",
+        "details",
         "history_size",
         "puts_at_once",
         "recent",
@@ -80,7 +80,7 @@ class MvccStore(CurrentRecords):
         self._delete = state.delete
         self.history_size = HistorySize(state, bucket_bytes)
         self.undo = UndoLog(state, self.history_size)
-        self.annals = HistoryDetails(state)
+        self.details = HistoryDetails(state)
         self.command_format = 0  # of the command that is being applied; 0 before the first
         self.command_term = 0
         self.recent = RecentChanges(0, recent_bytes)
@@ -94,7 +94,7 @@ class MvccStore(CurrentRecords):
     def load(self) -> None:
         """Read the counters from the state, and what was left for later."""
         super().load()
-        self.annals.load()
+        self.details.load()
         self.history_size.load()
         stored = self._get(_CURRENT, REVISIONS)
         self._stored = (0, 0) if stored is None else _COUNTERS.unpack(stored)
@@ -105,7 +105,7 @@ class MvccStore(CurrentRecords):
         """Write the overwritten records of the command, and the counters if they changed."""
         self.undo.save()
         self.history_size.save(self.command_format, self.compacted)
-        self.erasures.save()
+        self.deletions.save()
         counters = (self.revision, self.compacted)
         if counters != self._stored:
             self._put(_CURRENT, REVISIONS, _COUNTERS.pack(*counters))
@@ -117,7 +117,7 @@ class MvccStore(CurrentRecords):
         """Set `key` to `value` at `revision`."""
         stored_key = PAIR + key
         self._apply_deferred_for(key)
-        if self.bonds.any:
+        if self.attachments.any:
             self._detach(key)
         (old,) = self._get_all(_CURRENT, (stored_key,))  # which does not keep it in the cache
         if old is not None:
@@ -147,7 +147,7 @@ class MvccStore(CurrentRecords):
         if self.has_deferred_work:
             for put in puts:
                 self._apply_deferred_for(put.key)
-        if self.bonds.any:
+        if self.attachments.any:
             for put in puts:
                 self._detach(put.key)
         if not puts:
@@ -192,7 +192,7 @@ class MvccStore(CurrentRecords):
                 self._apply_deferred_for(each)
             self.recent.add(revision, each, None)
             self.undo.add_deleted(revision, each, self._history_record(each, record))
-            if self.bonds.any:
+            if self.attachments.any:
                 self._detach(each)
             self._delete(_CURRENT, PAIR + each)
             deleted += 1
@@ -203,56 +203,56 @@ class MvccStore(CurrentRecords):
         return DISCARDED if self.command_format >= 5 and key.startswith(BULK) else record
 
     def _detach(self, key: bytes) -> None:
-        """Remove the bond of `key`, whose stored record is about to be superseded."""
-        name = self.bonds.detach(key)
-        keeps_annals = name and self.command_format >= 4
-        record = self._get(_CURRENT, PAIR + key) if keeps_annals else None
+        """Remove the attachment of `key`, whose stored record is about to be superseded."""
+        name = self.attachments.detach(key)
+        keeps_details = name and self.command_format >= 4
+        record = self._get(_CURRENT, PAIR + key) if keeps_details else None
         if record is not None:
             (mod,) = unpack_revision(record)
-            self.annals.add_lease(key, mod, self.revision + 1, name)
+            self.details.add_lease(key, mod, self.revision + 1, name)
 
     # --- what is left for later -------------------------------------------------------------------
 
     def _defer_puts(self, puts: Sequence[Put], revision: int) -> bool:
         """Leave the work of `puts` for later, unless there is such a transaction already."""
-        if self.drafts.any or self.orphans.any:
+        if self.deferred_puts.any or self.orphans.any:
             return False
-        if self.bonds.any:
-            bound = self.bonds.first_keys(_MAX_ATTACHMENTS + 1)
+        if self.attachments.any:
+            bound = self.attachments.first_keys(_MAX_ATTACHMENTS + 1)
             if len(bound) > _MAX_ATTACHMENTS:
                 return False
             for key in {put.key for put in puts}.intersection(bound):
                 self._detach(key)
-        self.drafts.begin(puts, revision)
-        first, last = self.drafts.span
+        self.deferred_puts.begin(puts, revision)
+        first, last = self.deferred_puts.span
         self.recent.add_deferred_puts(revision, first, last + b"\0")
         return True
 
     def apply_deferred(self, records: int, size_bytes: int) -> int:
         """Carry out about this many of the changes that were left for later; returns the number."""
-        if not self.drafts.any:
-            carry_out = self._erase if self.erasures.any else self._delete_orphans
+        if not self.deferred_puts.any:
+            carry_out = self._erase if self.deletions.any else self._delete_orphans
             return carry_out(records, size_bytes)
-        at = self.drafts.revision
-        puts = self.drafts.take_next(records)
+        at = self.deferred_puts.revision
+        puts = self.deferred_puts.take_next(records)
         for key, value in puts:
             self._put_deferred(key, value, at)
         return len(puts)
 
     def _apply_deferred_for(self, key: bytes) -> None:
         """Before a change of `key`: carry out what was left for later."""
-        if self.drafts.any:
-            at = self.drafts.revision
-            value = self.drafts.take(key)
+        if self.deferred_puts.any:
+            at = self.deferred_puts.revision
+            value = self.deferred_puts.take(key)
             if value is not None:
                 self._put_deferred(key, value, at)
-        if self.erasures.any:
+        if self.deletions.any:
             self._delete_erased(key)
         if self.orphans.any:
             self._delete_orphan(key)
 
     def _put_deferred(self, key: bytes, value: bytes, revision: int) -> None:
-        if 0 < self.erasures.deleted_at(key) < revision:
+        if 0 < self.deletions.deleted_at(key) < revision:
             self._delete_erased(key)
         old = self._get(_CURRENT, PAIR + key)
         if old is not None and revision > self.compacted:
@@ -263,23 +263,26 @@ class MvccStore(CurrentRecords):
         """Carry out `asked` at `revision`; `now` is the revision if there is nothing to delete."""
         key, end = asked.key, asked.end
         if self.deletes_at_once and end is not None and (not end or key < end):
-            erasure = self._delete_later(key, end, revision)
-            if erasure is not None:
-                return DeleteDeferred(revision, erasure)
+            deletion = self._delete_later(key, end, revision)
+            if deletion is not None:
+                return DeleteDeferred(revision, deletion)
         deleted = self.delete(key, end, revision)
         return DeleteDone(revision if deleted else now, deleted)
 
     def _delete_later(self, key: bytes, end: bytes, revision: int) -> int | None:
         """Delete a long range at `revision`, but leave the work to `apply_deferred`.
 
-        Returns the id of the erasure. None: `delete` has to do it at once, and nothing was done.
+        Returns the id of the range deletion. None: `delete` has to do it at once, and nothing was
+        done.
         """
-        if self.drafts.any and self.erasures.begun_before(self.drafts.revision, (key, end)):
-            return None  # its intervals would not have the keys that the draft has set there
+        if self.deferred_puts.any and self.deletions.begun_before(
+            self.deferred_puts.revision, (key, end)
+        ):
+            return None  # its intervals would not have the keys that the deferred put has set there
         if self.deletable(self.scan(key, end), self.deletes_at_once) is not None:
             return None
         self.recent.add_range_deletion(revision, key, end)
-        return self.erasures.begin((key, end), revision)
+        return self.deletions.begin((key, end), revision)
 
     def deletable(self, examined: Iterable[Examined], at_most: int) -> list[bytes] | None:
         """The keys that are not deleted yet; None: too many or too large to delete them at once."""
@@ -297,12 +300,12 @@ class MvccStore(CurrentRecords):
         """The size of the next record that `apply_deferred` deletes and copies to the history, or
         0.
         """
-        if self.drafts.any:
+        if self.deferred_puts.any:
             return 0
-        if not self.erasures.any:
+        if not self.deletions.any:
             return sum(len(self._get(_CURRENT, PAIR + key) or b"") for key in self.orphans.next(1))
-        (key, end), id = self.erasures.first()
-        if self.erasures.revision(id) <= self.compacted:
+        (key, end), id = self.deletions.first()
+        if self.deletions.revision(id) <= self.compacted:
             return 0
         for stored_key, record in self.state.scan(_CURRENT, *current_bounds(key, end)):
             return (
@@ -318,7 +321,7 @@ class MvccStore(CurrentRecords):
         """
         deleted = 0
         for _ in range(_MAX_INTERVALS):
-            if not self.erasures.any or deleted >= records or size_bytes <= 0:
+            if not self.deletions.any or deleted >= records or size_bytes <= 0:
                 break
             sizes = self._erase_first(records - deleted, size_bytes)
             deleted += len(sizes)
@@ -327,7 +330,7 @@ class MvccStore(CurrentRecords):
 
     def _erase_first(self, records: int, size_bytes: int) -> list[int]:
         """Delete records from the first interval; returns the size that each counts as."""
-        (key, end), id = self.erasures.first()
+        (key, end), id = self.deletions.first()
         start, stop = current_bounds(key, end)
         doomed: list[tuple[bytes, bytes]] = []
         sizes: list[int] = []
@@ -344,17 +347,17 @@ class MvccStore(CurrentRecords):
         if doomed:
             last = stop if reached is None else PAIR + reached
             self.state.clear(_CURRENT, [stored_key for stored_key, _ in doomed], last)
-        self.erasures.shorten(reached)
+        self.deletions.shorten(reached)
         return sizes
 
     def _erased_bytes(self, id: int, key: bytes, record: bytes) -> int:
-        is_dead = self.command_format >= 5 and self.erasures.revision(id) <= self.compacted
+        is_dead = self.command_format >= 5 and self.deletions.revision(id) <= self.compacted
         is_copied = not is_dead and self._history_record(key, record) is record
         return len(record) if is_copied else len(record) // _UNCOPIED_SHARE
 
     def _delete_erased(self, key: bytes) -> None:
-        """Before a change of `key`: carry out the erasure that hides its record, if any."""
-        id = self.erasures.take(key)
+        """Before a change of `key`: carry out the range deletion that hides its record, if any."""
+        id = self.deletions.take(key)
         if id is not None:
             record = self._get(_CURRENT, PAIR + key)
             if record is not None:
@@ -362,17 +365,17 @@ class MvccStore(CurrentRecords):
                 self._delete(_CURRENT, PAIR + key)
 
     def _note_erased(self, id: int, key: bytes, record: bytes) -> None:
-        at = self.erasures.revision(id)
+        at = self.deletions.revision(id)
         if self.orphans.any and self.orphans.hides(key, at):
             at = self.orphans.deleted_at(key)
         else:
-            self.erasures.count_deleted(id)
+            self.deletions.count_deleted(id)
         self._note_deleted(at, key, record)
 
     def _note_deleted(self, revision: int, key: bytes, record: bytes) -> None:
         if revision > self.compacted:  # otherwise nobody can read the record any more
             self.undo.add_later(ERASED, revision, key, self._history_record(key, record))
-        if self.bonds.any:
+        if self.attachments.any:
             self._detach(key)
 
     def delete_keys_of(self, lease: int, revision: int) -> None:

@@ -1,10 +1,10 @@
 """The stored form of queues and their items.
 
     CURRENT  08 length (2) name                the queue, with its numbers of items, and its pause
-    CURRENT  08 length (2) name place (8)      an item without a priority, free or taken
-    CURRENT  09 length (2) name place (8)      an item that was set aside
-    CURRENT  30 length (2) name place (8)      any other item: it has a priority, or is delayed
-    CURRENT  33 length (2) name place (8)      the end of an item, for as long as it is kept
+    CURRENT  08 length (2) name id (8)      an item without a priority, free or taken
+    CURRENT  09 length (2) name id (8)      an item that was dead-lettered
+    CURRENT  30 length (2) name id (8)      any other item: it has a priority, or is delayed
+    CURRENT  33 length (2) name id (8)      the end of an item, for as long as it is kept
 
 Records end after the fields of earlier formats if the later ones have their defaults, so commands
 in these formats store the same bytes as the releases that wrote them.
@@ -101,7 +101,7 @@ def plain_records(values: Iterable[bytes], free_us: int) -> list[bytes]:
     return [_encode((0, value)) for value in values]
 
 
-def stored_key(kind: bytes, name: bytes, place: int | None = None) -> bytes:
+def stored_key(kind: bytes, name: bytes, item_id: int | None = None) -> bytes:
     """The stored key of a queue or an item; the queue itself sorts before its items."""
     key = kind + len(name).to_bytes(2) + name
-    return key if place is None else key + place.to_bytes(ID_BYTES)
+    return key if item_id is None else key + item_id.to_bytes(ID_BYTES)

@@ -57,7 +57,7 @@ class ItemState(enum.IntEnum):
     FREE = 1
     DELAYED = 2
     TAKEN = 3
-    ASIDE = 4
+    DEAD_LETTER = 4
     DONE = 5
     EXPIRED = 6
     DISCARDED = 7
@@ -68,7 +68,7 @@ class ItemState(enum.IntEnum):
 
 class Enqueue(_Wire, tag=71, frozen=True):
     """Add items to the queue `name`, except those whose key it knows
-    (`additions.PushDeduplicated`).
+    (`format3.PushDeduplicated`).
     """
 
     name: bytes
@@ -121,10 +121,10 @@ class SetPaused(_Wire, tag=88, frozen=True):
 
 
 class RetryOrDiscard(_Wire, tag=74, frozen=True):
-    """As `Settle`, for the items in these places. It also deletes free and delayed ones."""
+    """As `Settle`, for the items with these ids. It also deletes free and delayed ones."""
 
     name: bytes
-    places: tuple[int, ...]
+    item_ids: tuple[int, ...]
     retry: bool
 
 
@@ -248,19 +248,21 @@ def ids_needed(operation: object) -> int:
 
 
 class GetItemState(_Wire, tag=80, frozen=True):
-    """Where an item is. With `waits`, the question stays open until it has left or is set aside."""
+    """Where an item is. With `waits`, the question stays open until it has left or is
+    dead-lettered.
+    """
 
     name: bytes
-    place: int
+    item_id: int
     waits: bool = False
 
 
 class ListItems(_Wire, tag=81, frozen=True):
-    """The next items of the queue `name`, in places above `after`."""
+    """The next items of the queue `name`, with ids above `after`."""
 
     name: bytes
     after: int = 0
-    only_aside: bool = False
+    only_dead_letters: bool = False
 
 
 class ListSchedules(_Wire, tag=82, frozen=True):
@@ -276,10 +278,10 @@ QueueQuestion = GetItemState | ListItems | ListSchedules
 
 
 class Enqueued(_Wire, tag=71, frozen=True):
-    """The item at position n of `values` has the place `first` + n, unless its key was known."""
+    """The item at position n of `values` has the id `first` + n, unless its key was known."""
 
     first: int
-    # the positions of those, each with the place of the earlier item; 0: `PushDeduplicated` has put
+    # the positions of those, each with the id of the earlier item; 0: `PushDeduplicated` has put
     # it
     known: tuple[tuple[int, int], ...] = ()
 
@@ -335,7 +337,7 @@ class ItemStatus(_Wire, tag=80, frozen=True):
 class ItemRow(_Wire, frozen=True):
     """An item in a listing."""
 
-    place: int
+    item_id: int
     stage: ItemState
     deliveries: int  # how often it was returned
     value: bytes
@@ -346,7 +348,7 @@ class ItemRow(_Wire, frozen=True):
 
 
 class ItemsListed(_Wire, tag=81, frozen=True):
-    """Items by place; empty: there are no more."""
+    """Items by id; empty: there are no more."""
 
     items: tuple[ItemRow, ...]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import assert_never
 
-from raycons.machines.kv.claiming import ClaimOperations
+from raycons.machines.kv.claim_operations import ClaimOperations
 from raycons.machines.kv.commands import Failed, Txn, TxnDone
 from raycons.machines.kv.coordination import (
     ClaimState,
@@ -41,8 +41,8 @@ from raycons.machines.kv.queues.messages import (
     Unschedule,
     ids_needed,
 )
+from raycons.machines.kv.queues.producers import ProducerOperations, too_many_failure
 from raycons.machines.kv.queues.schedules import ScheduleTable
-from raycons.machines.kv.queues.supply import ProducerOperations, too_many_failure
 from raycons.machines.kv.settings import invalid_failure
 from raycons.machines.kv.transactions import compares_hold
 
@@ -57,15 +57,15 @@ class QueueOperations:
     def __init__(
         self,
         versions: MvccStore,
-        supply: ProducerOperations,
+        producers: ProducerOperations,
         claiming: ClaimOperations,
-        timetable: ScheduleTable,
+        schedule_table: ScheduleTable,
         transact: Transact,
     ) -> None:
         self._versions = versions
-        self._supply = supply
+        self._producers = producers
         self._claiming = claiming
-        self._timetable = timetable
+        self._schedule_table = schedule_table
         self._transact = transact
 
     def apply(self, operation: QueueOperation, id: int, time_us: int) -> AnyResult:
@@ -76,32 +76,32 @@ class QueueOperations:
             case Enqueue() | FinishItems() | RetryOrDiscard():
                 return self._validate(operation) or self._apply_step(operation, id, time_us)
             case FireTimers():
-                return self._supply.fire_timers(time_us)
+                return self._producers.fire_timers(time_us)
             case SetPaused():
-                done = self._supply.set_paused(operation, time_us)
+                done = self._producers.set_paused(operation, time_us)
                 return done if isinstance(done, Failed) else Revoked(self._versions.revision, done)
             case QueueTransaction():
                 return self._apply_transaction(operation, id, time_us)
             case SetSchedule():
-                return self._timetable.set(operation, id, time_us, self._versions.command_term)
+                return self._schedule_table.set(operation, id, time_us, self._versions.command_term)
             case ResumeSchedule():
-                resumed = self._timetable.resume(
+                resumed = self._schedule_table.resume(
                     operation, id, time_us, self._versions.command_term
                 )
                 return Revoked(self._versions.revision, resumed)
             case StartSchedule():
-                return self._timetable.start(operation, time_us, self._versions.command_term)
+                return self._schedule_table.start(operation, time_us, self._versions.command_term)
             case Unschedule():
-                return Revoked(self._versions.revision, self._timetable.delete(operation))
+                return Revoked(self._versions.revision, self._schedule_table.delete(operation))
             case Tick():
-                return self._timetable.tick(operation, id, time_us)
+                return self._schedule_table.tick(operation, id, time_us)
             case _:
                 assert_never(operation)
 
     def _validate(self, step: QueueStep) -> Failed | None:
         if isinstance(step, FinishItems):
             return self._claiming.validate_finish(step)
-        return self._supply.validate(step)
+        return self._producers.validate(step)
 
     def _apply_step(
         self, step: QueueStep, id: int, time_us: int
@@ -109,11 +109,11 @@ class QueueOperations:
         """Carry out a valid step, which cannot fail."""
         match step:
             case Enqueue():
-                return self._supply.enqueue(step, id, time_us)
+                return self._producers.enqueue(step, id, time_us)
             case FinishItems():
                 return self._claiming.finish(step, time_us)
             case RetryOrDiscard():
-                return self._supply.retry_or_discard(step, time_us)
+                return self._producers.retry_or_discard(step, time_us)
 
     def _apply_transaction(self, asked: QueueTransaction, id: int, time_us: int) -> AnyResult:
         """All checks come before the transaction, which is the last thing that can fail."""

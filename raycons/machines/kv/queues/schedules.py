@@ -36,7 +36,7 @@ from raycons.machines.kv.queues.messages import (
     Tick,
     Unschedule,
 )
-from raycons.machines.kv.queues.supply import ProducerOperations, too_many_failure
+from raycons.machines.kv.queues.producers import ProducerOperations, too_many_failure
 from raycons.machines.kv.settings import invalid_failure
 
 _CURRENT = Table.CURRENT
@@ -106,9 +106,9 @@ def pause_record(key: bytes, record: bytes) -> bytes:
 class ScheduleTable:
     """All schedules of a group."""
 
-    def __init__(self, state: State, supply: ProducerOperations) -> None:
+    def __init__(self, state: State, producers: ProducerOperations) -> None:
         self._state = state
-        self._supply = supply
+        self._producers = producers
         self._schedules: dict[tuple[bytes, bytes], _Schedule] = {}
         self._changed = False
 
@@ -119,7 +119,7 @@ class ScheduleTable:
 
     def set(self, asked: SetSchedule, id: int, time_us: int, term: int) -> ScheduleState | Failed:
         """Add or replace a schedule."""
-        refused = self._supply.validate(Enqueue(asked.queue, (asked.value,), (), asked.terms))
+        refused = self._producers.validate(Enqueue(asked.queue, (asked.value,), (), asked.terms))
         if refused is not None:
             return refused
         if len(asked.queue) + len(asked.name) + len(asked.rule) > MAX_TEXT_BYTES:
@@ -196,7 +196,7 @@ class ScheduleTable:
             value = self._state.get(_CURRENT, _key(_VALUE, schedule)) or b""
             del new[1 + MAX_TICKED_BYTES // (1 + len(value)) :]
             items = Enqueue(asked.queue, (value,) * len(new), (), schedule.terms)
-            self._supply.enqueue(items, first, time_us, new)
+            self._producers.enqueue(items, first, time_us, new)
             schedule.last_us, schedule.provisional = new[-1], None
             self._save(schedule)
         return ScheduleState(schedule.id, schedule.last_us, time_us)

@@ -1,1 +1,1 @@
-"""Quotas: at most so many permits in any window of time, among all clients."""
+"""Rate limits: at most so many permits in any window of time, among all clients."""

@@ -1,4 +1,4 @@
-"""The operations on quotas, in format 4 of the log; format 5 added `CorrectUsage`.
+"""The operations on rate limits, in format 4 of the log; format 5 added `CorrectUsage`.
 
 They contain no times of a client: its clock and the group's have only their rate in common.
 """
@@ -11,7 +11,7 @@ import msgspec
 MAX_PERMITS = 10**15  # in one window
 MAX_WINDOW_US = 10 * 366 * 86_400 * 10**6
 MAX_LOAN_US = 60 * 10**6
-MAX_WAITER_GROUPS = 8  # of one taker
+MAX_WAITER_GROUPS = 8  # of one borrower
 
 
 class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -36,20 +36,20 @@ class WaiterGroup(_Wire, frozen=True):
 class BorrowPermits(_Wire, tag=100, frozen=True):
     """Account for the permits that a process has on loan, and ask for more.
 
-    Whatever the taker has neither used nor kept returns to the quota. So the next `BorrowPermits`
-    makes up for one that was lost, or whose answer was.
+    Whatever the borrower has neither used nor kept returns to the rate limit. So the next
+    `BorrowPermits` makes up for one that was lost, or whose answer was.
     """
 
     name: bytes
     rules: tuple[RateRule, ...]
-    taker: int  # identifies the process; random
-    number: int  # higher than that of the taker's earlier draws, which then have no effect
-    used: int  # by the taker, ever
+    borrower: int  # identifies the process; random
+    number: int  # higher than that of the borrower's earlier draws, which then have no effect
+    used: int  # by the borrower, ever
     idle_us: int  # at least this long ago, it used the last of them
     kept: int  # it may use these while it waits for the answer
     loan_us: int  # for how long it wants the permits
     need: int = 0  # its first waiting call has no use for fewer
-    places: tuple[WaiterGroup, ...] = ()  # its waiting calls, in order; they replace earlier ones
+    groups: tuple[WaiterGroup, ...] = ()  # its waiting calls, in order; they replace earlier ones
     spare: int = 0  # it would like this many more, for calls that it expects
 
 
@@ -58,7 +58,9 @@ class PermitsLent(_Wire, tag=101, frozen=True):
 
     lent: int  # with those that were kept; valid for `loan_us` from when the draw was first sent
     crowded: bool  # others wait: return soon what is not used
-    again_us: int  # if calls still wait, draw again after this time, or they lose their places
+    again_us: (
+        int  # if calls still wait, draw again after this time, or they lose their waiter groups
+    )
     time_us: int = 0  # the replicated time of the loan; not in answers to commands before format 5
 
 
@@ -67,7 +69,7 @@ class BorrowPostponed(_Wire, tag=102, frozen=True):
 
 
 class AdvanceClock(_Wire, tag=103, frozen=True):
-    """Record the time that has passed, and delete unused quotas. The leader proposes it."""
+    """Record the time that has passed, and delete unused rate limits. The leader proposes it."""
 
 
 class ClockAdvanced(_Wire, tag=104, frozen=True):
@@ -86,8 +88,8 @@ class CorrectUsage(_Wire, tag=105, frozen=True):
     name: bytes
     rules: tuple[RateRule, ...]
     permits: int  # to add; negative: to remove
-    taker: int
-    used: int  # by the taker, up to and including that call
+    borrower: int
+    used: int  # by the borrower, up to and including that call
     lent_us: int  # `PermitsLent.time_us` of a draw before that call
 
 

@@ -1,14 +1,15 @@
-"""The quotas of a group, and the clock by which their permits age.
+"""The rate limits of a group, and the clock by which their permits age.
 
-    CURRENT  40                          the clock, as msgpack; only while there are quotas
-    CURRENT  41 name                     a quota, as msgpack
-    CURRENT  42 time (8) name            when to look whether the quota is still in use
+    CURRENT  40                          the clock, as msgpack; only while there are rate limits
+    CURRENT  41 name                     a rate limit, as msgpack
+    CURRENT  42 time (8) name            when to look whether the rate limit is still in use
 
 The clock may be slow, but never fast. It advances with replicated time between two entries of the
 same leader, and stands still from the last entry of one leader to the first of the next. Replicated
 time itself can leap: Multi-Paxos may choose an old proposal of a leader whose time was ahead. The
 entries after it take its time, even amid those of one leader, so the clock stands still for them.
-While there are quotas, the leader writes an entry every few seconds, so a failover loses no more.
+While there are rate limits, the leader writes an entry every few seconds, so a failover loses no
+more.
 
 Known limit: time in which two leaders proposed side by side counts twice, if a third gets proposals
 of both chosen, and the second had taken its time from a still earlier one that the first never saw.
@@ -41,7 +42,7 @@ from raycons.machines.kv.rate_limits.messages import (
     RateRule,
     UsageCorrected,
 )
-from raycons.machines.kv.rate_limits.quota import MAX_RULES, RateLimit
+from raycons.machines.kv.rate_limits.sliding_window import MAX_RULES, RateLimit
 from raycons.machines.kv.settings import KeyValueSettings, invalid_failure, validate_name
 
 _CURRENT = Table.CURRENT
@@ -55,13 +56,13 @@ AGE_EVERY_US = 3_000_000
 _OVERDUE_US = 1_000_000  # reviews gather for this long, or they would starve the compaction
 
 # Limit the work of one entry. Part of the log's format.
-_ENTRY_BYTES = 128 * 1024  # of the quotas that it reads
-_MIN_BYTES = 512  # that a quota counts for
+_ENTRY_BYTES = 128 * 1024  # of the rate limits that it reads
+_MIN_BYTES = 512  # that a rate limit counts for
 _MAX_NUMBER = 2**62  # of any kind, so that sums can be stored
 
 
 class RateLimitClock(msgspec.Struct, array_like=True):
-    """The time of the quotas, and the entry at which it was read."""
+    """The time of the rate limits, and the entry at which it was read."""
 
     now_us: int
     term: int
@@ -75,14 +76,14 @@ def clock_for_restore(row: bytes) -> bytes:
 
 
 class RateLimitTable:
-    """Carries out the operations on quotas."""
+    """Carries out the operations on rate limits."""
 
     def __init__(self, state: State, settings: KeyValueSettings) -> None:
         self._state = state
         self._settings = settings
         self._encode = msgspec.msgpack.Encoder().encode
         self._decode = msgspec.msgpack.Decoder(RateLimit).decode
-        self._clock: RateLimitClock | None = None  # None: there are no quotas
+        self._clock: RateLimitClock | None = None  # None: there are no rate limits
         self._review_us = 0  # the time of the first review
         self._term = self._format = 0  # of the present command
         self._retimed = False  # whether its time is that of an earlier entry
@@ -120,12 +121,12 @@ class RateLimitTable:
         return AdvanceClock() if is_overdue or passed_us >= AGE_EVERY_US else None
 
     def clock_us(self, time_us: int) -> int:
-        """The time of the quotas at this replicated time, if no other leader comes first."""
+        """The time of the rate limits at this replicated time, if no other leader comes first."""
         clock = self._clock
         return 0 if clock is None else clock.now_us + max(0, time_us - clock.time_us)
 
     def scan_from(self, start: bytes) -> Iterator[tuple[bytes, RateLimit]]:
-        """Copies of the quotas from this name on, in order."""
+        """Copies of the rate limits from this name on, in order."""
         for key, row in self._state.scan(_CURRENT, _RATE_LIMIT + start, _REVIEW):
             yield key[len(_RATE_LIMIT) :], self._decode(row)
 
@@ -145,20 +146,20 @@ class RateLimitTable:
         if now_us is None:
             return BorrowPostponed()
         stored = self._read(asked.name)
-        quota = stored or RateLimit()
-        quota.expire(now_us)
-        if quota.is_outdated(asked):
+        rate_limit = stored or RateLimit()
+        rate_limit.expire(now_us)
+        if rate_limit.is_outdated(asked):
             return BorrowPostponed()
-        if not quota.has_room_for(asked.rules):
-            return self._too_many_rules(asked.name, quota)
-        if asked.need > quota.lowest_limit:  # it would hold up all others, for good
+        if not rate_limit.has_room_for(asked.rules):
+            return self._too_many_rules(asked.name, rate_limit)
+        if asked.need > rate_limit.lowest_limit:  # it would hold up all others, for good
             message = (
                 f"{asked.need} permits of {asked.name[:64]!r} are never free at once while another"
-                f" program's limit or burst of {quota.lowest_limit} holds; take them in parts"
+                f" program's limit or burst of {rate_limit.lowest_limit} holds; take them in parts"
             )
-            return Failed(FailureCode.CAPACITY, quota.lowest_limit, message)
-        drawn = quota.lend(asked, now_us)
-        self._write(asked.name, quota, is_new=stored is None)
+            return Failed(FailureCode.CAPACITY, rate_limit.lowest_limit, message)
+        drawn = rate_limit.lend(asked, now_us)
+        self._write(asked.name, rate_limit, is_new=stored is None)
         if self._format >= 5:
             return replace(drawn, time_us=time_us)
         # Sessions store answers, so this has the bytes of the release that wrote the command.
@@ -173,27 +174,27 @@ class RateLimitTable:
         now_us = self._advance(time_us)
         if now_us is None:
             return BorrowPostponed()
-        quota = stored or RateLimit()
-        quota.expire(now_us)
+        rate_limit = stored or RateLimit()
+        rate_limit.expire(now_us)
         if asked.permits < 0:
-            if not quota.has_recorded(asked):
+            if not rate_limit.has_recorded(asked):
                 return BorrowPostponed()
             # This clock is never faster than replicated time, so the age is not too low.
-            quota.refund(asked, time_us - asked.lent_us, now_us)
-        elif not quota.has_room_for(asked.rules):
-            return self._too_many_rules(asked.name, quota)
-        elif quota.recorded + asked.permits >= _MAX_NUMBER:
+            rate_limit.refund(asked, time_us - asked.lent_us, now_us)
+        elif not rate_limit.has_room_for(asked.rules):
+            return self._too_many_rules(asked.name, rate_limit)
+        elif rate_limit.recorded + asked.permits >= _MAX_NUMBER:
             return invalid_failure("the permits in a window must fit 62 bits")
         else:
-            quota.charge(asked, now_us)
-        self._write(asked.name, quota, is_new=stored is None)
+            rate_limit.charge(asked, now_us)
+        self._write(asked.name, rate_limit, is_new=stored is None)
         return UsageCorrected()
 
-    def _too_many_rules(self, name: bytes, quota: RateLimit) -> Failed:
+    def _too_many_rules(self, name: bytes, rate_limit: RateLimit) -> Failed:
         shown = name[:64].decode(errors="replace") if self._format >= 5 else name[:64]
         kind = "rate limit" if self._format >= 5 else "quota"  # sessions store the message
         return invalid_failure(
-            f"the {kind} {shown!r} has {len(quota.windows)} different limits and "
+            f"the {kind} {shown!r} has {len(rate_limit.windows)} different limits and "
             f"bursts in force, and {MAX_RULES} is the most; use one of them, or another name"
         )
 
@@ -207,10 +208,10 @@ class RateLimitTable:
             if self._room_bytes <= 0:
                 break
             name = key[_NAME_AT:]
-            quota = self._read(name)
+            rate_limit = self._read(name)
             self._state.delete(_CURRENT, key)
-            if quota is not None and quota.ends_us >= now_us:
-                self._review_at(quota.ends_us, name)
+            if rate_limit is not None and rate_limit.ends_us >= now_us:
+                self._review_at(rate_limit.ends_us, name)
             else:
                 self._state.delete(_CURRENT, _RATE_LIMIT + name)
                 deleted += 1
@@ -226,11 +227,11 @@ class RateLimitTable:
         self._room_bytes -= max(len(row or b""), _MIN_BYTES)
         return None if row is None else self._decode(row)
 
-    def _write(self, name: bytes, quota: RateLimit, *, is_new: bool) -> None:
-        self._state.put(_CURRENT, _RATE_LIMIT + name, self._encode(quota))
+    def _write(self, name: bytes, rate_limit: RateLimit, *, is_new: bool) -> None:
+        self._state.put(_CURRENT, _RATE_LIMIT + name, self._encode(rate_limit))
         if is_new:
-            self._review_at(quota.ends_us, name)
-            self._review_us = min(self._review_us or quota.ends_us, quota.ends_us)
+            self._review_at(rate_limit.ends_us, name)
+            self._review_us = min(self._review_us or rate_limit.ends_us, rate_limit.ends_us)
 
     def _review_at(self, time_us: int, name: bytes) -> None:
         self._state.put(_CURRENT, _REVIEW + time_us.to_bytes(8) + name, b"\x01")
@@ -243,8 +244,8 @@ class RateLimitTable:
 
 def _validate_borrow(asked: BorrowPermits) -> Failed | None:
     """The reason to refuse the numbers of a draw, or None."""
-    rules, places = asked.rules, asked.places
-    if not 0 < len(rules) <= MAX_RULES or len(places) > MAX_WAITER_GROUPS:
+    rules, groups = asked.rules, asked.groups
+    if not 0 < len(rules) <= MAX_RULES or len(groups) > MAX_WAITER_GROUPS:
         return invalid_failure(
             f"a draw has 1 to {MAX_RULES} rules, and at most {MAX_WAITER_GROUPS} places"
         )
@@ -254,13 +255,13 @@ def _validate_borrow(asked: BorrowPermits) -> Failed | None:
         )
     if not 0 < asked.loan_us <= MAX_LOAN_US:
         return invalid_failure(f"a loan lasts 1 to {MAX_LOAN_US} microseconds")
-    numbers = [asked.taker, asked.number, asked.used, asked.idle_us, asked.kept, asked.spare]
-    for place in places:
-        numbers += place.permits - 1, place.waited_us, place.call
+    numbers = [asked.borrower, asked.number, asked.used, asked.idle_us, asked.kept, asked.spare]
+    for group in groups:
+        numbers += group.permits - 1, group.waited_us, group.call
     if not all(0 <= number < _MAX_NUMBER for number in numbers):
         return invalid_failure("the numbers of a draw are not negative, and fit 62 bits")
-    wanted = sum(place.permits for place in places)
-    if not bool(places) <= asked.need <= min(wanted, *(rule.limit for rule in rules)):
+    wanted = sum(group.permits for group in groups)
+    if not bool(groups) <= asked.need <= min(wanted, *(rule.limit for rule in rules)):
         return invalid_failure(
             "a draw needs some of the permits of its places, and no more than a limit"
         )

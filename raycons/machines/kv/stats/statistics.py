@@ -32,12 +32,16 @@ class Statistics:
     """The statistics of one replica."""
 
     def __init__(
-        self, queues: QueueTable, leases: LeaseTable, quotas: RateLimitTable, bonds: Attachments
+        self,
+        queues: QueueTable,
+        leases: LeaseTable,
+        rate_limits: RateLimitTable,
+        attachments: Attachments,
     ) -> None:
         self._queues = queues
         self._leases = leases
-        self._quotas = quotas
-        self._bonds = bonds
+        self._rate_limits = rate_limits
+        self._attachments = attachments
         self._index = QueueIndex(queues)
         # The replicated time at the leader's last look for due work, about once a second. Without
         # it, nothing would age in a group that writes no entries.
@@ -69,12 +73,12 @@ class Statistics:
 
     def _queue_row(self, name: bytes) -> QueueRow:
         counts = self._index.counts.get(name, ItemCounts())
-        free_us, place = self._queues.oldest_free(name) if counts.free else (0, 0)
+        free_us, item_id = self._queues.oldest_free(name) if counts.free else (0, 0)
         oldest_us = self._age_us(free_us) if free_us else None
         idle_us = None
         if counts.free and not counts.taken:
             idle_us = self._age_us(max(free_us, self._queues.released_us(name)))
-        return QueueRow(name, counts, place, oldest_us, idle_us)
+        return QueueRow(name, counts, item_id, oldest_us, idle_us)
 
     def _list_holders(self, asked: ListHolders) -> HoldersListed:
         leases = self._leases
@@ -86,19 +90,19 @@ class Statistics:
         return HoldersListed(tuple(islice(rows, _bounded(asked.limit))))
 
     def _list_limits(self, asked: ListLimits) -> LimitsListed:
-        limit, now_us = _bounded(asked.limit), self._quotas.clock_us(self._now_us)
-        found = [*islice(self._quotas.scan_from(asked.start), limit + 1)]
+        limit, now_us = _bounded(asked.limit), self._rate_limits.clock_us(self._now_us)
+        found = [*islice(self._rate_limits.scan_from(asked.start), limit + 1)]
         rows: list[LimitRow] = []
-        for name, quota in found[:limit]:
-            quota.expire(now_us)
+        for name, rate_limit in found[:limit]:
+            rate_limit.expire(now_us)
             rows += (
-                LimitRow(name, rule.limit, rule.per_us, used, quota.waiting_permits)
-                for rule, used in quota.usage(now_us)
+                LimitRow(name, rule.limit, rule.per_us, used, rate_limit.waiting_permits)
+                for rule, used in rate_limit.usage(now_us)
             )
         return LimitsListed(tuple(rows), found[limit][0] if len(found) > limit else None)
 
     def _left_us(self, key: bytes) -> int | None:
-        lease, ends_us = self._bonds.lease_and_expiry(key)
+        lease, ends_us = self._attachments.lease_and_expiry(key)
         if lease in self._leases:
             ends_us = self._leases[lease].ends_us
         return max(0, ends_us - self._now_us) if lease or ends_us else None

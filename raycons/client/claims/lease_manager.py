@@ -1,0 +1,147 @@
+"""Connects the pure `leases` and `claim_session` to an `AsyncClient`."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import os
+import socket
+import sys
+import weakref
+from asyncio import Future
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from raycons.client.claims.claim_session import ClaimSession
+from raycons.client.claims.leases import Callback, LeaseKeeper
+from raycons.client.timers import call_later
+from raycons.endings import before_ray_ends, others_run
+from raycons.errors import ClusterLost, RayconsError
+from raycons.legible import printable
+from raycons.machines.kv.formats import Coordination, Question
+from raycons.member.clock import boottime
+
+if TYPE_CHECKING:
+    from raycons.client.shell import AsyncClient
+
+# The leader ends a client's leases when the client has been disconnected for this long: it may be
+# alive, and connect again. If its process ran on the leader's host and has ended, the leader sees
+# this, and does not wait.
+GRACE_S = 0.25
+END_LEASES_S = 0.5  # how long a client that closes tries to end its leases
+
+
+class LeaseOwner(msgspec.Struct, frozen=True):
+    """The program that holds a lease, as other programs see it."""
+
+    host: str
+    pid: int
+    program: str
+
+    @classmethod
+    def this_process(cls) -> LeaseOwner:
+        """This process."""
+        program = os.path.basename(sys.argv[0] if sys.argv and sys.argv[0] else sys.executable)
+        return cls(socket.gethostname()[:64], os.getpid(), printable(program)[:64])
+
+
+def owner_of(description: bytes) -> LeaseOwner:
+    """The program in the description of a lease; an empty one if another release wrote that."""
+    try:
+        return msgspec.msgpack.decode(description, type=LeaseOwner)
+    except msgspec.DecodeError:
+        return LeaseOwner("", 0, "")
+
+
+class LeaseManager:
+    """The leases and claims of one client."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+        self._loop = asyncio.get_running_loop()
+        self._under_way: set[Future[Any]] = set()  # operations only, without questions
+        self.leases = LeaseKeeper(self, msgspec.msgpack.encode(LeaseOwner.this_process()))
+        self.claim_session = ClaimSession(self, self.leases, cluster=client.cluster)
+        _coordinators.add(self)
+        before_ray_ends(_release_at_exit)
+
+    async def close(self, lost: ClusterLost | None = None) -> None:
+        """End all leases, and wait up to `END_LEASES_S` until the cluster has ended them, too.
+
+        `lost`: why there is no cluster any more.
+        """
+        self.claim_session.close(lost)
+        self.leases.close()
+        if self._under_way:
+            await asyncio.wait(self._under_way, timeout=END_LEASES_S)
+
+    def release_at_exit(self) -> concurrent.futures.Future[None] | None:
+        """As `close`, at the end of the program, and from another thread than the loop's."""
+        if not self._loop.is_running():
+            return None
+        return asyncio.run_coroutine_threadsafe(self._release_at_exit(), self._loop)
+
+    async def _release_at_exit(self) -> None:
+        self.leases.release_at_exit()
+        await self._client.end_claims()  # a later step of the program can begin new ones
+
+    # --- Ports ------------------------------------------------------------------------------------
+
+    def now(self) -> float:
+        """See Ports."""
+        return boottime()
+
+    def call_later(self, seconds: float, call: Callable[[], None]) -> None:
+        """See Ports."""
+        call_later(self._loop, seconds, call)
+
+    def submit(self, operation: Coordination, timeout_s: float, then: Callback) -> None:
+        """See Ports."""
+        try:
+            done = self._client.begin(operation, timeout_s).done
+        except RayconsError as error:
+            self._loop.call_soon(then, error)
+            return
+        self._under_way.add(done)
+        done.add_done_callback(self._under_way.discard)
+        done.add_done_callback(lambda done: then(_outcome(done)))
+
+    def ask(self, question: Question, then: Callback) -> None:
+        """See Ports."""
+        try:
+            done = self._client.begin_question(question).done
+        except RayconsError as error:
+            self._loop.call_soon(then, error)
+            return
+        done.add_done_callback(lambda done: then(_outcome(done)))
+
+    def report_held_leases(self, leases: tuple[int, ...]) -> None:
+        """See Ports."""
+        with contextlib.suppress(ClusterLost):
+            self._client.report_held_leases(msgspec.msgpack.encode(leases))
+
+    def grace_s(self) -> float:
+        """See Ports."""
+        return GRACE_S
+
+
+_coordinators: weakref.WeakSet[LeaseManager] = weakref.WeakSet()
+os.register_at_fork(after_in_child=_coordinators.clear)  # the parent still holds everything
+
+
+def _release_at_exit() -> None:
+    """Release what this program holds when it ends, before it leaves Ray.
+
+    Otherwise others would wait while Ray ends, and over actor calls until the leases run out. But a
+    daemon thread works until the process is gone, so what it may hold ends with the process.
+    """
+    if not others_run():
+        ending = [each.release_at_exit() for each in [*_coordinators]]
+        concurrent.futures.wait([each for each in ending if each], timeout=2 * END_LEASES_S)
+
+
+def _outcome(done: Future[Any]) -> Any:
+    return done.exception() or done.result()

@@ -1,0 +1,282 @@
+"""A connection to one Ray actor, which consists of actor calls.
+
+    hello    returns the actor's greeting, or the reason why it refuses the caller
+    push     sends frames; while `MAX_CALLS` pushes are in progress, frames wait for the next one
+    listen   returns when the actor has frames for the caller, or after `LISTEN_S`
+
+One `listen` is always in progress, and fails when the actor dies. Ray authenticates the calls. The
+greeting contains the actor's identity and incarnation.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from random import Random
+from typing import NamedTuple, Protocol
+
+import msgspec
+from ray.exceptions import RayError
+
+from raycons.transport.contract import Greeting, Malformed, PeerId
+from raycons.transport.frame_receiver import Deliver, FrameReceiver, TransportContext
+from raycons.transport.handshake import RejectionReason
+from raycons.transport.links import same_incarnation
+from raycons.transport.threads import call_in_thread
+from raycons.transport.versions import common_version, mismatch_reason
+from raycons.transport.wire import HEADER, HEADER_BYTES
+
+MAX_CALLS = 4  # pushes in progress on one channel; later frames leave in the next one
+LISTEN_S = 10.0  # a `listen` call returns after this time at the latest
+CALL_DEADLINE_S = 3 * LISTEN_S  # a call that takes longer has failed
+
+
+class Reply(msgspec.Struct, frozen=True, array_like=True):
+    """An actor's answer to every call of a channel."""
+
+    greeting: Greeting  # of the actor as it is now, which reveals a restart
+    refusal: str  # why the caller is refused; empty: it is admitted
+    frames: bytes  # for the caller
+
+
+encode_reply = msgspec.msgpack.Encoder().encode
+decode_reply = msgspec.msgpack.Decoder(Reply).decode
+
+
+class ActorMethods(NamedTuple):
+    """The three calls, bound to a live handle; each returns an ObjectRef of an encoded Reply."""
+
+    hello: Callable[[], Awaitable[bytes]]
+    push: Callable[[bytes], Awaitable[bytes]]
+    listen: Callable[[], Awaitable[bytes]]
+
+
+class ChannelOwner(Protocol):
+    """Owns the channel, and learns about its state."""
+
+    def verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
+        """Why the actor that answered is not the expected one; None: it is."""
+
+    def channel_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
+        """The channel is up; returns the handler of its frames."""
+
+    def channel_closed(self, id: PeerId, reason: str) -> None:
+        """The channel broke, or could not be opened; the next attempt follows after a pause."""
+
+
+class _ChannelBroken(Exception):
+    """The channel cannot be used any more."""
+
+
+def _is_interpreter_exiting(error: RuntimeError) -> bool:
+    """Whether Python refuses new work for its threads, because the process is ending.
+
+    Ray Client's calls use such threads as well.
+    """
+    text = str(error)
+    return text.startswith("cannot schedule new futures") or text.endswith("interpreter shutdown")
+
+
+class ActorChannel:
+    """Keeps the channel up with one task; see the head of this file."""
+
+    def __init__(
+        self,
+        id: PeerId,
+        owner: ChannelOwner,
+        connect: Callable[[], ActorMethods | None],
+        common: TransportContext,
+        random: Random,
+    ) -> None:
+        """`connect` returns the actor or None. It runs in a thread, because Ray may have to ask its
+        head.
+        """
+        self.greeting: Greeting | None = None  # of the actor; None while the channel is down
+        self.version = 0  # of the protocol on this channel; set with `greeting`
+        self._id = id
+        self._owner = owner
+        self._connect = connect
+        self._common = common
+        self._random = random
+        self._calls: ActorMethods | None = None
+        self._hurry = asyncio.Event()
+        self._broken: asyncio.Future[str] = common.loop.create_future()
+        self._gathered: list[bytes] = []
+        self._gathered_bytes = 0
+        self._under_way: set[asyncio.Task[None]] = set()
+        self._task = common.loop.create_task(self._run(), name=f"line to member {id}")
+
+    def send(self, kind: int, group: int, body: bytes) -> None:
+        """Gather one frame, or drop and count it."""
+        common = self._common
+        if self.greeting is None:
+            common.counters["dropped_unreachable"] += 1
+            return
+        size = len(body)
+        if size > common.settings.max_frame_bytes:
+            common.counters["dropped_oversize"] += 1
+            return
+        if self._gathered_bytes > common.settings.peer_buffer_bytes:
+            common.counters["dropped_full"] += 1
+            return
+        if not self._gathered:
+            common.turn.flush_later(self)
+        incarnation = self.greeting.incarnation
+        self._gathered.append(HEADER.pack(size, self.version, kind, group, incarnation))
+        self._gathered.append(body)
+        self._gathered_bytes += size + HEADER_BYTES
+
+    def flush(self) -> None:
+        """Push the gathered frames.
+
+        If too many pushes are in progress, this is called again when one of them ends.
+        """
+        if not self._gathered or self._calls is None or len(self._under_way) >= MAX_CALLS:
+            return
+        frames = b"".join(self._gathered)
+        counters = self._common.counters
+        counters["frames_sent"] += len(self._gathered) // 2
+        counters["bytes_sent"] += self._gathered_bytes
+        self._gathered.clear()
+        self._gathered_bytes = 0
+        task = self._common.loop.create_task(self._push(self._calls, frames))
+        self._under_way.add(task)
+        task.add_done_callback(self._under_way.discard)
+
+    def retry_now(self) -> None:
+        """The actor seems to answer again: retry now, without waiting for the pause to end."""
+        self._hurry.set()
+
+    def reset(self, reason: str) -> None:
+        """The actor restarted or must not be used: start again with a hello."""
+        if self.greeting is not None and not self._broken.done():
+            self._broken.set_result(reason)
+
+    def stop(self) -> None:
+        """Close the channel; the owner is not called after this."""
+        self._task.cancel()
+        self._forget()
+
+    async def _push(self, calls: ActorMethods, frames: bytes) -> None:
+        broken = self._broken
+        try:
+            self._check(await self._call(calls.push(frames)))
+        except _ChannelBroken as error:
+            if not broken.done():
+                broken.set_result(str(error))
+            return
+        except RuntimeError as error:
+            if not _is_interpreter_exiting(error):
+                raise
+            return
+        # This task still counts as a call in progress: remove it before looking for more frames.
+        self._under_way.discard(asyncio.current_task())
+        self.flush()
+
+    async def _run(self) -> None:
+        settings = self._common.settings
+        pause_s = settings.first_backoff_s
+        while True:
+            began = self._common.loop.time()
+            try:
+                await self._attempt()
+            except _ChannelBroken as error:
+                self._forget()
+                self._owner.channel_closed(self._id, str(error))
+            except RuntimeError as error:
+                if not _is_interpreter_exiting(error):
+                    raise
+                self._forget()
+                return  # the owner has stopped listening
+            if self._common.loop.time() - began > settings.max_backoff_s:
+                pause_s = settings.first_backoff_s
+            self._hurry.clear()
+            try:
+                async with asyncio.timeout(pause_s * self._random.uniform(0.5, 1.0)):
+                    await self._hurry.wait()
+                pause_s = settings.first_backoff_s
+            except TimeoutError:
+                pause_s = min(2 * pause_s, settings.max_backoff_s)
+
+    async def _attempt(self) -> None:
+        """Open the channel, and keep it up until it breaks; always ends with _Broken."""
+        try:
+            calls = await call_in_thread(self._connect)
+        except (RayError, ValueError, ConnectionError) as error:  # ValueError: no actor of the name
+            raise _ChannelBroken(str(error)) from error
+        if calls is None:
+            raise _ChannelBroken(f"no actor is known for member {self._id}")
+        reply = await self._call(calls.hello())
+        if reply.refusal:
+            self._common.counters.reject("refused_by_other", reply.refusal, self._describe)
+            raise _ChannelBroken(f"refused: {reply.refusal}")
+        version = common_version(self._common.versions, reply.greeting.versions)
+        if version is None:
+            reason = mismatch_reason(self._common.versions, reply.greeting.versions)
+            self._common.counters.reject("rejected_version", reason, self._describe)
+            raise _ChannelBroken(reason)
+        refusal = self._owner.verify_peer(self._id, reply.greeting)
+        if refusal is not None:
+            self._common.counters.reject(refusal.counter, refusal.reason, self._describe)
+            raise _ChannelBroken(refusal.reason)
+        self.greeting, self.version, self._calls = reply.greeting, version, calls
+        self._broken = self._common.loop.create_future()
+        self._common.counters["connections_opened"] += 1
+        receiver = FrameReceiver(self._common)
+        receiver.open(self._id, version, self._owner.channel_opened(self._id, reply.greeting))
+        try:
+            await self._listen(calls, receiver)
+        finally:
+            receiver.stop()
+
+    async def _listen(self, calls: ActorMethods, receiver: FrameReceiver) -> None:
+        while True:
+            listening = self._common.loop.create_task(self._call(calls.listen()))
+            try:
+                await asyncio.wait((listening, self._broken), return_when=asyncio.FIRST_COMPLETED)
+                if not listening.done():
+                    raise _ChannelBroken(self._broken.result())
+                reply = listening.result()
+            finally:
+                listening.cancel()
+            self._check(reply)
+            if reply.frames:
+                try:
+                    receiver.feed(reply.frames)
+                except Malformed as error:
+                    self._common.counters.reject("rejected_malformed", str(error), self._describe)
+                    raise _ChannelBroken(str(error)) from error
+
+    async def _call(self, reference: Awaitable[bytes]) -> Reply:
+        try:
+            async with asyncio.timeout(CALL_DEADLINE_S):
+                return decode_reply(await reference)
+        except (RayError, ConnectionError) as error:
+            # The first line names the error; the rest is Ray's advice for its own users.
+            raise _ChannelBroken(
+                f"{type(error).__name__}: {str(error).partition(chr(10))[0]}"
+            ) from error
+        except TimeoutError as error:
+            raise _ChannelBroken("a call was not answered in time") from error
+        except msgspec.MsgspecError as error:
+            raise _ChannelBroken(f"an invalid answer: {error}") from error
+
+    def _check(self, reply: Reply) -> None:
+        if reply.refusal:
+            raise _ChannelBroken(f"refused: {reply.refusal}")
+        if self.greeting is None or not same_incarnation(reply.greeting, self.greeting):
+            raise _ChannelBroken("the actor restarted")
+
+    def _forget(self) -> None:
+        self.greeting = None
+        self._calls = None
+        for task in tuple(self._under_way):
+            task.cancel()
+        self._under_way.clear()
+        self._common.counters["dropped_unreachable"] += len(self._gathered) // 2
+        self._gathered.clear()
+        self._gathered_bytes = 0
+
+    @property
+    def _describe(self) -> str:
+        return f"the actor of member {self._id}"

@@ -1,0 +1,71 @@
+"""A start and the status warn if Ray's head would not know the other hosts after a restart."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import ray
+from ray._common.usage import usage_lib
+
+from raycons.cluster import host_count
+from raycons.cluster.settings import ClusterSettings
+from raycons.cluster.supervision import supervising
+from raycons.cluster.supervision.repair import DowntimeTracker, Rebalancer
+from raycons.consensus.configuration import Configuration, Peer, Role
+
+
+@pytest.mark.parametrize(
+    ("alive", "storage", "warned"),
+    [
+        ((True, True), "memory", True),
+        ((True, True), "rocksdb", False),
+        ((True, False), "memory", False),  # one host: whatever ends Ray ends everything anyway
+    ],
+)
+def test_a_head_that_forgets_is_named_while_there_is_time(
+    alive: tuple[bool, ...], storage: str, warned: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def tags(_: Any) -> dict[str, str]:
+        return {"gcs_storage": storage}
+
+    worker = ray._private.worker.global_worker
+    monkeypatch.setattr(worker, "gcs_client", None, raising=False)
+    monkeypatch.setattr(usage_lib, "get_extra_usage_tags_to_report", tags)
+    monkeypatch.setattr(host_count, "ray_nodes", lambda: [{"Alive": each} for each in alive])
+    assert asyncio.run(host_count.head_warnings()) == (host_count.NO_PERSISTENCE_WARNING,) * warned
+
+
+def test_the_status_warns_when_hosts_have_joined_since_the_start(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    several = False
+    monkeypatch.setattr(host_count, "_head_lacks_persistence", lambda: several)
+    peer = Peer(id=1, nonce=1, role=Role.VOTER, host="a")
+    configuration = Configuration(peers=(peer,), next_id=2)
+    view = {"id": 1, "commit": 5, "configuration_index": 1, "state": "serving"}
+    monkeypatch.setattr(supervising, "leader_status", lambda _: view)
+    monkeypatch.setattr(supervising, "configuration_of", lambda _: configuration)
+    monkeypatch.setattr(supervising, "slow_disk_warning", lambda *_: ())
+
+    async def refresh() -> None: ...
+
+    async def statuses() -> dict[int, Any]:
+        return {1: view}
+
+    actors: Any = SimpleNamespace(
+        refresh=refresh,
+        statuses=statuses,
+        ids=[1],
+        cautions=(),
+        cluster_spec=SimpleNamespace(settings=ClusterSettings(), uuid="u"),
+    )
+    keeper: Any = supervising.SupervisorLoop.__new__(supervising.SupervisorLoop)
+    keeper._name, keeper._actors, keeper._hosts = "prod", actors, []
+    keeper._losses, keeper._moves, keeper._leader = DowntimeTracker(), Rebalancer(), 0
+    keeper._services = {}
+    for several in (False, True):
+        assert asyncio.run(keeper._check_all_members(actors))
+        assert keeper.notes() == (host_count.NO_PERSISTENCE_WARNING,) * several
