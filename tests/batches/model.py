@@ -263,7 +263,7 @@ class Coordinator:
             n: PagePlan(AttemptHistory.decode(data), runs)
             for n, (data, runs) in shelf.plans.items()
         }
-        runs = self.planner.restore_deaths(plans, missing)
+        runs = self.planner.restore(plans, missing)
         self.planner.replan(missing, options)
         for run in runs:
             self.end(run, DeathCause.LOST)

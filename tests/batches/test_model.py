@@ -65,7 +65,7 @@ def assert_no_innocent_has_lost_an_attempt(world: World) -> None:
 
 @each_shape
 def test_each_unit_runs_once(batch: Batch) -> None:
-    for world in ended(batch):
+    for world in ended(batch, seeds=30):
         assert world.executions == dict.fromkeys(range(batch.done, batch.total), 1)
 
 

@@ -251,3 +251,12 @@ def test_slow_units_of_one_page_fill_many_workers() -> None:
         for run in some:
             planner.progressed(run, RunStatus(0), 0.5)
     assert runs == 100
+
+
+def test_a_failure_is_retried_although_another_unit_of_its_run_hangs() -> None:
+    planner = planned(8, slots=2, parallel=2)
+    slow, other = handed_out(planner)
+    planner.progressed(slow, RunStatus(0, recorded=to_bytes(0b01)), 0.5)
+    finish(planner, other, 0.1)
+    planner.replan({0: 0b11}, RunOptions())
+    assert [run.units for run in handed_out(planner)] == [0b01]

@@ -329,6 +329,7 @@ class RunExecution:
             calls=[RunningCall(call.offsets, call.began_at) for call in self._calls],
             tries={at: tries[at] for call in self._calls for at in call.offsets if at in tries},
             has_waiting=self.has_waiting,
+            recorded=to_bytes(self._bitmap.recorded & self._run.units),
             given_back=to_bytes(self._given_back),
             unit_s=self._unit_s,
             raised=[*self._raised],

@@ -112,9 +112,7 @@ class RunPlanner:
 
     # --- the plan ---------------------------------------------------------------------------------
 
-    def restore_deaths(
-        self, plans: Mapping[int, PagePlan], missing: Mapping[int, int]
-    ) -> list[Run]:
+    def restore(self, plans: Mapping[int, PagePlan], missing: Mapping[int, int]) -> list[Run]:
         """Take over from an earlier planner, before `replan`.
 
         Returns its runs, each of which needs a call of `died` or `finished`.
@@ -263,23 +261,26 @@ class RunPlanner:
         if not status.has_waiting and run.number not in self._begun:
             self._begun.add(run.number)
             self._runs_of[run.page] -= 1
-        given_back, raised, postponed, overdue = (
+        recorded, given_back, raised, postponed, overdue = (
             present.units & units
             for units in (
-                from_bytes(status.given_back),
+                *map(from_bytes, (status.recorded, status.given_back)),
                 *map(bitmap_of, (status.raised, status.postponed, status.overdue)),
             )
         )
-        if not (gone := given_back | raised | postponed | overdue):
+        # The recorded ones leave it, too: `retry` must not wait for the end of a slow run.
+        if not (gone := recorded | given_back | raised | postponed | overdue):
             return
+        if run.page in self._histories:
+            self._histories[run.page].keep(~recorded)
         self._running[run.number] = present._replace(units=present.units & ~gone)
         self.changed.add(run.page)
         if given_back and status.unit_s:
             self._unit_s = max(self._unit_s or 0.0, status.unit_s)
         if overdue:
             self._halve(run.page, overdue)
-        self._make_ready(run.page, given_back | overdue)
-        self._retry(run.page, raised, now)
+        self._make_ready(run.page, (given_back | overdue) & ~recorded)
+        self._retry(run.page, raised & ~recorded, now)
         self._delay(run.page, [(at, status.postponed[at]) for at in offsets_of(postponed)], now)
 
     def finished(self, run: Run, report: RunReport, now: float) -> None:

@@ -51,7 +51,7 @@ class RunningCall(NamedTuple):
 
 
 class RunStatus(msgspec.Struct, frozen=True, array_like=True):
-    """All that has happened in a run so far, apart from stored results."""
+    """All that has happened in a run so far."""
 
     page: int
     host: str = ""
@@ -59,6 +59,7 @@ class RunStatus(msgspec.Struct, frozen=True, array_like=True):
     calls: list[RunningCall] = []  # the oldest first
     tries: dict[int, int] = {}  # of the units in `calls`; see `Run`
     has_waiting: bool = False  # whether some units have not begun
+    recorded: bytes = b""  # its units with a stored result
     given_back: bytes = b""  # units that will not begin here; see `unitsets.to_bytes`
     unit_s: float = 0.0  # the least that a unit takes of its worker's time, if some were given back
     raised: list[int] = []  # the offsets of units that have attempts left

@@ -216,7 +216,7 @@ class BatchScheduler:
             self._durations = (await retry_until_served(self._records.throughput)).durations
         planner = RunPlanner(spec.run_options, slots=1, last_number=last_number, random=Random())
         lost = WorkerLost("it ended together with the batch's coordinator")
-        runs = planner.restore_deaths(plans, missing)
+        runs = planner.restore(plans, missing)
         planner.replan(missing, spec.run_options)
         for run in runs:
             await self._end_run(planner, run, None if self._has_planned else lost)
@@ -262,12 +262,12 @@ class BatchScheduler:
     async def _execute(self, planner: RunPlanner, run: Run, spec: BatchSpec) -> None:
         live = self._live
         try:
-            await self._plans.store(planner, spec)
+            await self._plans.store(planner, self._spec)
             try:
                 report = await self._executor.execute(run, spec, alone=planner.has_suspects(run))
             except (WorkerDied, WorkerKilled) as end:
                 await self._end_run(planner, run, end)
-                await self._plans.store(planner, spec)
+                await self._plans.store(planner, self._spec)
             else:
                 self.blocked_reason, self._pause_s, self._failed_inits = "", MIN_BACKOFF_S, 0
                 await self._take_report(planner, run, report)
