@@ -159,11 +159,17 @@ def test_the_slower_of_two_programs_joins_the_faster(
 ) -> None:
     tries, joined = iter([errors.ClusterHeld("another was faster"), None]), []
 
-    async def start(*_: Any) -> str:
+    started = SimpleNamespace(client=None)
+
+    async def start(*_: Any) -> SimpleNamespace:
         if (error := next(tries)) is not None:
             raise error
-        return "started"
+        return started
 
+    async def no_archive(client: None) -> None:
+        return None
+
+    monkeypatch.setattr("raycons.archive.lifecycle.link_of", no_archive)
     monkeypatch.setattr(lifecycle, "_start_and_open", start)
     monkeypatch.setattr(AsyncCluster, "_of", lambda connection: connection)
     monkeypatch.setattr(lifecycle, "shutdown_unused_ray", lambda: None)
@@ -174,7 +180,7 @@ def test_the_slower_of_two_programs_joins_the_faster(
         with pytest.raises(errors.ClusterHeld):
             asyncio.run(starting)
     else:
-        assert asyncio.run(starting) == "started"
+        assert asyncio.run(starting) is started
     assert joined == ([] if has_ray else [("prod", "/data")])
 
 

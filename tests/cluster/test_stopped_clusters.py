@@ -78,8 +78,9 @@ def test_stopping_an_unknown_cluster_does_not_advise_starting_it(
     monkeypatch.setattr(joining, "running_clusters", lambda: ["prod"])
     for step in ("_stop_supervisor", "_responsive_members", "kill_members", "_has_data_left"):
         monkeypatch.setattr(lifecycle, step, nothing)
-    monkeypatch.setattr(lifecycle, "_data_roots", places)
-    monkeypatch.setattr("raycons.api.lifecycle._end_actors", nothing)
+    monkeypatch.setattr(lifecycle, "data_roots", places)
+    for step in ("call_in_thread", "stop_gateways", "archives.finish"):
+        monkeypatch.setattr(f"raycons.api.lifecycle.{step}", nothing)
     with pytest.raises(ClusterNotFound, match="these do: 'prod'") as told:
         asyncio.run(stop_cluster("default", destroy=False, path=None))
     assert "start" not in str(told.value)

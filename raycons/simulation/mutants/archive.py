@@ -20,6 +20,11 @@ def cloned_volumes(drawn: Scenario) -> Scenario:
     return replace(drawn, rates=rates | {"archiver-pause": 0.3, "everything-lost": 0.1})
 
 
+def interrupted_starts(drawn: Scenario) -> Scenario:
+    """Starts from the archive are often interrupted, and the next disks do not last either."""
+    return replace(drawn, rates={"ray-crash": 0.6, "everything-lost": 0.5, "impatience": 1.0})
+
+
 def flapping_mounts(drawn: Scenario) -> Scenario:
     """Owners are superseded while they write, and folders come and go."""
     rates = {"unmounted": 1.0, "archiver-pause": 0.1, "impatience": 1.0, "everything-lost": 0.1}
@@ -141,7 +146,10 @@ def disks_of_an_earlier_run_used(patch: Patch) -> None:
     patch.edit(writer.continues, "term == last.term and last.time_us in (None, time_us)", "True")
 
 
-@mutant("a run that came from the archive serves only after its own snapshot is archived")
+@mutant(
+    "a run that came from the archive serves only after its own snapshot is archived",
+    interrupted_starts,
+)
 def resumed_without_a_snapshot(patch: Patch) -> None:
     """The disks of an interrupted start from the archive serve before a snapshot shows them."""
     patch.edit(takeover._begin, "chain if tail.compacted <= last.index else None", "chain")
