@@ -164,7 +164,7 @@ def decode_failed_item(item: ItemRow, codec: ValueCodec[V]) -> FailedItem[V]:
 def decode_queued_item(item: ItemRow, codec: ValueCodec[V]) -> Queued[V]:
     """An item in readable form."""
     state, value, key = (
-        item.stage.name.lower(),
+        item.stage.label,
         codec.decode(item.value),
         decode_name(item.key) or None,
     )

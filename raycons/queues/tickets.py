@@ -106,7 +106,7 @@ class AsyncTicket(BaseTicket):
 
         Or how it has left: "done", "expired" or "discarded"; "unknown" once that is not kept.
         """
-        return (await self._track(timeout)).stage.name.lower()
+        return (await self._track(timeout)).stage.label
 
     async def _track(self, timeout: float | None, *, waits: bool = False) -> ItemStatus:
         question = GetItemState(label_of("queue", self.queue), self.id, waits)

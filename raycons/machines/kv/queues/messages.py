@@ -62,6 +62,15 @@ class ItemState(enum.IntEnum):
     EXPIRED = 6
     DISCARDED = 7
 
+    @property
+    def label(self) -> str:
+        """The word that programs get and compare, as released.
+
+        >>> ItemState.FREE.label, ItemState.DEAD_LETTER.label
+        ('free', 'aside')
+        """
+        return "aside" if self is ItemState.DEAD_LETTER else self.name.lower()
+
 
 # --- operations -----------------------------------------------------------------------------------
 
