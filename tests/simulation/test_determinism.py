@@ -20,7 +20,7 @@ CARELESS = """
         for peer in {str(peer) for peer in network._endpoints if peer != id}:
             network._reconnect_later((id, int(peer)))
 
-    Network.started = started
+    Network.on_started = started
 """
 
 
