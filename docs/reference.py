@@ -30,6 +30,11 @@ _HANDLES = frozenset(
     """.split()  # noqa: SIM905
 )
 
+# Members of handles that only other parts of raycons use.
+_INNER_MEMBERS = frozenset(
+    "__init__ charter check_open claim claim_one client give_up holder open passport".split()  # noqa: SIM905
+)
+
 # The path before the name of a class in an inner module, in plain or in highlighted text.
 _DOT = r'(?:\.|</span><span class="o">\.</span><span class="n">)'
 _INNER_PATH = re.compile(
@@ -61,7 +66,7 @@ def _flatten(kind: pdoc.doc.Class) -> None:
     public = {*raycons.__all__, *raycons.aio.__all__}
     members = [each for each in kind.members.values() if each.taken_from[0].startswith("raycons")]
     if kind.name.removeprefix("Async") in _HANDLES:
-        members = [each for each in members if each.name != "__init__"]
+        members = [each for each in members if each.name not in _INNER_MEMBERS]
     vars(kind)["own_members"] = members
     vars(kind)["inherited_members"] = {}
     vars(kind)["bases"] = [

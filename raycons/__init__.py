@@ -99,6 +99,7 @@ if TYPE_CHECKING:
     from raycons.backups.saving import Backup
     from raycons.batches.blocking import Batch
     from raycons.batches.core.durations import Durations
+    from raycons.batches.errors import UnitError
     from raycons.batches.handle import FailedUnit
     from raycons.batches.progress import Progress
     from raycons.batches.running.checkpoints import Unit, current_unit
@@ -123,8 +124,10 @@ if TYPE_CHECKING:
     from raycons.limiters.handles import Limiter, Reservation
     from raycons.locks.blocking import Election, Lease, Lock, RwLock
     from raycons.locks.claimants import Claimant
+    from raycons.member.monitoring.report import ElectionWon, RoleChange
     from raycons.queues import FailedItem, Length, Queued, Schedule
     from raycons.queues.blocking import Item, Items, Queue, Ticket
+    from raycons.queues.stats import Holder, QueueStats
     from raycons.queues.steps import QueueSteps
     from raycons.serialization.codecs import ValueCodec
     from raycons.serialization.unreadable import Unreadable
@@ -171,6 +174,7 @@ __all__ = [
     "DurableClass",
     "Durations",
     "Election",
+    "ElectionWon",
     "Entries",
     "Entry",
     "EtcdSettings",
@@ -180,6 +184,7 @@ __all__ = [
     "FutureRevision",
     "GiveUp",
     "Grid",
+    "Holder",
     "InsideForkedProcess",
     "InsideRayWorker",
     "Item",
@@ -216,6 +221,7 @@ __all__ = [
     "PythonMismatch",
     "Queue",
     "QueueEmpty",
+    "QueueStats",
     "QueueSteps",
     "Queued",
     "QuorumSystem",
@@ -226,6 +232,7 @@ __all__ = [
     "Reservation",
     "ResultGone",
     "RetryAfter",
+    "RoleChange",
     "Roles",
     "RunningUnit",
     "RwLock",
@@ -245,6 +252,7 @@ __all__ = [
     "Txn",
     "Unavailable",
     "Unit",
+    "UnitError",
     "UnitFailed",
     "Unreachable",
     "Unreadable",
@@ -293,6 +301,9 @@ _LATE = {
     "raycons.batches.core.durations": ("Durations",),
     "raycons.batches.running.checkpoints": ("Unit", "current_unit"),
     "raycons.batches.running_units": ("RunningUnit",),
+    "raycons.batches.errors": ("UnitError",),
+    "raycons.member.monitoring.report": ("ElectionWon", "RoleChange"),
+    "raycons.queues.stats": ("Holder", "QueueStats"),
     "raycons.batches.handle": ("FailedUnit",),
     "raycons.api.blocking": ("Cluster", "clusters", "connect", "restore", "start", "stop"),
     "raycons.batches.blocking": ("Batch",),
@@ -316,6 +327,10 @@ _LATE = {
 }
 _MODULE_OF = {name: module for module, names in _LATE.items() for name in names}
 _LATE_MODULES = ("aio", "charts", "trace", "verify")
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *__all__, *_LATE_MODULES})  # for `help` and for completion
 
 
 def __getattr__(name: str) -> Any:

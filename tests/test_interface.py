@@ -6,6 +6,8 @@ import copy
 import inspect
 import pickle
 import queue
+import re
+import sys
 import traceback
 from typing import Any
 
@@ -34,6 +36,24 @@ def test_every_export_exists_and_each_twin_has_its_blocking_form() -> None:
     for name in aio.__all__:
         assert getattr(aio, name).__name__ == name
         assert name.removeprefix("Async") in raycons.__all__
+
+
+def test_dir_lists_the_exports_before_their_first_use() -> None:
+    assert {*raycons.__all__, "aio"} <= set(dir(raycons))
+
+
+@pytest.mark.parametrize("handle", ["Cluster", "Batch", "Queue", "Ticket", "Kv", "Limiter"])
+def test_the_types_that_a_handle_returns_are_exported(handle: str) -> None:
+    methods = inspect.getmembers(getattr(raycons, handle), inspect.isfunction)
+    results = [str(inspect.signature(m).return_annotation) for n, m in methods if n[0] != "_"]
+    ours = {
+        name
+        for path, module in list(sys.modules.items())
+        if path.startswith("raycons.")
+        for name, kind in vars(module).items()
+        if isinstance(kind, type) and kind.__module__.startswith("raycons.")
+    }
+    assert set(re.findall(r"\w+", " ".join(results))) & ours <= {*raycons.__all__, "Transaction"}
 
 
 def test_former_names_work() -> None:

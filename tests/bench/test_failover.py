@@ -18,7 +18,7 @@ class FaultAt:
     async def inject(self) -> None:
         self._clock.now += self._takes
 
-    async def lift(self) -> None: ...
+    async def heal(self) -> None: ...
 
 
 class Clock:
