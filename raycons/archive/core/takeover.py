@@ -33,7 +33,7 @@ from raycons.archive.core.contract import Bucket, Runtime, Source
 from raycons.archive.core.format import Claim, Position
 from raycons.archive.core.reader import Sink, find_chain, read_chain, read_last
 from raycons.archive.core.writer import Sizes, Writer, continues
-from raycons.errors import ArchiveCorrupt, ArchiveError
+from raycons.errors import ArchiveCorrupt, ArchiveError, ArchiveHeld
 from raycons.member.protocol import LogTail
 from raycons.member.serving.archiving import Link
 
@@ -210,6 +210,10 @@ async def _acquire(
         )
         if await write_claim(bucket, claim):
             return claim
+        if runtime.now() >= request.deadline:
+            raise ArchiveHeld.timed_out(
+                f"another cluster has just claimed the archive {bucket.url}"
+            )
 
 
 def _refuse_another(url: str, claims: Claims, request: Request, disks: Disks | None) -> None:

@@ -142,7 +142,7 @@ class ArchiverProcess:
         run, archive = self._run, request.archive
         if run is None or run.source is None or (link := run.source.link) is None:
             return False
-        if link.url != archive.url or (run.writer is not None and run.writer.superseded):
+        if link.url != archive.url or self._report(run).state == ArchiveState.SUPERSEDED:
             return False
         hosts = RayHosts(self._name, request, run.tasks, lambda claim: None)
         disks = await hosts.resume(Fallback.AT_ONCE)  # the start itself waits for slow hosts

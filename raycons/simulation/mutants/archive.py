@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raycons.archive.core import chain, claims, reader, replay, takeover, writer
+from raycons.archive.core import chain, claims, reader, takeover, writer
 from raycons.archive.core.replay import Replay
 from raycons.archive.core.writer import Writer
 from raycons.machines import restored
@@ -158,13 +158,13 @@ def resumed_without_a_snapshot(patch: Patch) -> None:
 @mutant("the lost tail was seen by somebody")
 def indexes_not_skipped(patch: Patch) -> None:
     """A run continues at the archive's last index, so ids of the lost tail return."""
-    patch.attribute(replay, "SKIPPED_INDEXES", 0)
+    patch.edit(Replay.continued, " + SKIPPED_INDEXES", "")
 
 
 @mutant("the lost tail was seen by somebody")
 def revisions_not_skipped(patch: Patch) -> None:
     """A run continues at the archive's last revision, so tokens of the lost tail return."""
-    patch.attribute(restored, "SKIPPED_REVISIONS", 0)
+    patch.edit(restored.restored_records, "revision += SKIPPED_REVISIONS", "pass")
 
 
 # --- members --------------------------------------------------------------------------------------
