@@ -1,4 +1,4 @@
-"""Looks whether the calls of an actor wait for a method that cannot end; see `circles`."""
+"""Looks whether the calls of an actor wait for a method that cannot end; see `deadlocks`."""
 
 from __future__ import annotations
 

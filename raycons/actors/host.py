@@ -107,7 +107,7 @@ class Host:
             raise
 
     async def follow(self, task: str, steps: list[WaitEdge]) -> WaitCycle | None:
-        """Continue the search for a cycle of methods that wait for each other; see `circles`."""
+        """Continue the search for a cycle of methods that wait for each other; see `deadlocks`."""
         return await self._runner.continue_search(task, steps)
 
     async def leave(self) -> None:

@@ -75,7 +75,7 @@ class MapCache:
         self._whole.add(name.encode())
 
     def get(self, stored_key: bytes) -> Any:
-        """The value at a stored key, or _GONE."""
+        """The value at a stored key, or `_DELETED`."""
         if stored_key in self._touched:
             return self._touched[stored_key]
         data = self._load(stored_key)
@@ -85,7 +85,7 @@ class MapCache:
         return value
 
     def set(self, stored_key: bytes, value: Any) -> None:
-        """Set the value at a stored key; _GONE deletes it."""
+        """Set the value at a stored key; `_DELETED` deletes it."""
         self._touched[stored_key] = value
 
     def has(self, stored_key: bytes) -> bool:

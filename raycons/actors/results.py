@@ -1,4 +1,4 @@
-"""The latest answers of an actor, so that a repeated call takes effect only once.
+"""The latest results of an actor, which deduplicate calls: a repeated one takes effect once.
 
 A caller numbers its calls in rising order, by its clock. The answers of one commit form a page. If
 there are too many answers, the actor drops the oldest page. The new page then records, for each

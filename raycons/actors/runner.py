@@ -191,7 +191,7 @@ class ActorRunner:
     # --- methods that cannot end ------------------------------------------------------------------
 
     async def continue_search(self, task: str, steps: list[WaitEdge]) -> WaitCycle | None:
-        """See Lookout; from any event loop."""
+        """See DeadlockDetector; from any event loop."""
         found = asyncio.run_coroutine_threadsafe(
             self._detector.continue_search(task, steps), self._loop
         )

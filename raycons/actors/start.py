@@ -42,7 +42,7 @@ class StartPlan(msgspec.Struct, frozen=True):
     name: str
     kind: type
     version: int  # of the class
-    revival: bytes  # a pickled function that starts this actor; see `cluster.revival`
+    revival: bytes  # a pickled function that starts this actor; see `raycons.autostart`
 
 
 class RunOnMethodThread(Protocol):

@@ -1,7 +1,7 @@
 r"""The file of a backup, which any later version can read.
 
     b"raycons backup 1\n"
-    length (4 bytes), a Header in msgpack
+    length (4 bytes), a BackupHeader in msgpack
     length (4 bytes), a piece of the state, compressed with zlib; any number of them
     0 (4 bytes), BLAKE2b of everything before it (32 bytes)
 

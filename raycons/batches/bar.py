@@ -99,7 +99,7 @@ class TerminalDisplay:
         self._line = ""
 
     def draw(self, name: str, progress: Progress) -> None:
-        """See Screen."""
+        """See Display."""
         # Slow to import, and most programs never show a bar.
         from rich.cells import cell_len
         from rich.console import Console
@@ -122,15 +122,15 @@ class TerminalDisplay:
         self.unhide()
 
     def hide(self) -> None:
-        """See Screen."""
+        """See Display."""
         self._write("\r\x1b[K")
 
     def unhide(self) -> None:
-        """See Screen."""
+        """See Display."""
         self._write(f"\r{self._line}\x1b[K")
 
     def persist(self) -> None:
-        """See Screen."""
+        """See Display."""
         self._write("\n")
 
     def _write(self, text: str) -> None:
@@ -150,7 +150,7 @@ class NotebookDisplay:
         self._show = handle.display
 
     def draw(self, name: str, progress: Progress) -> None:
-        """See Screen."""
+        """See Display."""
         words = format_progress(progress)
         bar = f'<progress value="{_fraction_done(progress):.4f}"></progress>'
         page = f"{html.escape(name)} {bar} {html.escape(words)}"
@@ -173,7 +173,7 @@ class LogDisplay:
         self._last: object = None
 
     def draw(self, name: str, progress: Progress) -> None:
-        """See Screen."""
+        """See Display."""
         counts = progress.done, progress.failed
         news = counts, progress.trouble, progress.reading, bool(progress.straggler)
         if news != self._last:

@@ -16,7 +16,7 @@ log = logging.getLogger(__name__)
 
 
 class LivenessCheck:
-    """The outlook for the results of some inputs."""
+    """Checks whether the results of some inputs can still come."""
 
     def __init__(self, records: BatchRecords, selection: UnitSelection) -> None:
         self._records = records
@@ -25,7 +25,8 @@ class LivenessCheck:
         self._blocked_reason = ""  # that was logged
 
     async def check(self) -> None:
-        """Raise BatchDeleted, BatchCancelled, BatchPaused or Replaced if a result will not come.
+        """Raise BatchDeleted, BatchCancelled, BatchPaused or InputsReplaced if a result will not
+        come.
 
         Logs why no unit can run, if there is a reason.
         """

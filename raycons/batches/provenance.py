@@ -73,7 +73,7 @@ _UNKNOWN = CodeVersion("unknown")
 class _VersionRecord(msgspec.Struct, frozen=True):
     present: CodeVersion
     earlier: bytes = b""  # a list of `_EarlierResults`, compressed and packed
-    previous: CodeVersion | None = None  # marks a change: unlisted answers are of this version
+    previous: CodeVersion | None = None  # marks a change: unlisted results are of this version
     redo: bool = False  # the change removes the results of other versions
     pythons: frozenset[str] = frozenset({""})  # of all programs that have started it; "": unknown
 

@@ -1,7 +1,7 @@
 """Reads the results of a batch while it runs, in the order of its inputs or as they come.
 
     reading = InOrder(records, spec)
-    while answers := await reading.next(): ...
+    while results := await reader.next(): ...
 
 A reader holds the results of a few records at a time. A call of `next` that was cancelled can be
 repeated.
@@ -78,7 +78,7 @@ class ResultReader(ABC):
     async def next(self) -> ResultList:
         """The next results, as soon as there are some; [] at the end.
 
-        Raises BatchDeleted, BatchCancelled or Replaced if they will not come.
+        Raises BatchDeleted, BatchCancelled or InputsReplaced if they will not come.
         """
         if self._wanted is None:
             selection = await self._records.selection(self._spec)

@@ -132,7 +132,7 @@ class Results(AsyncIterator[R]):
             try:
                 data = await retry_until_leader(partial(self._records.get_large, result.data))
                 self._results[0] = unit, UnitResult(inline_value(data), result.failed)
-            except BatchDeleted:  # the batch, or only this answer: another program has it run again
+            except BatchDeleted:  # the batch, or only this result: another program has it run again
                 present = await retry_until_leader(partial(self._reading.next_result_of, unit))
                 if present == result:
                     raise

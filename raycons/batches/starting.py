@@ -164,7 +164,7 @@ class BatchStarter:
         """All inputs were added. Returns the identity and the spec of the batch.
 
         Raises BadArgument if there is a batch of this name with other inputs and no `key`, or with
-        answers of other code and `if_changed="raise"`.
+        results of other code and `if_changed="raise"`.
         """
         async with self._storing:
             await self._stop_timer()

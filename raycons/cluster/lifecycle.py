@@ -373,7 +373,7 @@ async def _stop(name: str, features: StopHooks, *, destroy: bool, path: str | No
 
 
 async def _responsive_members(name: str) -> MemberActors | None:
-    """The fleet that serves under `name`; None if there are actors, but no member answers in
+    """The members that serve under `name`; None if there are actors, but no member answers in
     time.
     """
     clock = asyncio.get_running_loop().time

@@ -355,7 +355,7 @@ async def wait_for_names_released(name: str) -> None:
 
 
 async def find_member_actors(name: str) -> MemberActors | None:
-    """The fleet that serves under `name`, found through its actors; None if there are none.
+    """The members that serve under `name`, found through their actors; None if there are none.
 
     Raises MembersMissing; see `find_cluster`.
     """

@@ -63,11 +63,11 @@ class SqlAlchemyAdapter(ConnectionAdapter):
         self._events = sys.modules["sqlalchemy.event"]
 
     def begin(self) -> None:
-        """See Given."""
+        """See ConnectionAdapter."""
         self._events.listen(self._session, "after_begin", self._began)
 
     def flush(self) -> None:
-        """See Given; raises Refused if the session has used a second database."""
+        """See ConnectionAdapter; raises Refused if the session has used a second database."""
         self.shown.flush()
         if self._has_others:
             raise Refused(
@@ -76,14 +76,14 @@ class SqlAlchemyAdapter(ConnectionAdapter):
             )
 
     def restore(self) -> None:
-        """See Given."""
+        """See ConnectionAdapter."""
         self._events.remove(self._session, "after_begin", self._began)
 
     def _began(self, session: Any, transaction: Any, connection: Any) -> None:
         self._has_others |= driver_connection(connection) is not self.connection
 
     def end(self, *, committed: bool) -> None:
-        """See Given."""
+        """See ConnectionAdapter."""
         if self.connection.closed:
             self.shown.invalidate()
         elif committed:
@@ -96,7 +96,7 @@ class DjangoAdapter(ConnectionAdapter):
     """A connection of Django, which works as inside of `atomic()`."""
 
     def begin(self) -> None:
-        """See Given."""
+        """See ConnectionAdapter."""
         self._autocommit = self.shown.get_autocommit()
         self.shown.set_autocommit(False)
         self.shown.in_atomic_block = True
@@ -107,7 +107,7 @@ class DjangoAdapter(ConnectionAdapter):
         self.shown.validate_no_broken_transaction()
 
     def end(self, *, committed: bool) -> None:
-        """See Given; this also runs what waits for the commit."""
+        """See ConnectionAdapter; this also runs what waits for the commit."""
         self.shown.in_atomic_block = False
         if not self.connection.closed:
             (self.shown.commit if committed else self.shown.rollback)()
@@ -118,7 +118,7 @@ class DjangoAdapter(ConnectionAdapter):
         self.shown.close()  # Django opens another connection when it needs one
 
     def restore(self) -> None:
-        """See Given."""
+        """See ConnectionAdapter."""
         self.shown.in_atomic_block = False
         if self.shown.connection is self.connection:
             self.shown.set_autocommit(self._autocommit)

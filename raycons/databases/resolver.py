@@ -1,7 +1,7 @@
 """The resolver: a Ray actor in the cluster that finishes what lost coordinators have left.
 
 The first transaction of a cluster starts it. Ray restarts it when its process or its node dies, and
-the cluster's supervisor starts it again after the whole of Ray has ended (`cluster.revival`).
+the cluster's supervisor starts it again after the whole of Ray has ended (`raycons.autostart`).
 """
 
 from __future__ import annotations
@@ -281,7 +281,7 @@ class Resolver:
 
 
 async def start_resolver(client: AsyncClient, cluster: str) -> ReachabilityCheck:
-    """Start the cluster's resolver unless it runs, and have the supervisor revive it."""
+    """Start the cluster's resolver unless it runs, and have the supervisor restart it."""
     await _join_living_ray(cluster)
     program = partial(run_resolver, cluster)
     await start_program(client, PROGRAM, program, "the first transaction of a cluster")

@@ -110,7 +110,7 @@ class RequestStream:
         self._news = asyncio.Event()
 
     def received(self, message: bytes) -> None:
-        """See Listener."""
+        """See RequestListener."""
         self._waiting.append(message)
         self._size_bytes += len(message)
         self._news.set()
@@ -119,7 +119,7 @@ class RequestStream:
             self._call.pause()
 
     def finished(self) -> None:
-        """See Listener."""
+        """See RequestListener."""
         self._finished = True
         self._news.set()
 

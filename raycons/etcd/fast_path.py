@@ -85,18 +85,18 @@ class PutResponder:
         self._header = header
 
     def done(self) -> bool:
-        """See Recipient."""
+        """See ResultReceiver."""
         return False
 
     def set_result(self, result: Any) -> None:
-        """See Recipient."""
+        """See ResultReceiver."""
         if type(result) is Failed:
             self._call.end(statuses.status_of_failure(result))
         else:
             self._call.reply(self._header(result.revision))
 
     def set_exception(self, error: BaseException) -> None:
-        """See Recipient."""
+        """See ResultReceiver."""
         self._call.end(statuses.status_of_error(error))
 
 
@@ -106,7 +106,7 @@ class RangeResponder(PutResponder):
     __slots__ = ()
 
     def set_result(self, result: EtcdRangeResult | Failed) -> None:
-        """See Recipient."""
+        """See ResultReceiver."""
         if isinstance(result, Failed):
             self._call.end(statuses.status_of_failure(result))
         elif result.pairs:

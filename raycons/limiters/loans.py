@@ -1,7 +1,7 @@
-"""Connects the pure pools of permits (`limit_stock`) to an `AsyncClient`.
+"""Connects the pure pools of permits (`permit_pool`) to an `AsyncClient`.
 
 A call takes permits in its own thread, under a mutex: a detour through the client's loop would take
-longer than all the rest. The loop makes the draws, and wakes the calls that wait.
+longer than all the rest. The loop makes the requests, and wakes the calls that wait.
 """
 
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
@@ -190,7 +190,7 @@ class PermitPools:
         self._update(terms, lambda pool: pool.corrected(permits))
 
     def _update(self, terms: RateLimitSpec, change: Callable[[PermitPool], None]) -> None:
-        """Change a pool, if there is one, and draw at once if that is due; on the loop."""
+        """Change a pool, if there is one, and borrow at once if that is due; on the loop."""
         with self._mutex:
             account = self._accounts.get(terms)
             if account is None:
@@ -259,7 +259,7 @@ class PermitPools:
     # --- on the loop ------------------------------------------------------------------------------
 
     def _process(self, account: _PoolState) -> None:
-        """Wake the calls that the pool can serve, and draw if that is due."""
+        """Wake the calls that the pool can serve, and borrow if that is due."""
         pool, asked = account.pool, None
         with self._mutex:
             account.has_turn = False
@@ -414,6 +414,8 @@ def _before_child_exits(pid: int) -> None:
 
 
 def return_unused_permits() -> None:
-    """Give back what this process has in stock before it ends; otherwise that counts as used."""
+    """Give back what this process has in its pools before it ends; otherwise that counts as
+    used.
+    """
     ending = [each.return_unused() for each in [*_all]]
     concurrent.futures.wait([each for each in ending if each], timeout=2 * RETURN_TIMEOUT_S)

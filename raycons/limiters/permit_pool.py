@@ -3,11 +3,12 @@
 No clock, tasks or I/O: each method is given the time, and `next_borrow` returns what to send.
 
 Rules of this file
-- A loan runs from the moment at which its draw was made, not from the answer, and ends early by a
+- A loan runs from the moment at which its request was made, not from the answer, and ends early by
+a
   margin. So it is over here before it is over in the cluster, whatever was delayed or paused.
 - A call takes its permits itself (`take`, `claim`), with the time just before it returns. Nothing
   is handed to a call that may not run for a while, or is cancelled.
-- The permits that a draw does not keep are gone at once, because its answer may never come.
+- The permits that a request does not keep are gone at once, because its answer may never come.
 - The methods for calls may be interrupted: between their assignments they call nothing.
 """
 
@@ -39,17 +40,17 @@ from raycons.machines.kv.rate_limits.messages import (
 LOAN_S = 1.0  # or several round trips, if those take long
 SLOWEST = 0.9  # this clock, as a share of the leader's rate; and the leader's as a share of this
 RETURN_S = 0.01  # after its permits were taken, a call may need this long to return
-IDLE_S = 2.0  # a process that takes nothing for this long keeps nothing in stock
+IDLE_S = 2.0  # a process that takes nothing for this long keeps nothing in its pool
 # The same for windows longer than that, in which a lost pool would count for long. Ray kills the
 # workers of a program half a second after its end, and their exit handlers do not run.
 SHORT_IDLE_S = 0.2
 CROWDED_S = 0.05  # nor for longer than this while others wait; and it tells them of new calls
-RETRY_S = 0.1  # after a draw that failed
+RETRY_S = 0.1  # after a request that failed
 POSTPONED_S = 0.005
 
 _TRIPS = 4  # in a loan, at least
 _MEMORY_S = 0.5  # of the estimate of demand. The pool is meant to last for twice as long
-_MAX_CALLS = 4096  # that one draw asks for
+_MAX_CALLS = 4096  # that one request asks for
 
 
 class PermitWaiter:
@@ -87,13 +88,13 @@ class PermitPool:
         self._used = 0  # ever
         self._allowed = 0  # `_used` may grow to this
         self._ends = -math.inf  # until then
-        self._low = 0  # when `_used` reaches this, it is time to draw
+        self._low = 0  # when `_used` reaches this, it is time to borrow
         self._used_at = -math.inf
         self._repeats = False  # whether the last two calls were less than IDLE_S apart
         self._waiting: OrderedDict[PermitWaiter, None] = OrderedDict()
         self._wanted = 0  # by the calls that wait
         self._joined = 0  # calls, ever
-        # The last draw:
+        # The last request:
         self._number = 0
         self._drawn_at = -math.inf
         self._reported = 0  # `_used` then
@@ -106,7 +107,7 @@ class PermitPool:
         self._settled = True  # the cluster has neither a loan nor a waiter group for this borrower
         self._lent_us = 0
         self._crowded = False
-        self._again_at = math.inf  # the latest time for the next draw
+        self._again_at = math.inf  # the latest time for the next request
         self._not_before = -math.inf
         self._loan_s = LOAN_S
         self._lacking = (0, -math.inf)  # so many permits are not free, probably until then
@@ -119,7 +120,7 @@ class PermitPool:
 
     @property
     def is_low(self) -> bool:
-        """Whether so much was used that a draw is due."""
+        """Whether so much was used that a request is due."""
         return self._used >= self._low and self._unanswered is None
 
     @property
@@ -178,7 +179,7 @@ class PermitPool:
         receipt.borrower, receipt.used, receipt.lent_us = self._borrower, self._used, self._lent_us
 
     def request_report(self, receipt: PermitReceipt) -> None:
-        """Make a draw due, unless one has reported the permits of this receipt."""
+        """Make a request due, unless one has reported the permits of this receipt."""
         if receipt.borrower == self._borrower and receipt.used > self._reported:
             self._again_at = -math.inf
 
@@ -203,7 +204,8 @@ class PermitPool:
     def _available(self, now: float) -> int:
         return max(0, self._allowed - self._used) if now < self._ends else 0
 
-    # --- draws ------------------------------------------------------------------------------------
+    # --- borrows
+    # ------------------------------------------------------------------------------------
 
     def due_at(self, now: float) -> float:
         """When to `next_borrow`; infinity: not before something else has happened."""
@@ -212,7 +214,7 @@ class PermitPool:
         first = next(iter(self._waiting), None)
         due_at = self._again_at
         if first is not None and first.permits <= self._available(now):
-            pass  # it is about to use them, and the draw can report that, too
+            pass  # it is about to use them, and the request can report that, too
         elif first is not self._first or (self._used > self._reported and self.is_low):
             due_at = now
         elif first is not None and self._changed:
@@ -229,7 +231,7 @@ class PermitPool:
         return max(self._used_at + IDLE_S, self._lacking[1])
 
     def next_borrow(self, now: float) -> BorrowPermits:
-        """The next operation. Pass its outcome to `answered`, or make a later draw."""
+        """The next operation. Pass its outcome to `answered`, or make a later borrow."""
         self._demand *= math.exp((self._drawn_at - now) / _MEMORY_S)
         self._demand += self._used - self._reported
         served = self.ready_waiters(now)
@@ -282,14 +284,14 @@ class PermitPool:
         return calls
 
     def _target_size(self, now: float) -> int:
-        """How many permits to have in stock. None for a process that has called only once."""
+        """How many permits to have in the pool. None for a process that has called only once."""
         idle_s = IDLE_S if self._waiting else self._idle_s
         if now >= self._used_at + idle_s or not (self._repeats or self._waiting):
             return 0
         return min(math.ceil(2 * self._demand), MAX_PERMITS)
 
     def answered(self, asked: BorrowPermits, result: object, now: float) -> list[PermitWaiter]:
-        """Take the outcome of a draw, which may be an exception; returns the refused calls."""
+        """Take the outcome of a request, which may be an exception; returns the refused calls."""
         if asked is not self._unanswered:
             return []
         self._unanswered = None
@@ -341,7 +343,7 @@ class PermitPool:
             return []
         if drawn.again_us:
             self._lacking = asked.need, min(self._again_at, now + CROWDED_S)
-        # Calls that do not wait for permits have their answer, unless they came after the draw.
+        # Calls that do not wait for permits have their answer, unless they came after the request.
         calls = islice(self._waiting, len(self.ready_waiters(now)), _MAX_CALLS)
         hasty = [call for call in calls if not call.patient and call.number <= self._last_call]
         return self._refuse(hasty, True)

@@ -320,5 +320,5 @@ CODES: dict[type[msgspec.Struct], int] = {
 
 
 def addresses(leader: LeaderHint) -> dict[PeerId, Address]:
-    """The addresses of a Leader message as a mapping."""
+    """The addresses of a LeaderHint as a mapping."""
     return {id: Address(host, port) for id, host, port in leader.addresses}

@@ -150,14 +150,14 @@ class EngineRunner:
     # --- requests of the engine (Ports) -----------------------------------------------------------
 
     def send(self, to: PeerId, message: Any) -> None:
-        """See Ports."""
+        """See EnginePorts."""
         if self._recorder is not None:
             self._recorder.sent(to, message)
         if self._transport is not None:
             self._transport.send(to, GROUP, message)
 
     def respond(self, client: ClientId, message: Any) -> None:
-        """See Ports."""
+        """See EnginePorts."""
         probe = self._probe
         if probe is not None and type(message) is Answer:
             if message.request == probe[1] and client == probe[0]:
@@ -167,26 +167,26 @@ class EngineRunner:
             self._transport.respond(client, GROUP, message)
 
     def is_connected(self, client: ClientId) -> bool:
-        """See Ports."""
+        """See EnginePorts."""
         return self._transport is not None and self._transport.is_connected(client)
 
     def flush(self) -> None:
-        """See Ports."""
+        """See EnginePorts."""
         if self._transport is not None:
             self._transport.flush()
 
     def flush_and_yield(self) -> None:
-        """See Ports: the receivers on this host can run first if there are few cores."""
+        """See EnginePorts: the receivers on this host can run first if there are few cores."""
         self.flush()
         os.sched_yield()
 
     def sync(self, number: int) -> None:
-        """See Ports."""
+        """See EnginePorts."""
         self._asked_sync = number
         self._syncer.request(number)
 
     def event(self, name: str, fields: dict[str, Any]) -> None:
-        """See Ports: log and count the event."""
+        """See EnginePorts: log and count the event."""
         self.meter.count_event(name, fields)
         if self._recorder is not None:
             self._recorder.event(name, fields)

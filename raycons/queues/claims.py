@@ -79,12 +79,12 @@ class ItemClaim(ClaimHandle):
         return claim
 
     def note_reply(self, answer: ClaimState) -> None:
-        """See Holder."""
+        """See ClaimHandle."""
         if isinstance(answer, ClaimedMany):
             self._offer = answer
 
     def accept(self, answer: ClaimState) -> Sequence[ItemClaim]:
-        """See Holder."""
+        """See ClaimHandle."""
         assert answer.item is not None
         self.item = answer.item
         offer, self._offer = self._offer, None
@@ -97,17 +97,17 @@ class ItemClaim(ClaimHandle):
         return others
 
     def release_group(self) -> Hashable:
-        """See Holder."""
+        """See ClaimHandle."""
         return self.end
 
     def release_of(self, holders: Sequence[Any]) -> ItemRelease:
-        """See Holder."""
+        """See ClaimHandle."""
         numbers, results = [each.number for each in holders], [each.result for each in holders]
         has_any = self.end is DONE and results.count(None) < len(results)
         return ItemRelease(tuple(numbers), self.end, tuple(results) if has_any else ())
 
     def cancellation(self) -> ItemRelease:
-        """See Holder."""
+        """See ClaimHandle."""
         numbers = tuple(range(self.number, self.number + self.count))
         is_declined = self.end.ending is Disposition.DECLINED
         return ItemRelease(numbers, DECLINED if is_declined else FAILED)
@@ -124,7 +124,7 @@ class AdditionalClaim(ItemClaim):
         self._first = first
 
     def operation(self, claim: ClaimId) -> Coordination:
-        """See Holder."""
+        """See ClaimHandle."""
         operation, (lease, number) = super().operation(claim), self._first.claim
         is_beside = isinstance(operation, TakeAnother) and lease == claim[0]
         return replace(operation, beside=number) if is_beside else operation

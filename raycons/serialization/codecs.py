@@ -149,7 +149,7 @@ class PickleCodec(FunctionCodec[Any]):
     """The codec for nearly every object, which stops as soon as the value is too large."""
 
     def encode(self, value: Any, most_bytes: float = math.inf) -> bytes:
-        """See Made."""
+        """See FunctionCodec."""
         try:
             return dumps_with_references(value, most_bytes)
         except PickleTooLong:
@@ -179,7 +179,7 @@ class LosslessCodec(FunctionCodec[V]):
         self._kept = kept
 
     def encode(self, value: Any, most_bytes: float = math.inf) -> bytes:
-        """See Made."""
+        """See FunctionCodec."""
         try:
             data = self._encode(value)
         except Exception as error:  # a user's encoder may raise anything

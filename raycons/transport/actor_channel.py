@@ -199,7 +199,7 @@ class ActorChannel:
                 pause_s = min(2 * pause_s, settings.max_backoff_s)
 
     async def _attempt(self) -> None:
-        """Open the channel, and keep it up until it breaks; always ends with _Broken."""
+        """Open the channel, and keep it up until it breaks; always ends with _ChannelBroken."""
         try:
             calls = await call_in_thread(self._connect)
         except (RayError, ValueError, ConnectionError) as error:  # ValueError: no actor of the name

@@ -117,7 +117,7 @@ class Handshake:
         return outgoing
 
     def feed(self, data: bytes) -> None:
-        """Process bytes from the other side; raises Rejected."""
+        """Process bytes from the other side; raises HandshakeRejected."""
         received = self._received
         received += data
         # Every step needs a bounded number of bytes and runs as soon as they are here. So the

@@ -53,7 +53,7 @@ class FrameParser:
         self._partial = bytearray()  # the beginning of one frame
 
     def feed(self, data: bytes) -> None:
-        """Pass every frame that `data` completes to the sink; raises Oversize."""
+        """Pass every frame that `data` completes to the sink; raises FrameTooLarge."""
         position = self._complete_partial(data) if self._partial else 0
         size = len(data)
         unpack, sink, max_body_bytes = HEADER.unpack_from, self._sink, self._max_body_bytes

@@ -47,7 +47,7 @@ class LocalCluster:
         ({"a": "b! c!", "b": "", "c": "a"}, ["a", "c"]),
     ],
 )
-def test_an_actor_finds_the_circles_that_it_belongs_to(
+def test_an_actor_finds_the_cycles_that_it_belongs_to(
     waits: Mapping[str, str], cycle: list[str]
 ) -> None:
     assert LocalCluster(**waits).cycle("a") == cycle

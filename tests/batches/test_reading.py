@@ -68,7 +68,7 @@ def test_any_selection_is_read_in_its_order(monkeypatch: pytest.MonkeyPatch) -> 
         client.run(scenario)
 
 
-def test_the_outlook_is_bad_for_a_cancelled_or_deleted_batch() -> None:
+def test_the_liveness_check_fails_for_a_cancelled_or_deleted_batch() -> None:
     async def scenario(client: AsyncClient) -> None:
         batches, records = BatchCatalog(client), BatchRecords(client, id)
         liveness = LivenessCheck(records, UnitSelection([(0, 10)]))

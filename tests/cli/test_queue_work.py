@@ -41,7 +41,7 @@ def test_a_wrong_codec_leaves_all_items_and_a_bad_item_fails_alone(program: Prog
     assert program.left() == [("aside", 1)]
 
 
-def test_items_that_were_set_aside_say_nothing_about_the_codec(program: Program) -> None:
+def test_items_that_have_failed_say_nothing_about_the_codec(program: Program) -> None:
     raw = program.queue("bytes", attempts=1)
     raw.put_all([b"no pickle"] * MAX_SAMPLED)
     raw.take_many(MAX_SAMPLED).give_back()

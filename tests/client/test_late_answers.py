@@ -174,7 +174,7 @@ class Outdated(Worker):
 
 
 @pytest.mark.parametrize(("kind", "counted"), [(Worker, 0), (Outdated, 5)])
-def test_an_item_that_no_program_has_seen_is_not_set_aside(
+def test_an_item_that_no_program_has_seen_is_not_dead_lettered(
     kind: type[Worker], counted: int
 ) -> None:
     """As during an election: programs stop waiting, and the cluster gets their requests later."""

@@ -124,7 +124,7 @@ def test_the_answer_to_a_draw_of_format_4_has_the_released_bytes() -> None:
     assert msgspec.msgpack.decode(answer) == [[101, 3, False, 0]]
 
 
-def test_a_process_that_stops_calling_soon_returns_its_stock_of_a_long_window() -> None:
+def test_a_process_that_stops_calling_soon_returns_its_pool_of_a_long_window() -> None:
     world = World()
     worker = Process(world, 10_000, per=86_400)
     worker.keep_taking(10, gap_s=0.01, until=1.0)

@@ -60,7 +60,7 @@ def test_many_threads_get_the_whole_limit_with_few_commands(
     assert members.commands < 500
 
 
-def test_a_permit_from_the_stock_needs_no_other_thread(cluster: Cluster) -> None:
+def test_a_permit_from_the_pool_needs_no_other_thread(cluster: Cluster) -> None:
     limiter = cluster.limiter("llm", 10**6)
     for _ in range(100):
         limiter.take()
@@ -97,7 +97,7 @@ def test_refused_calls_that_do_not_wait_share_the_clusters_answer(
     assert members.commands < 200
 
 
-def test_a_handle_that_closes_gives_its_stock_back_and_ends_calls(members: fakes.Cluster) -> None:
+def test_a_handle_that_closes_gives_its_pool_back_and_ends_calls(members: fakes.Cluster) -> None:
     with ThreadPoolExecutor(1) as pool:
         with handle_on(members) as first:
             limiter, full = first.limiter("llm", 1000, per=HOUR), first.limiter("full", 1, per=HOUR)
@@ -160,7 +160,7 @@ def test_a_limiter_of_another_loop_is_refused(cluster: Cluster) -> None:
         asyncio.run(cluster._cluster.limiter("llm", 5).take())
 
 
-def test_a_forked_child_does_not_use_the_stock_of_its_parent(cluster: Cluster) -> None:
+def test_a_forked_child_does_not_use_the_pool_of_its_parent(cluster: Cluster) -> None:
     limiter = cluster.limiter("llm", 10**6)
     for _ in range(100):
         limiter.take()
@@ -180,7 +180,7 @@ def test_a_call_waits_for_a_cluster_that_is_away(
     assert limiter.take(5, timeout=SOON_S)
 
 
-def test_members_of_an_earlier_release_have_no_quotas() -> None:
+def test_members_of_an_earlier_release_have_no_rate_limits() -> None:
     members = fakes.Cluster()
     members.version = 3
     with handle_on(members) as cluster, pytest.raises(errors.Unsupported, match="every member"):
@@ -262,7 +262,7 @@ def test_members_of_an_earlier_release_keep_the_estimate() -> None:
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.parametrize("ending", ["closed", "closed with the handle", "stopped"])
-def test_the_stock_returns_after_the_event_loop_has_ended(
+def test_the_pool_returns_after_the_event_loop_has_ended(
     members: fakes.Cluster, ending: str
 ) -> None:
     handles = []

@@ -92,7 +92,7 @@ def test_a_call_keeps_its_rank_although_the_clock_of_its_process_is_slow() -> No
     assert group.lent(1.1, 2, 10, groups=(WaiterGroup(10, 900_000, call=7),)) == 10
 
 
-def test_a_taker_that_is_forgotten_for_lack_of_room_keeps_its_permits_counted() -> None:
+def test_a_borrower_that_is_forgotten_for_lack_of_room_keeps_its_permits_counted() -> None:
     group, rules = Group(), (RateRule(300, 100 * SECOND_US),)
     assert (
         sum(group.lent(0.001 * borrower, borrower, 1, rules=rules) for borrower in range(310))
@@ -165,7 +165,7 @@ def test_a_replica_that_starts_from_the_stored_state_decides_the_same() -> None:
         assert answers[0] == answers[1]
 
 
-def test_an_entry_works_on_some_hundred_quotas_at_most() -> None:
+def test_an_entry_works_on_some_hundred_rate_limits_at_most() -> None:
     group = Group()
     results = group.do(*(draw(name=b"%d" % number) for number in range(4000)))
     assert sum(isinstance(result, PermitsLent) for result in results) == 256
@@ -179,7 +179,7 @@ def test_an_entry_works_on_some_hundred_quotas_at_most() -> None:
     assert (entries, group.rate_limits()) == (4, [])
 
 
-def test_a_quota_has_few_rules() -> None:
+def test_a_rate_limit_has_few_rules() -> None:
     group = Group()
     for number in range(MAX_RULES):
         group.lent(0, number, 1, rules=(RateRule(100 + number, SECOND_US),))
@@ -227,5 +227,5 @@ def test_the_largest_numbers_can_be_stored() -> None:
     assert group.lent(1, most, 1, rules=rules, groups=groups, used=most, **fields) >= 0
 
 
-def test_earlier_formats_have_no_quotas() -> None:
+def test_earlier_formats_have_no_rate_limits() -> None:
     assert isinstance(Group().do(draw(), version=3)[0], Failed)

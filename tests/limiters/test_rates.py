@@ -44,7 +44,7 @@ def test_processes_that_want_more_get_nearly_the_whole_limit(
     assert min(calls[process] for process in processes) >= 0.5 * max(calls.values())
 
 
-def test_a_busy_quota_needs_few_entries() -> None:
+def test_a_busy_rate_limit_needs_few_entries() -> None:
     world = World()
     for _ in range(10):
         Process(world, 10_000).keep_taking()
@@ -108,7 +108,7 @@ def test_processes_that_take_one_permit_and_die_reserve_no_more() -> None:
 
 
 @pytest.mark.parametrize("how", ["idles", "closes", "is paused"])
-def test_the_stock_of_a_process_returns_long_before_the_window_ends(how: str) -> None:
+def test_the_pool_of_a_process_returns_long_before_the_window_ends(how: str) -> None:
     world = World()
     first = Process(world, 1000, DAY)
     first.keep_taking(gap_s=0.01, until=1.0)
@@ -142,7 +142,7 @@ def test_loans_grow_until_they_outlast_slow_answers(monkeypatch: pytest.MonkeyPa
     assert world.used() == 1
 
 
-def test_the_stock_of_a_dead_process_returns_a_window_after_its_loan() -> None:
+def test_the_pool_of_a_dead_process_returns_a_window_after_its_loan() -> None:
     world = World()
     dying = Process(world, 1000, 5.0)
     dying.keep_taking(gap_s=0.01)
@@ -154,7 +154,7 @@ def test_the_stock_of_a_dead_process_returns_a_window_after_its_loan() -> None:
 
 
 @pytest.mark.parametrize("dies", [True, False], ids=["die", "give up"])
-def test_calls_that_wait_no_more_lose_their_places(dies: bool) -> None:
+def test_calls_that_wait_no_more_lose_their_turn(dies: bool) -> None:
     world = World()
     Process(world, 5, 60.0).take(5)
     for _ in range(20):
@@ -231,7 +231,7 @@ def test_a_call_is_not_refused_by_the_answer_to_a_draw_that_did_not_ask_for_it()
     assert pool.answered(asked, PermitsLent(1, False, 0), 0.002) == []
 
 
-def test_an_unused_quota_vanishes_and_costs_nothing() -> None:
+def test_an_unused_rate_limit_vanishes_and_costs_nothing() -> None:
     world = World()
     before = rows(world.state)
     for _ in range(3):

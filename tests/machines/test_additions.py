@@ -176,7 +176,7 @@ def give_back(group: Queue, lease: int, number: int, size: int) -> None:
 
 
 @pytest.mark.parametrize("most", [1, 2, 5])
-def test_returned_items_come_back_one_by_one_and_only_the_guilty_is_set_aside(
+def test_returned_items_come_back_one_by_one_and_only_the_guilty_is_dead_lettered(
     group: Queue, most: int
 ) -> None:
     group.push(b"a", b"guilty", b"c")

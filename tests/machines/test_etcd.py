@@ -77,7 +77,7 @@ def test_an_entry_of_format_3_cannot_have_these_operations(group: Group) -> None
     assert group.machine.revision == 0
 
 
-def test_an_entry_of_format_3_stores_no_annals(group: Group) -> None:
+def test_an_entry_of_format_3_stores_no_history_details(group: Group) -> None:
     group.do(PutAttached(Put(b"a", b""), group.lease()), version=3)
     group.do(Put(b"a", b""), version=3)
     assert not stored_details(group)
@@ -149,7 +149,7 @@ def stored_details(group: Group) -> list[tuple[bytes, bytes]]:
     ]
 
 
-def test_sweeps_delete_the_annals_that_no_revision_needs() -> None:
+def test_sweeps_delete_the_history_details_that_no_revision_needs() -> None:
     group = Group(KeyValueSettings(sweep_records=3))
     group.do(EtcdLeaseGrant(7, TTL_US))
     do(group, *(EtcdPut(b"kept/%d" % number, b"", 7) for number in range(5)))
@@ -235,7 +235,7 @@ def test_a_large_value_is_postponed_and_many_deletions_are_left_for_later(group:
     assert [each.deletion is not None for each in removed] == [False, True, True]
 
 
-def test_a_sweep_without_annals_stores_what_earlier_releases_store(group: Group) -> None:
+def test_a_sweep_without_history_details_stores_what_earlier_releases_store(group: Group) -> None:
     group.do(Put(b"a", b""))
     group.do(Compact(1))
     group.pass_time(1)

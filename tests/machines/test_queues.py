@@ -111,7 +111,9 @@ def test_who_waits_first_gets_the_next_item_in_the_entry_that_adds_it(queue: Que
     assert queue.take(second) == b"a"  # the claim that waited, asked for again
 
 
-def test_an_item_that_comes_back_too_often_is_set_aside_until_someone_decides(queue: Queue) -> None:
+def test_an_item_that_comes_back_too_often_is_dead_lettered_until_someone_decides(
+    queue: Queue,
+) -> None:
     (item_id,) = queue.push(b"poison")
     lease = queue.lease()
     for number in (1, 2):

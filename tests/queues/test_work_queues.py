@@ -156,7 +156,7 @@ async def test_an_item_waits_for_its_time_goes_first_and_its_ticket_has_the_resu
 
 
 @in_an_office
-async def test_a_failing_item_waits_between_attempts_and_is_set_aside_with_its_error(
+async def test_a_failing_item_waits_between_attempts_and_is_dead_lettered_with_its_error(
     office: Office,
 ) -> None:
     queue = office.queue(attempts=3, delay=[1, 10])

@@ -102,7 +102,7 @@ def test_a_result_that_nobody_keeps_is_not_encoded(program: Program) -> None:
 
 
 @pytest.mark.parametrize(("version", "attempts"), [(5, 1), (4, 5)])
-def test_an_item_whose_result_cannot_be_stored_is_set_aside_and_the_work_goes_on(
+def test_an_item_whose_result_cannot_be_stored_is_dead_lettered_and_the_work_goes_on(
     program: Program, version: int, attempts: int
 ) -> None:
     program.office.version = version
@@ -134,7 +134,7 @@ def test_a_worker_with_the_wrong_codec_leaves_all_items(program: Program) -> Non
     assert program.left() == [("free", 0)] * 2
 
 
-def test_items_that_were_set_aside_say_nothing_about_the_codec(program: Program) -> None:
+def test_items_that_were_dead_lettered_say_nothing_about_the_codec(program: Program) -> None:
     for aside in (1, 2):
         program.queue("bytes").put(b"no pickle")
         assert program.queue(attempts=1).work(str, timeout=0) == 0

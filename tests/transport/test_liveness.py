@@ -86,7 +86,7 @@ def test_a_killed_process_is_missed_while_it_still_has_its_files(
 
 
 @on_one_host
-def test_closing_a_lifeline_notifies_its_holders_and_leaves_nothing(
+def test_closing_a_liveness_socket_notifies_its_holders_and_leaves_nothing(
     play: Callable[[Any], None],
 ) -> None:
     async def hold_and_let_go(transport_factory: Any) -> None:
@@ -115,7 +115,7 @@ def test_closing_a_lifeline_notifies_its_holders_and_leaves_nothing(
     play(scenario)
 
 
-def test_a_peer_is_lost_with_its_lifeline_though_its_connections_are_open(
+def test_a_peer_is_lost_with_its_liveness_socket_though_its_connections_are_open(
     play: Callable[[Any], None], request: pytest.FixtureRequest
 ) -> None:
     async def scenario(transport_factory: Any) -> None:

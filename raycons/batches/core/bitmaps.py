@@ -1,4 +1,4 @@
-"""Sets of the units of one page, as the bits of an integer.
+"""Bitmaps: sets of the units of one page, as the bits of an integer.
 
 A set of 1,000 units has 125 bytes, and set operations are those of integers:
 

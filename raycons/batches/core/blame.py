@@ -3,7 +3,7 @@
 Rules of this file
 - A death is blamed on a unit only if it ran alone in its process. Until then, all units of the run
   without a result are suspects. A worker that calls the function for one unit at a time repeats
-  them in a careful run, in which it stores each answer before the next unit begins. The first unit
+  them in a careful run, in which it stores each result before the next unit begins. The first unit
   without a result is then the one that ran. Other workers get half as many units after each death.
 - Another process may be the cause of a death, if it has filled the memory. Such a death costs no
   attempt. A unit that keeps dying so has its last try while no other unit of the batch runs.

@@ -1,7 +1,7 @@
 """Which units of a page have a result: the record that every worker changes with its results.
 
 A worker stores results and the new done bitmap of their page in one transaction, which the store
-refuses if another worker has changed the done bitmap since. So a unit has one answer, even if
+refuses if another worker has changed the done bitmap since. So a unit has one result, even if
 several workers have run it, and the results of two records never overlap.
 """
 
@@ -13,7 +13,7 @@ import msgspec
 
 
 class DoneBitmap(NamedTuple):
-    """The units of a page with a result; see `unitsets`."""
+    """The units of a page with a result; see `bitmaps`."""
 
     recorded: int = 0
     failed: int = 0  # the part of `recorded` whose result is a failure

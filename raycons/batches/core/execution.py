@@ -253,7 +253,7 @@ class RunExecution:
         self._given_back |= bitmap_of(offset for call in self._calls for offset in call.offsets)
         self._calls.clear()
 
-    # --- answers ----------------------------------------------------------------------------------
+    # --- results ----------------------------------------------------------------------------------
 
     def has_store(self, now: float) -> bool:
         """Whether it is time for `next_store`."""
@@ -265,7 +265,7 @@ class RunExecution:
         )
 
     def next_store(self) -> StoreResults | None:
-        """What stores the first answers that are not stored; None: there are none."""
+        """What stores the first results that are not stored; None: there are none."""
         results, size_bytes = self._results, 0
         if self._size_bytes > self._record_bytes:
             results = {}

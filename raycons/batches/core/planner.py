@@ -52,9 +52,9 @@ class Run(NamedTuple):
 
     number: int  # greater than that of any earlier run of the batch
     page: int
-    units: int  # see `unitsets`
+    units: int  # see `bitmaps`
     tries: Mapping[int, int]  # how often units have been tried before, by their offset in the page
-    careful: bool = False  # call the function for one unit at a time, and store each answer first
+    careful: bool = False  # call the function for one unit at a time, and store each result first
     given_up: str = ""  # record the only unit as failed: it kills its workers, the last like this
 
 

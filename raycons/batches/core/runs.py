@@ -60,7 +60,7 @@ class RunStatus(msgspec.Struct, frozen=True, array_like=True):
     tries: dict[int, int] = {}  # of the units in `calls`; see `Run`
     has_waiting: bool = False  # whether some units have not begun
     recorded: bytes = b""  # its units with a stored result
-    given_back: bytes = b""  # units that will not begin here; see `unitsets.to_bytes`
+    given_back: bytes = b""  # units that will not begin here; see `bitmaps.to_bytes`
     unit_s: float = 0.0  # the least that a unit takes of its worker's time, if some were given back
     raised: list[int] = []  # the offsets of units that have attempts left
     postponed: dict[int, float] = {}  # the seconds of each RetryAfter, by offset

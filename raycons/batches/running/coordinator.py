@@ -158,7 +158,7 @@ def coordinator_class() -> type:
 
 
 async def start_coordinator(client: AsyncClient, cluster: str) -> None:
-    """Start the cluster's coordinator unless it runs, and have the supervisor revive it."""
+    """Start the cluster's coordinator unless it runs, and have the supervisor restart it."""
     await start_program(client, PROGRAM, partial(run_coordinator, cluster), "the first map")
 
 

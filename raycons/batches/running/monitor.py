@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 TICK_S = 0.2
-DISK_FULL_RETRY_S = 1.0  # before answers are sent again to members whose disks were full
+DISK_FULL_RETRY_S = 1.0  # before results are sent again to members whose disks were full
 
 
 class Monitor:
@@ -59,7 +59,7 @@ class Monitor:
         self._fence = fence
         self._check = check
         self._on_overdue = on_overdue
-        self._long: dict[int, bytes] = {}  # what stands for long answers, by unit
+        self._long: dict[int, bytes] = {}  # what stands for long results, by unit
         self._loop = asyncio.get_running_loop()
         self._wake = asyncio.Event()
         self._storing, self._reporting = asyncio.Lock(), asyncio.Lock()
@@ -164,7 +164,7 @@ class Monitor:
             return False, await self._records.page(self._run.page)
 
     async def _packed(self, record: ResultRecord) -> ResultRecord:
-        """The record, in which parts that were stored separately stand for the long answers."""
+        """The record, in which parts that were stored separately stand for the long results."""
         first, results = record
         limit = self._records.record_bytes + 1
         for at in [at for at, each in enumerate(results) if len(each.data) > limit]:

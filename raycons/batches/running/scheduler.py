@@ -99,7 +99,7 @@ class Executor(Protocol):
 
 
 class BatchScheduler:
-    """Conducts one batch."""
+    """Schedules the units of one batch."""
 
     def __init__(self, client: AsyncClient, id: str, spec: BatchSpec, executor: Executor) -> None:
         self.blocked_reason = ""  # why no unit can run now

@@ -134,7 +134,7 @@ class RayExecutor:
         self._made_for: object = None  # what the instances depend on
 
     async def slots(self, spec: BatchSpec) -> int:
-        """See Hands."""
+        """See Executor."""
         now = time.monotonic()
         if self._look is None and now - self._looked_at > POLL_S:
             self._looked_at = now
@@ -156,11 +156,11 @@ class RayExecutor:
         return self._slots
 
     def ask_for(self, slots: int, spec: BatchSpec) -> None:
-        """See Hands."""
+        """See Executor."""
         self._demand.keep(slots, lambda: self._options.of(spec), time.monotonic())
 
     async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
-        """See Hands."""
+        """See Executor."""
         from ray.exceptions import RuntimeEnvSetupError
 
         placed = self._placed[run.number] = _RunLocation()
@@ -198,14 +198,14 @@ class RayExecutor:
         )
 
     def has_begun(self, run: Run) -> None:
-        """See Hands."""
+        """See Executor."""
         placed = self._placed.get(run.number)
         if placed and placed.instances and placed.instances.is_shared and not placed.has_made_room:
             placed.has_made_room = True
             placed.instances.make_room(placed.worker)
 
     def kill(self, run: Run) -> None:
-        """See Hands."""
+        """See Executor."""
         import ray
 
         if (placed := self._placed.get(run.number)) is None or placed.worker is None:
@@ -299,7 +299,7 @@ class RayExecutor:
         return self._cluster, self._id, spec.attempts, spec.code
 
     def stop(self) -> None:
-        """See Hands."""
+        """See Executor."""
         import ray
 
         self._demand.drop()

@@ -91,15 +91,15 @@ class LeaseManager:
     # --- Ports ------------------------------------------------------------------------------------
 
     def now(self) -> float:
-        """See Ports."""
+        """See LeaseEnvironment."""
         return boottime()
 
     def call_later(self, seconds: float, call: Callable[[], None]) -> None:
-        """See Ports."""
+        """See LeaseEnvironment."""
         call_later(self._loop, seconds, call)
 
     def submit(self, operation: Coordination, timeout_s: float, then: Callback) -> None:
-        """See Ports."""
+        """See LeaseEnvironment."""
         try:
             done = self._client.begin(operation, timeout_s).done
         except RayconsError as error:
@@ -110,7 +110,7 @@ class LeaseManager:
         done.add_done_callback(lambda done: then(_outcome(done)))
 
     def ask(self, question: Question, then: Callback) -> None:
-        """See Ports."""
+        """See LeaseEnvironment."""
         try:
             done = self._client.begin_question(question).done
         except RayconsError as error:
@@ -119,12 +119,12 @@ class LeaseManager:
         done.add_done_callback(lambda done: then(_outcome(done)))
 
     def report_held_leases(self, leases: tuple[int, ...]) -> None:
-        """See Ports."""
+        """See LeaseEnvironment."""
         with contextlib.suppress(ClusterLost):
             self._client.report_held_leases(msgspec.msgpack.encode(leases))
 
     def grace_s(self) -> float:
-        """See Ports."""
+        """See LeaseEnvironment."""
         return GRACE_S
 
 

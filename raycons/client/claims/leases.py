@@ -120,7 +120,7 @@ class LeaseKeeper:
         self._closed = False
 
     def grant(self, ttl_s: float, granted: Callback, lost: Callable[[str], None]) -> None:
-        """Begin a lease; calls `granted` with a Lease, or with an exception.
+        """Begin a lease; calls `granted` with a ClientLease, or with an exception.
 
         `lost` is called once, with the reason, when the lease ends, unless `revoke` ended it.
         """

@@ -104,7 +104,7 @@ class DeadlineGroup:
 
     def __init__(self, deadline: float) -> None:
         self.deadline = deadline
-        self.bucket = 0  # see Deadlines.add
+        self.bucket = 0  # see DeadlineBuckets.add
         self.members: list[PendingOperation] = []  # includes finished ones, until all have finished
         self.live = 0
 
@@ -244,7 +244,7 @@ class Call:
         self.unresolved = 0  # attempts that were not refused
         self.refusal: Refused | None = None  # the latest one
         self.wait_s = settings.attempt_timeout_s  # the timeout of the next attempt
-        self.bucket = 0  # see Deadlines.add
+        self.bucket = 0  # see DeadlineBuckets.add
         self.member: PeerId | None = None  # None: the leader; 0: any member; else this member
         self.not_before = 0.0  # when to send the next attempt; for the leader, `Router` decides
         for pending in operations:

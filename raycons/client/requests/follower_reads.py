@@ -174,7 +174,7 @@ class SessionReadBatch(ReadBatch):
         return Read(request, self._machine, self.level, self.payload, self.revision, max_lag_s)
 
     def after(self, answered: int, settings: ClientSettings) -> ReadBatch:
-        """See Queries."""
+        """See ReadBatch."""
         rest = [pending for pending in self.operations[answered:] if pending.done is not None]
         return SessionReadBatch(rest, self.bound, self.revision, settings)
 
@@ -199,7 +199,7 @@ class ReadRouter:
         self._included: dict[PeerId, int] = {}  # the newest revision in a member's answers
 
     def destination(self, call: SessionReadBatch, now: float) -> PeerId:
-        """The member for the next attempt; NOBODY if none is connected."""
+        """The member for the next attempt; NO_MEMBER if none is connected."""
         if not self._routing.connected:
             return NO_MEMBER
         leader = self._routing.reachable_leader
@@ -212,7 +212,9 @@ class ReadRouter:
         return min(self._routing.connected, key=lambda id: (asked.get(id, 0), id != leader, id))
 
     def any_member(self, attempts: int, now: float) -> PeerId:
-        """The member for a stale read: the same one until it fails; NOBODY if none is connected."""
+        """The member for a stale read: the same one until it fails; NO_MEMBER if none is
+        connected.
+        """
         members = [member for member in self._routing.connected if not self._avoids(member, now)]
         members = members or [*self._routing.connected]
         return members[attempts % len(members)] if members else NO_MEMBER

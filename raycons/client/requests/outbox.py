@@ -240,7 +240,9 @@ class Outbox:
                     self._read_router.asked(call, member, now)
 
     def _destination(self, call: Call, now: float) -> PeerId:
-        """The member for a call that is not for the leader; NOBODY: it waits for a connection."""
+        """The member for a call that is not for the leader; NO_MEMBER: it waits for a
+        connection.
+        """
         if type(call) is SessionReadBatch:
             return self._read_router.destination(call, now)
         if type(call) is ReadBatch:

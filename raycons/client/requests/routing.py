@@ -52,7 +52,7 @@ class Router:
 
     @property
     def reachable_leader(self) -> PeerId:
-        """The leader, if one is known and connected; else NOBODY."""
+        """The leader, if one is known and connected; else NO_MEMBER."""
         return self.leader if self.leader in self.connected else NO_MEMBER
 
     @property
@@ -77,12 +77,13 @@ class Router:
         return max(self.held_until, first)
 
     def any_connected(self, attempts: int) -> PeerId:
-        """Some connected member, the same one until attempts fail; NOBODY if there is none."""
+        """Some connected member, the same one until attempts fail; NO_MEMBER if there is none."""
         members = list(self.connected)
         return members[attempts % len(members)] if members else NO_MEMBER
 
     def next_to_probe(self, now: float) -> PeerId:
-        """The member to probe for the leader: each connected one in turn; NOBODY if none is left.
+        """The member to probe for the leader: each connected one in turn; NO_MEMBER if none is
+        left.
 
         Each probe is a command that may take effect. So the client skips a member that has not
         answered its last probe, until the member sends something. After a while the client probes
@@ -184,7 +185,7 @@ class Router:
             self.release()  # a live member may already know the next leader
 
     def redirect(self, sender: PeerId, hint: PeerId, now: float) -> None:
-        """`sender` is not the leader, and named `hint` (NOBODY: it knows no leader)."""
+        """`sender` is not the leader, and named `hint` (NO_MEMBER: it knows no leader)."""
         if self.reachable_leader not in (NO_MEMBER, sender):
             return  # an old attempt; the client has newer information
         self._redirects += 1

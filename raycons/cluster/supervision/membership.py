@@ -50,7 +50,7 @@ CHANGE_S = 30.0  # for one change of the configuration to commit
 
 
 class MemberManager:
-    """The fleet of a supervisor, and what it knows about hosts."""
+    """The member actors of a supervisor, and its reports of hosts."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -65,7 +65,7 @@ class MemberManager:
         self._nodes: frozenset[str] = frozenset()  # that Ray had before the last check of the hosts
         self._stopping = False
 
-    # --- the fleet --------------------------------------------------------------------------------
+    # --- the members ------------------------------------------------------------------------------
 
     async def _open_cluster(
         self,
@@ -74,7 +74,9 @@ class MemberManager:
         asked: Collection[str] = COMPARED,
         may_create: bool = True,
     ) -> MemberActors:
-        """Find or start the fleet; retries, because hosts with its stores may still join Ray."""
+        """Find or start the members; retries, because hosts with their stores may still join
+        Ray.
+        """
         while True:
             try:
                 async with self._changing:

@@ -370,7 +370,7 @@ class SupervisorLoop(MemberManager):
     async def _stable_configuration(
         self, deadline: float
     ) -> tuple[MemberActors, Configuration, int]:
-        """The fleet, and a configuration without a change in progress."""
+        """The member actors, and a configuration without a change in progress."""
         while True:
             try:
                 actors = await self._find_running()

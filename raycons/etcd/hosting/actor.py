@@ -43,7 +43,7 @@ class EtcdGateway:
 
 
 def gateway_name(cluster: str, order: int, address: str) -> str:
-    """The actor name of the gateway at `address`, with the number of the order that it follows.
+    """The actor name of the gateway at `address`, with the number of the config that it follows.
 
     >>> gateway_name("prod", 1, "10.0.0.1")
     'prod/etcd-1-10.0.0.1'

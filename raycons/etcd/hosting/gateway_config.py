@@ -47,7 +47,7 @@ class GatewayReport(NamedTuple):
 
 
 def gateway_config_of(status: Mapping[str, Any]) -> GatewayConfig:
-    """The order that a member keeps.
+    """The config that a member stores.
 
     >>> gateway_config_of({"gateways": GatewayConfig(2).encoded()}).number
     2
@@ -60,7 +60,7 @@ def gateway_config_of(status: Mapping[str, Any]) -> GatewayConfig:
 
 
 def newest_gateway_config(statuses: Statuses) -> GatewayConfig:
-    """The order that counts, if the statuses are those of a quorum."""
+    """The config that counts, if the statuses are those of a quorum."""
     return max(
         map(gateway_config_of, statuses.values()),
         key=lambda order: order.number,
@@ -69,7 +69,7 @@ def newest_gateway_config(statuses: Statuses) -> GatewayConfig:
 
 
 def gateway_hosts(statuses: Statuses) -> dict[PeerId, GatewayHost]:
-    """The homes of the members that serve, but for those of older releases."""
+    """The hosts of the members that serve, but for those of older releases."""
     return {
         id: GatewayHost(said["node_address"], said["node"])
         for id, said in sorted(statuses.items())

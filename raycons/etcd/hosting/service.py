@@ -48,7 +48,7 @@ RECONCILE_S = 2.0  # between two checks of the members and the gateways, if ther
 
 
 class _QuorumView(NamedTuple):
-    """The members at a moment at which a quorum answers, so that one has the newest order."""
+    """The members at a moment at which a quorum answers, so that one has the newest config."""
 
     actors: MemberActors
     configuration: Configuration
@@ -124,7 +124,7 @@ class GatewayService(Service):
     async def _change(
         self, group: _QuorumView, settings: EtcdSettings | None, deadline: float
     ) -> None:
-        """Try the new settings first: members keep only an order that has worked."""
+        """Try the new settings first: members store only a config that has worked."""
         if settings is not None:
             _check_support(group)
         order = GatewayConfig(self._order.number + 1, settings)
@@ -189,7 +189,7 @@ class GatewayService(Service):
         return _QuorumView(actors, configuration_of(view), statuses)
 
     async def _distribute_config(self, group: _QuorumView) -> set[PeerId]:
-        """Give the order to the members that lack it; returns those that have it."""
+        """Give the config to the members that lack it; returns those that have it."""
         order, statuses = self._order, group.statuses
         keeping = {id for id, said in statuses.items() if gateway_config_of(said) == order}
         lacking = [id for id, said in statuses.items() if id not in keeping and FIELD in said]

@@ -8,9 +8,9 @@ its own.
     format 1    `commands`
     format 2    leases, claims, queues and counters: `coordination`
     format 3    resumed claims, keys of items, work in slices: `coordination`, `format3`
-    format 4    what clients of etcd need: `etcd.messages`; quotas: `quotas.messages`;
+    format 4    what clients of etcd need: `etcd.messages`; rate limits: `rate_limits`;
                 priorities, delays, results and schedules of queues: `queues.messages`
-    format 5    corrections of permits: `quotas.messages`; a history that is limited by bytes:
+    format 5    corrections of permits: `rate_limits`; a history that is limited by bytes:
                 `history_size`; secrets that clients of etcd cannot compare: `etcd.transactions`;
                 replaced and resumed schedules, rules for failed and discarded items: `queues`;
                 the ages of items, and questions for monitoring: `stats`

@@ -1,8 +1,8 @@
 """The session table, which passes every command from the log to a state machine exactly once.
 
 A client opens a session and numbers its commands. The table stores the answer to each number until
-the client acknowledges it, so a retry gets the answer of the first attempt. The table is part of
-the replicated state, so answers survive a change of the leader.
+the client acknowledges it, so a retry gets the answer of the first attempt. This deduplicates
+retries. The table is part of the replicated state, so answers survive a change of the leader.
 
 A session expires after its time to live without a command. Only replicated time counts: the time in
 each entry, which leaders measure with monotonic clocks. An expired session ends when the leader's

@@ -62,7 +62,7 @@ class ReplicaService(ClientService):
         self.due_placed: Index = 0  # the index of that command in the log
 
     def leader_hint(self, leader: ReplicaId) -> ReplicaId:
-        """See Service: the leader accepts no clients."""
+        """See ClientService: the leader accepts no clients."""
         return 0
 
     def _leader(self, term: Term, leader: ReplicaId) -> LeaderHint:
@@ -73,7 +73,7 @@ class ReplicaService(ClientService):
         return LeaderHint(0, self._replica.id if serves else 0, addresses, configuration.version)
 
     def _serves_long_polls(self) -> bool:
-        """See Service: the leader accepts no clients."""
+        """See ClientService: the leader accepts no clients."""
         return True
 
     # --- forwarding -------------------------------------------------------------------------------
@@ -139,7 +139,7 @@ class ReplicaService(ClientService):
         return True
 
     def leadership_lost(self, leader: ReplicaId) -> None:
-        """See Service: this includes the requests forwarded to the old leader."""
+        """See ClientService: this includes the requests forwarded to the old leader."""
         super().leadership_lost(leader)
         self.due_placed = 0  # the next leader may not know that command, and leave its slot empty
         # Reads wait for an index of the old leader, which may never be reached.
@@ -187,7 +187,7 @@ class ProposerService(ClientService):
         return LeaderHint(0, 0, ())
 
     def handle_request(self, client: ClientId, message: Any, now: float) -> bool:
-        """See Service: requests of clients are refused, because a proposer has no state."""
+        """See ClientService: requests of clients are refused, because a proposer has no state."""
         if client < 0 or type(message) is GetStatus or not hasattr(message, "request"):
             return super().handle_request(client, message, now)
         self._redirector.refuse(client, message.request, self._replica.configuration)
@@ -212,7 +212,7 @@ class PeersAsClients:
         self.sync, self.event, self.is_connected = ports.sync, ports.event, ports.is_connected
 
     def respond(self, client: ClientId, message: Any) -> None:
-        """See Ports."""
+        """See EnginePorts."""
         if client < 0:
             self._ports.send(-client, message)
         else:

@@ -69,7 +69,7 @@ class KernelSyncer:
     idle --request--> syncing, in the kernel (`_awaited` files) or on a thread (`_aside`)
     syncing --request--> `_wanted`: another sync begins as soon as this one ends
     syncing --last result--> reported --> idle, or syncing if wanted
-    idle --pause--> syncing for the store's own upkeep (`_settling`), which is not reported
+    idle --pause--> syncing for the store's maintenance (`_settling`), which is not reported
     any --error, closed--> over
     """
 
@@ -104,7 +104,7 @@ class KernelSyncer:
         self._thread = ThreadPoolExecutor(1, "raycons-sync")  # starts when it is first needed
         self._ended_at = 0.0
         self._pause: asyncio.TimerHandle | None = None
-        self._settling = False  # whether the current sync is for the store's own upkeep
+        self._settling = False  # whether the current sync is for the store's maintenance
         self._over = False  # whether it was closed or failed
         self._durations: list[float] = []
         loop.add_reader(context.fileno, self._on_completion)
@@ -247,7 +247,7 @@ class KernelSyncer:
     # --- pauses -----------------------------------------------------------------------------------
 
     def _on_idle(self) -> None:
-        """Use a pause without requests for the store's upkeep."""
+        """Use a pause without requests for the store's maintenance."""
         self._pause = None
         if self._over:
             return

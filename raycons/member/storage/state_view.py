@@ -98,7 +98,7 @@ class SnapshotEncoder:
 class SnapshotInstaller:
     """Writes a received state to a new generation, which is not in use yet.
 
-    Creating a Staging deletes the remains of an earlier attempt. The state becomes valid with a
+    Creating an installer deletes the remains of an earlier attempt. The state becomes valid with a
     synced batch whose header names the generation. After a crash before that, `sweep` deletes it.
     """
 

@@ -26,7 +26,7 @@ from raycons.store.contract import Store
 log = logging.getLogger(__name__)
 
 STALLED_S = 0.001  # after this time, the loop yields the interpreter's lock to the sync's thread
-SETTLE_AFTER_S = 0.05  # after this time without a request, the store does its upkeep
+SETTLE_AFTER_S = 0.05  # after this time without a request, the store does its maintenance
 MAX_SAMPLES = 512  # the most durations of syncs to keep until the next reading
 
 
@@ -118,7 +118,7 @@ class ThreadSyncer:
                 return
 
     def _next(self) -> int | None:
-        """Wait for the next request; during a pause, the store does its upkeep."""
+        """Wait for the next request; during a pause, the store does its maintenance."""
         try:
             return self._requests.get(timeout=SETTLE_AFTER_S)
         except Empty:

@@ -47,7 +47,7 @@ def take_forever(limiter: Limiter, notes: Path) -> None:
 
 
 @pytest.mark.long
-def test_tasks_actors_and_programs_share_a_quota(cluster_factory: ClusterFactory) -> None:
+def test_tasks_actors_and_programs_share_a_rate_limit(cluster_factory: ClusterFactory) -> None:
     cluster = cluster_factory.start(storage="memory", replicas=1)
     program = (
         f"import raycons; limiter = raycons.connect({cluster.name!r}).limiter('a', 400, per=3600)\n"
@@ -136,7 +136,7 @@ def test_a_restored_cluster_counts_the_permits_of_its_backup(
 
 @pytest.mark.long
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
-def test_no_window_has_more_when_the_leader_and_a_taker_are_killed(
+def test_no_window_has_more_when_the_leader_and_a_borrower_are_killed(
     cluster_factory: ClusterFactory, tmp_path: Path, protocol: Protocol
 ) -> None:
     cluster = cluster_factory.start(storage="memory", replicas=3, protocol=protocol)

@@ -1,4 +1,4 @@
-"""The keys of queues' items, so that an item enters its queue once, however often it is put.
+"""Idempotency keys, which deduplicate puts: an item enters its queue once.
 
     CURRENT  0B length (2) name key           time (8) [id (8)]
     CURRENT  0C time (8) length (2) name key  the keys of ended items, in the order of these times

@@ -110,7 +110,9 @@ class FinishItems(_Wire, tag=73, frozen=True):
 
 
 class RejectItems(FinishItems, tag=86, frozen=True):
-    """A `FinishItems` that sets failed items aside at once, whatever attempts they have left."""
+    """A `FinishItems` that makes failed items dead letters at once, whatever attempts they have
+    left.
+    """
 
 
 class Postpone(FinishItems, tag=87, frozen=True):

@@ -4,7 +4,7 @@
     CURRENT  35 length (2) queue name      the value of its items
 
 Ticks depend on calendars, time zones and wall clocks, on which replicas need not agree. So clients
-compute them (`client.queues.ticking`), and any number may propose the same. This file has one
+compute them (`raycons.queues.ticker`), and any number may propose the same. This file has one
 rule: a tick enters only if it is later than the schedule's last one, so none enters twice.
 
 A schedule starts by the clock of the program that sets it. That start is provisional: a proposer

@@ -308,7 +308,7 @@ class QueueTable:
         self._insert(queue, item_id, item)
 
     def requeue(self, held: StoredClaim, error: str, time_us: int) -> None:
-        """Free the item of a claim, now or after a delay, or set it aside."""
+        """Free the item of a claim, now or after a delay, or make it a dead letter."""
         queue, item_id = self._queues[held.name], held.item
         item = queue.taken[item_id]
         self._undo_insert(queue, item_id, item)

@@ -43,7 +43,7 @@ class BorrowPermits(_Wire, tag=100, frozen=True):
     name: bytes
     rules: tuple[RateRule, ...]
     borrower: int  # identifies the process; random
-    number: int  # higher than that of the borrower's earlier draws, which then have no effect
+    number: int  # higher than that of the borrower's earlier borrows, which then have no effect
     used: int  # by the borrower, ever
     idle_us: int  # at least this long ago, it used the last of them
     kept: int  # it may use these while it waits for the answer
@@ -56,10 +56,10 @@ class BorrowPermits(_Wire, tag=100, frozen=True):
 class PermitsLent(_Wire, tag=101, frozen=True):
     """The answer to `BorrowPermits`."""
 
-    lent: int  # with those that were kept; valid for `loan_us` from when the draw was first sent
+    lent: int  # with those that were kept; valid for `loan_us` from when the request was first sent
     crowded: bool  # others wait: return soon what is not used
     again_us: (
-        int  # if calls still wait, draw again after this time, or they lose their waiter groups
+        int  # if calls still wait, borrow again after this time, or they lose their waiter groups
     )
     time_us: int = 0  # the replicated time of the loan; not in answers to commands before format 5
 
@@ -90,7 +90,7 @@ class CorrectUsage(_Wire, tag=105, frozen=True):
     permits: int  # to add; negative: to remove
     borrower: int
     used: int  # by the borrower, up to and including that call
-    lent_us: int  # `PermitsLent.time_us` of a draw before that call
+    lent_us: int  # `PermitsLent.time_us` of a request before that call
 
 
 class UsageCorrected(_Wire, tag=106, frozen=True):

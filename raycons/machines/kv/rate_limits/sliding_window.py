@@ -39,10 +39,10 @@ _DRIFT = 1000  # a window lasts longer by one part in this many, for a leader wh
 _SPARE = 8  # a borrower gets one in this many of the permits for which nobody waits, in advance
 _TURN_US = 50_000  # while others wait, it gets what the limit allows in this time
 _TURNS = 16  # but a window has at least this many turns
-_SOONEST_US = 1000  # between two draws of a borrower that waits
+_SOONEST_US = 1000  # between two requests of a borrower that waits
 _LATEST_US = 1_000_000  # for the first in line: permits may return early, and others may leave
 _LATER_US = (
-    10_000  # more for each waiter group before its own, so that a long line draws no more often
+    10_000  # more for each waiter group before its own, so that a long line borrows no more often
 )
 _RETURN_US = 25_000  # at most, if it waits for permits that others may be about to return
 
@@ -97,17 +97,17 @@ class SlidingWindow(msgspec.Struct, array_like=True):
 class Borrower(msgspec.Struct, array_like=True):
     """A process that has permits on loan, or waits for some."""
 
-    number: int  # of its last draw
-    used: int  # as of that draw
+    number: int  # of its last request
+    used: int  # as of that request
     lent: int = 0
     ends_us: int = 0  # of the loan
     groups: list[Waiting] = []
-    leaves_us: int = 0  # it loses its waiter groups unless it draws again by then
+    leaves_us: int = 0  # it loses its waiter groups unless it borrows again by then
 
     def set_waiters(self, groups: tuple[WaiterGroup, ...], now_us: int) -> None:
         """Replace the waiter groups. A call keeps the time that it was given first.
 
-        Otherwise delay and drift could swap the ranks of two calls with each of their draws, so
+        Otherwise delay and drift could swap the ranks of two calls with each of their borrows, so
         that they wait for each other.
         """
         known = {call: since_us for since_us, _, call in self.groups}
@@ -153,7 +153,7 @@ class RateLimit(msgspec.Struct, array_like=True):
         return min((window.rule.limit for window in self.windows), default=MAX_PERMITS)
 
     def is_outdated(self, asked: BorrowPermits) -> bool:
-        """Whether a later draw of the same borrower has overtaken this one."""
+        """Whether a later borrow of the same borrower has overtaken this one."""
         borrower = self.borrowers.get(asked.borrower)
         return borrower is not None and asked.number <= borrower.number
 
@@ -247,7 +247,7 @@ class RateLimit(msgspec.Struct, array_like=True):
         self._record(min(now_us - asked.idle_us, borrower.ends_us), used)
         if borrower.ends_us < now_us:
             # Others may have got these permits since, so the loan cannot go on. The borrower may
-            # have used them after it sent the draw.
+            # have used them after it sent the request.
             self._record(borrower.ends_us, kept)
             kept = 0
         borrower.number, borrower.used, borrower.lent = asked.number, asked.used, kept
@@ -290,7 +290,8 @@ class RateLimit(msgspec.Struct, array_like=True):
     def _evict(self) -> None:
         """Remove the borrower with the oldest loan, or else the last in line.
 
-        All its permits count as used. It keeps its rank, because each draw says how long it waits.
+        All its permits count as used. It keeps its rank, because each request says how long it
+        waits.
         """
 
         def claim(id: int) -> tuple[bool, int, int]:

@@ -243,7 +243,7 @@ class RateLimitTable:
 
 
 def _validate_borrow(asked: BorrowPermits) -> Failed | None:
-    """The reason to refuse the numbers of a draw, or None."""
+    """The reason to refuse the numbers of a request, or None."""
     rules, groups = asked.rules, asked.groups
     if not 0 < len(rules) <= MAX_RULES or len(groups) > MAX_WAITER_GROUPS:
         return invalid_failure(
