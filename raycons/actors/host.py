@@ -62,9 +62,7 @@ class Host:
         *arguments: Any,
         **named: Any,
     ) -> None:
-        """The first arguments are those of `StartPlan`, and the others those of the actor's
-        class.
-        """
+        """The first arguments are those of `StartPlan`, the others those of the class."""
         adopt_classes(kind)
         self._name = name
         self._origin = class_origin(kind)

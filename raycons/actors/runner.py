@@ -1,10 +1,9 @@
 """Runs the calls of a durable actor. Three threads share the work:
 
-Ray's event loop     receives the calls, and sends the answers
-the loop of `ActorRunner` puts the calls in order, commits the changes of all that ended since the
-last
-                     commit, and answers them
-the loop of `MethodThread` runs them one by one
+Ray's event loop             receives the calls, and sends the answers
+the loop of `ActorRunner`    puts the calls in order, commits the changes of all that ended since
+                             the last commit, and answers them
+the loop of `MethodThread`   runs them one by one
 
 `core` has the rules. If a commit fails, the object differs from the stored state. So the process
 ends, and Ray restarts the actor, which loads that state. A repeated call then gets the committed

@@ -61,9 +61,8 @@ class ActorMetadata(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     made: bool  # whether its __init__ has completed, so that there is a state
     host: str
     pid: int
-    before: ActorMetadata | None = (
-        None  # that of the stored state, until a new version has upgraded it
-    )
+    # That of the stored state, until a new version has upgraded it.
+    before: ActorMetadata | None = None
 
 
 class Superseded(RayconsError):

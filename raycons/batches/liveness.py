@@ -25,8 +25,7 @@ class LivenessCheck:
         self._blocked_reason = ""  # that was logged
 
     async def check(self) -> None:
-        """Raise BatchDeleted, BatchCancelled, BatchPaused or InputsReplaced if a result will not
-        come.
+        """Raise BatchDeleted, BatchCancelled, BatchPaused or InputsReplaced if no result comes.
 
         Logs why no unit can run, if there is a reason.
         """

@@ -7,8 +7,8 @@ a result is of the present version unless the record lists it. A change has two 
 1. `map` writes the spec and marks the record as changing, in one transaction. Each store of
    a worker requires the revision of an unchanging record, so no result is stored from then on.
 2. `finish_code_change` lists the results that there are under the previous version, or removes them
-for
-   `if_changed="redo"`, and clears the mark. A worker of an earlier version then drops its results.
+   for `if_changed="redo"`, and clears the mark. A worker of an earlier version then drops its
+   results.
 
 Programs, schedulers and workers all do the second step if they find the mark. It is idempotent, and
 each of its writes requires the marked record. So any of them can die in it, or come late.

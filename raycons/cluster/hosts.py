@@ -77,9 +77,8 @@ class HostReport(msgspec.Struct, frozen=True, kw_only=True):
     stores: tuple[StoreReport, ...] = ()
     problem: str = ""  # why it cannot hold a store
     elsewhere: str = ""  # its default data root, if it has stores of the name but is not `root`
-    marker: ClusterMarker | None = (
-        None  # its record of the cluster, which may have its data elsewhere
-    )
+    # Its record of the cluster, which may have its data elsewhere.
+    marker: ClusterMarker | None = None
     remembers: bool = False  # whether it can record clusters
     silent: bool = False  # it did not report its stores, and may have some
     place: str = ""  # identifies its data root: clones of a host share the host id, but not this

@@ -32,9 +32,8 @@ class CoordinatorRegistration:
         self.records = TransactionRecords(client)
         self._client = client
         self._start_resolver = start_resolver
-        self._resolver_reaches: ReachabilityCheck | None = (
-            None  # None: it was not started from here
-        )
+        # None: it was not started from here.
+        self._resolver_reaches: ReachabilityCheck | None = None
         self._id: CoordinatorId = ""
         self._lease: AsyncLease | None = None
         self._last: TransactionId = ""

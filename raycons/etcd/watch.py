@@ -23,7 +23,7 @@ _NO_PUT, _NO_DELETE = 0, 1
 
 
 class WatchStream:
-    """The watches of one call; an `WatchSink`."""
+    """The watches of one call; a `WatchSink`."""
 
     def __init__(
         self,

@@ -12,9 +12,7 @@ from raycons.machines.kv.commands import KeyValue, Range, RangeDone, RangePart
 
 
 class RangePager:
-    """Reads a range page by page: until `query` is None, send it, and pass the result to
-    `advance`.
-    """
+    """Reads a range in pages: until `query` is None, send it, and `advance` with the result."""
 
     def __init__(self, query: Range) -> None:
         self.query: Range | None = msgspec.structs.replace(query, uncounted=True, partial=True)

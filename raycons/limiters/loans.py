@@ -45,9 +45,8 @@ from raycons.member.clock import boottime
 if TYPE_CHECKING:
     from raycons.client.shell import AsyncClient
 
-REPLY_TIMEOUT_S = (
-    10.0  # the timeout of the cluster's answer, if the caller does not wait for permits
-)
+# The timeout of the cluster's answer, if the caller does not wait for permits.
+REPLY_TIMEOUT_S = 10.0
 RETURN_TIMEOUT_S = 0.5  # how long a client that closes tries to give its permits back
 
 
@@ -414,8 +413,6 @@ def _before_child_exits(pid: int) -> None:
 
 
 def return_unused_permits() -> None:
-    """Give back what this process has in its pools before it ends; otherwise that counts as
-    used.
-    """
+    """Give back this process's pooled permits before it ends; otherwise they count as used."""
     ending = [each.return_unused() for each in [*_all]]
     concurrent.futures.wait([each for each in ending if each], timeout=2 * RETURN_TIMEOUT_S)

@@ -4,8 +4,7 @@ No clock, tasks or I/O: each method is given the time, and `next_borrow` returns
 
 Rules of this file
 - A loan runs from the moment at which its request was made, not from the answer, and ends early by
-a
-  margin. So it is over here before it is over in the cluster, whatever was delayed or paused.
+  a margin. So it is over here before it is over in the cluster, whatever was delayed or paused.
 - A call takes its permits itself (`take`, `claim`), with the time just before it returns. Nothing
   is handed to a call that may not run for a while, or is cancelled.
 - The permits that a request does not keep are gone at once, because its answer may never come.
@@ -204,8 +203,7 @@ class PermitPool:
     def _available(self, now: float) -> int:
         return max(0, self._allowed - self._used) if now < self._ends else 0
 
-    # --- borrows
-    # ------------------------------------------------------------------------------------
+    # --- borrowing --------------------------------------------------------------------------------
 
     def due_at(self, now: float) -> float:
         """When to `next_borrow`; infinity: not before something else has happened."""
@@ -231,7 +229,7 @@ class PermitPool:
         return max(self._used_at + IDLE_S, self._lacking[1])
 
     def next_borrow(self, now: float) -> BorrowPermits:
-        """The next operation. Pass its outcome to `answered`, or make a later borrow."""
+        """The next operation. Pass its outcome to `answered`, or make a later one."""
         self._demand *= math.exp((self._drawn_at - now) / _MEMORY_S)
         self._demand += self._used - self._reported
         served = self.ready_waiters(now)

@@ -127,9 +127,7 @@ class Machine(Protocol):
         """A connected client reports what it holds in all; b"": nothing, or it disconnected."""
 
     def leader_changed(self) -> None:
-        """The group has a new leader. Called before `keep_alive_command` is first called in its
-        term.
-        """
+        """The group has a new leader. Precedes the first `keep_alive_command` of its term."""
 
     def keep_alive_command(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
         """A command that keeps what connected clients hold, though they are silent, or None.

@@ -115,9 +115,7 @@ class _DeletedRange(NamedTuple):
 
 
 class LargeDeletions:
-    """The hints (`DeletionHint`) for one family. One thread may add to them while another frees
-    them.
-    """
+    """The `DeletionHint`s of one family. One thread may add to them while another frees them."""
 
     def __init__(self, family: Rdict) -> None:
         self._family = family

@@ -31,9 +31,8 @@ class PeerLink:
         self.dialed: Connection | None = None
         self.accepted: Connection | None = None
         self.pipe: Connection | None = None  # the connection to send on; None: not connected
-        self.liveness_watch: LivenessWatch | None = (
-            None  # watches that incarnation's liveness socket, while connected
-        )
+        # Watches that incarnation's liveness socket, while connected.
+        self.liveness_watch: LivenessWatch | None = None
 
     def is_duplicate(self, greeting: Greeting) -> bool:
         """Whether `greeting` is from another holder of the connected identity."""

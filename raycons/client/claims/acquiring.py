@@ -15,9 +15,8 @@ from raycons.client.requests import outcome
 
 OnLost = Callable[[str], object]  # called with the reason
 
-REPLY_TIMEOUT_S = (
-    10.0  # the timeout of the cluster's answer, if the caller does not wait for the grant
-)
+# The timeout of the cluster's answer, if the caller does not wait for the grant.
+REPLY_TIMEOUT_S = 10.0
 
 
 async def acquire(

@@ -74,9 +74,7 @@ class MemberManager:
         asked: Collection[str] = COMPARED,
         may_create: bool = True,
     ) -> MemberActors:
-        """Find or start the members; retries, because hosts with their stores may still join
-        Ray.
-        """
+        """Find or start the members; retries, because their hosts may still join Ray."""
         while True:
             try:
                 async with self._changing:

@@ -54,9 +54,7 @@ def route(calls: CallContext, exchange: HttpExchange, head: RequestHead, timeout
 
 
 class _BodyIgnored:
-    """A `BodyReader` that waits for the end of a small body, so that the connection stays
-    usable.
-    """
+    """Waits for the end of a small body, so that the connection stays usable."""
 
     def __init__(
         self, calls: CallContext, exchange: HttpExchange, respond: Callable[[], None]

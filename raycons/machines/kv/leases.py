@@ -239,8 +239,8 @@ class LeaseTable:
         """The operations that the leader should propose at this time.
 
         `may_delete` is whether the disks have room to delete values of this size. If there is none
-        for all keys of a `ExpireDue`, the leader ends leases and deletes some keys one by one. Each
-        of these operations has no effect if the lease was renewed, or the key set again.
+        for all keys of an `ExpireDue`, the leader ends leases and deletes some keys one by one.
+        Each of these operations has no effect if the lease was renewed, or the key set again.
         """
         if time_us <= self.next_expiry_us(time_us):
             return ()

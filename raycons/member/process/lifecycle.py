@@ -67,9 +67,8 @@ class MemberProcess:
         self.shell: EngineRunner | None = None
         self.duty = spec.duty
         self.opened_in_s = 0.0
-        self._loading: SnapshotInstaller | None = (
-            None  # the state of a backup, before the member serves
-        )
+        # The state of a backup, before the member serves.
+        self._loading: SnapshotInstaller | None = None
         self._transports: MemberTransports | None = None
         self._trace = TraceSubscription(spec.id)
         self.faults = InjectedFaults(spec, self.local, self._trace)

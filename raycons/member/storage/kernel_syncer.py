@@ -81,9 +81,7 @@ class KernelSyncer:
         context: Context,
         failed: Callable[[BaseException], None] = abort_process,
     ) -> None:
-        """`store` is an `FileSyncable`; both `durable(number)` and `failed` are called on the
-        loop.
-        """
+        """`store` is a `FileSyncable`; `durable(number)` and `failed` are called on the loop."""
         from caio.linux_uring import Operation
 
         assert isinstance(store, FileSyncable)

@@ -60,7 +60,7 @@ class QueueOracle(CoordinationOracle):
         self._term = 0
 
     def on_applied(self, command: Command, answer: bytes) -> None:
-        """See Oracle, which passes over housekeeping, and so over an `FireTimers` beside it."""
+        """See Oracle, which passes over housekeeping, and so over a `FireTimers` beside it."""
         self._term = command.term
         super().on_applied(command, answer)
         if self.index != command.index and FireTimers() in self._decode_operations(command.data):

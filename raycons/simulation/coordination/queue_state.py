@@ -82,9 +82,7 @@ class ModelQueue:
         return work.as_delivered()
 
     def retry_or_discard(self, chosen: list[ModelItem], *, retry: bool) -> int:
-        """Return those of these items that were dead-lettered, or delete those that are not
-        taken.
-        """
+        """Return the dead letters among these items, or delete those that are not taken."""
         stages = (
             (ItemState.DEAD_LETTER,)
             if retry

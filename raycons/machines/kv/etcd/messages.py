@@ -192,9 +192,7 @@ class EtcdPutResult(_Wire, tag=63, frozen=True):
 
 
 class EtcdDeleteResult(_Wire, tag=64, frozen=True):
-    """The result of `EtcdDelete`. With a `deletion`, `GetDeletedCount` asks for the number of
-    keys.
-    """
+    """The result of `EtcdDelete`. With a `deletion`, `GetDeletedCount` asks for the count."""
 
     revision: int
     deleted: int

@@ -8,9 +8,8 @@ stay where they are, but nobody sees them at that revision or later. Logged comm
 them, a limited number at a time, and shorten the interval (`MvccStore.apply_deferred`).
 
 Rules of this file
-- Intervals never overlap, and every record in one is older than its range deletion. A write to a
-key in an
-  interval first deletes the old record, and takes the key out of the interval.
+- Intervals never overlap, and every record in one is older than its deletion. A write to a key in
+  an interval first deletes the old record, and takes the key out of the interval.
 - The number of deleted keys is known when the last interval of a range deletion is gone.
 """
 

@@ -41,9 +41,8 @@ AT_ONCE_BYTES = 256 * 1024
 # the log's format.
 _MAX_EXAMINED = 5000
 
-_MAX_ATTACHMENTS = (
-    1000  # with more, a transaction leaves nothing for later. Part of the log's format
-)
+# With more, a transaction leaves nothing for later. Part of the log's format.
+_MAX_ATTACHMENTS = 1000
 _MAX_INTERVALS = 64  # that one command empties. Part of the log's format
 # A record that is not copied to the history is only read, and counts as this many times smaller.
 # Part of the log's format.
@@ -297,9 +296,7 @@ class MvccStore(CurrentRecords):
         return keys
 
     def next_erased_bytes(self) -> int:
-        """The size of the next record that `apply_deferred` deletes and copies to the history, or
-        0.
-        """
+        """The size of the next record that `apply_deferred` moves to the history, or 0."""
         if self.deferred_puts.any:
             return 0
         if not self.deletions.any:

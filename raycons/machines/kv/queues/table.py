@@ -281,7 +281,7 @@ class QueueTable:
             if not 0 < item.expires_us <= time_us:
                 return item_id, item
             if not self._may_fire_timer():
-                return None  # its timer is due, so an `FireTimers` follows
+                return None  # its timer is due, so a `FireTimers` follows
             self._timed += 1
             self._timed_bytes += len(item.value)
             self._undo_insert(queue, item_id, item)

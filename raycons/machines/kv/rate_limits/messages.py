@@ -43,7 +43,7 @@ class BorrowPermits(_Wire, tag=100, frozen=True):
     name: bytes
     rules: tuple[RateRule, ...]
     borrower: int  # identifies the process; random
-    number: int  # higher than that of the borrower's earlier borrows, which then have no effect
+    number: int  # higher than that of the borrower's earlier requests, which then have no effect
     used: int  # by the borrower, ever
     idle_us: int  # at least this long ago, it used the last of them
     kept: int  # it may use these while it waits for the answer
@@ -58,9 +58,8 @@ class PermitsLent(_Wire, tag=101, frozen=True):
 
     lent: int  # with those that were kept; valid for `loan_us` from when the request was first sent
     crowded: bool  # others wait: return soon what is not used
-    again_us: (
-        int  # if calls still wait, borrow again after this time, or they lose their waiter groups
-    )
+    # If calls still wait, borrow again after this time, or they lose their waiter groups.
+    again_us: int
     time_us: int = 0  # the replicated time of the loan; not in answers to commands before format 5
 
 

@@ -41,9 +41,8 @@ _TURN_US = 50_000  # while others wait, it gets what the limit allows in this ti
 _TURNS = 16  # but a window has at least this many turns
 _SOONEST_US = 1000  # between two requests of a borrower that waits
 _LATEST_US = 1_000_000  # for the first in line: permits may return early, and others may leave
-_LATER_US = (
-    10_000  # more for each waiter group before its own, so that a long line borrows no more often
-)
+# More for each waiter group before its own, so that a long line borrows no more often.
+_LATER_US = 10_000
 _RETURN_US = 25_000  # at most, if it waits for permits that others may be about to return
 
 Moment = tuple[int, int]  # a time, and the permits that were used then or before
@@ -107,7 +106,7 @@ class Borrower(msgspec.Struct, array_like=True):
     def set_waiters(self, groups: tuple[WaiterGroup, ...], now_us: int) -> None:
         """Replace the waiter groups. A call keeps the time that it was given first.
 
-        Otherwise delay and drift could swap the ranks of two calls with each of their borrows, so
+        Otherwise delay and drift could swap the ranks of two calls with each of their loans, so
         that they wait for each other.
         """
         known = {call: since_us for since_us, _, call in self.groups}
@@ -153,7 +152,7 @@ class RateLimit(msgspec.Struct, array_like=True):
         return min((window.rule.limit for window in self.windows), default=MAX_PERMITS)
 
     def is_outdated(self, asked: BorrowPermits) -> bool:
-        """Whether a later borrow of the same borrower has overtaken this one."""
+        """Whether a later request of the same borrower has overtaken this one."""
         borrower = self.borrowers.get(asked.borrower)
         return borrower is not None and asked.number <= borrower.number
 
@@ -307,8 +306,7 @@ class RateLimit(msgspec.Struct, array_like=True):
 
 
 def _fair_share(own: list[Waiting], others: list[Waiting], free: int) -> tuple[int, int]:
-    """The free permits that fall to a borrower's waiter groups, and those that later waiter groups
-    would get.
+    """The free permits for a borrower's waiters, and those that later waiters would get.
 
     >>> _fair_share([(10, 1, 0), (30, 5, 1)], [(20, 2, 0), (40, 9, 0)], 6)
     (4, 0)
