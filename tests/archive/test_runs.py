@@ -9,7 +9,7 @@ import pytest
 
 from raycons.archive.core.claims import SILENCE_S
 from raycons.archive.core.format import claim_name
-from raycons.machines.kv.coordination import Renew
+from raycons.machines.kv.coordination import RenewLeases
 from raycons.machines.sessions.commands import Execute, KeepAlive
 from raycons.simulation.archive.auditor import Auditor
 from raycons.simulation.archive.bucket import Objects, SimulatedBucket
@@ -80,7 +80,10 @@ def test_an_idle_cluster_writes_once_in_ten_seconds_though_it_renews_leases() ->
     sites.seconds_to_start(sites.first)
     sites.first._clients.crash()
     sites.run(5)
-    before, renewal = sites.events["write"], msgspec.Raw(msgspec.msgpack.encode([Renew((1,))]))
+    before, renewal = (
+        sites.events["write"],
+        msgspec.Raw(msgspec.msgpack.encode([RenewLeases((1,))])),
+    )
     for _ in range(40):
         sites.first.disks.commit(KeepAlive(1, 0))
         sites.first.disks.commit(Execute(1, 1, 0, renewal))

@@ -17,7 +17,7 @@ from raycons.member.protocol import TransferLeadership
 from tests.locks.test_locks import LocalCluster
 
 from .cluster import ADDRESSES, Cluster
-from .test_presence import Client
+from .test_claim_session import Client
 
 Use = Callable[[AsyncKv[bytes]], Coroutine[Any, Any, Any]]
 

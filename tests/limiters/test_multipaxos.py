@@ -20,7 +20,7 @@ from raycons.machines.sessions import (
     SessionCommand,
     SessionTable,
 )
-from raycons.member.serving.applier import _command
+from raycons.member.serving.applier import command_of
 from tests.consensus.paxos.multipaxos.group import Group, voters
 from tests.machines.dict_state import DictState
 
@@ -65,7 +65,7 @@ def test_a_former_leaders_proposal_between_two_draws_does_not_end_the_window() -
     assert entries[3].time_us - entries[1].time_us > 5_000_000
     state = DictState()
     machine = SessionTable(KeyValueMachine(state), state)
-    answers = [machine.apply(_command(entry)) for entry in entries]
+    answers = [machine.apply(command_of(entry)) for entry in entries]
     bodies = [msgspec.msgpack.decode(answer, type=Executed).body for answer in answers[1::2]]
     results = [msgspec.msgpack.decode(body, type=AnyResults)[0] for body in bodies]
     assert [result.lent for result in results if isinstance(result, PermitsLent)] == [10, 0]

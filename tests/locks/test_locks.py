@@ -1,4 +1,4 @@
-"""Locks for asyncio, in the simulated world of `test_presence.py`."""
+"""Locks for asyncio, in the simulated world of `test_claim_session.py`."""
 
 from __future__ import annotations
 

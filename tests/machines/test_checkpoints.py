@@ -13,7 +13,7 @@ from raycons.machines.kv.formats import AnyResults
 from raycons.machines.kv.queues.messages import ItemState
 
 from .test_leases import SECOND_US, Group
-from .test_queue_terms import Work
+from .test_queue_options import Work
 
 WAIT_US = 100 * SECOND_US
 HasEnded = Callable[[], bool]

@@ -23,7 +23,7 @@ from raycons.machines.kv.queues.messages import (
 from raycons.member.disk_space import adds_data
 
 from .test_leases import SECOND_US
-from .test_queue_terms import Work
+from .test_queue_options import Work
 from .test_queues import JOBS
 
 

@@ -13,7 +13,7 @@ import ray
 import raycons
 import raycons.aio
 from raycons.api.blocking import Cluster
-from tests.batches.on_ray.test_batches import DEADLINE_S
+from tests.batches.on_ray.test_workers import DEADLINE_S
 
 
 @pytest.fixture(scope="module")
