@@ -30,7 +30,7 @@ from raycons.member.runtime.local_endpoints import LocalEndpoint, local_endpoint
 from raycons.store import directory
 from raycons.transport.contract import Address, PeerId
 
-LONGEST_S = 1.0  # for a member on this host to answer
+REPLY_TIMEOUT_S = 1.0  # for a member on this host to answer
 
 
 class Neighbour(NamedTuple):
@@ -42,7 +42,7 @@ class Neighbour(NamedTuple):
 
     def status(self, *, timeout: float = 10.0) -> ClusterStatus:
         """The cluster's status. Raises Unavailable if no member on this host answers."""
-        return background().run(self._status(min(LONGEST_S, timeout)))
+        return background().run(self._status(min(REPLY_TIMEOUT_S, timeout)))
 
     async def _status(self, longest_s: float) -> ClusterStatus:
         settings = client_settings(self.cluster_spec.settings.member)

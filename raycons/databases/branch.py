@@ -49,7 +49,7 @@ WRITTEN = """
             1000 * extract(epoch FROM current_setting('lock_timeout')::interval), 0
         ))::bigint::text, true)
 """
-MAX_MS = 2**31 - 1  # of a setting
+MAX_SETTING_MS = 2**31 - 1  # of a setting
 
 # About a transaction without a number: whether it is serializable, and a number after all if it has
 # changed foreign tables.
@@ -128,7 +128,7 @@ class PostgresBranch(Postgres):
 
     async def has_written(self) -> bool:
         """See Participant; raises Refused if a statement has failed or has ended it."""
-        limit_ms = round(min(1 + 1000 * random.uniform(0.6, 0.8) * self._phase_s, MAX_MS))
+        limit_ms = round(min(1 + 1000 * random.uniform(0.6, 0.8) * self._phase_s, MAX_SETTING_MS))
         xid, mark, _ = await self._vote(WRITTEN.format(limit_ms=limit_ms), "SELECT 1")
         if mark != "open":
             raise errors.Refused(ENDED)

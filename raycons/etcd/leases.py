@@ -26,8 +26,8 @@ from raycons.machines.kv.etcd.messages import (
 )
 
 # etcd's bounds for a time to live. It raises a shorter one, and refuses a longer one.
-MIN_S = 2
-MAX_S = 9_000_000_000
+MIN_TTL_S = 2
+MAX_TTL_S = 9_000_000_000
 
 _SECOND_US = 1_000_000
 _OWNER = b"a client of etcd"
@@ -56,10 +56,12 @@ def _lease_id_cache(call: Call) -> _LeaseIdCache:
 
 async def grant(store: EtcdStore, ttl_s: int, name: int = 0) -> tuple[int, EtcdLeaseResult]:
     """A new lease with its name; 0: any."""
-    if ttl_s > MAX_S:
+    if ttl_s > MAX_TTL_S:
         raise StatusError(statuses.TTL_TOO_LARGE)
     name = name or 2**62 + secrets.randbits(62)  # far above the ids of leases without a name
-    return name, await store.submit(EtcdLeaseGrant(name, max(ttl_s, MIN_S) * _SECOND_US, _OWNER))
+    return name, await store.submit(
+        EtcdLeaseGrant(name, max(ttl_s, MIN_TTL_S) * _SECOND_US, _OWNER)
+    )
 
 
 class LeaseService:

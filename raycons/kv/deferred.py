@@ -22,7 +22,7 @@ from raycons.member.clock import boottime
 LONG = 1000  # steps of a transaction
 
 _IDLE_ANSWERS = 4  # in sequence without another deletion, each after `FAULT_DURATION_S`
-_MIN_S = 0.001  # of a timeout
+_MIN_TIMEOUT_S = 0.001  # of a timeout
 
 
 def should_defer(operation: Any) -> bool:
@@ -71,7 +71,7 @@ async def _deleted_count(client: AsyncClient, deletion: int, deadline: float) ->
     known, idle = -1, 0
     while idle < _IDLE_ANSWERS:
         try:
-            left_s = max(deadline - boottime(), _MIN_S)
+            left_s = max(deadline - boottime(), _MIN_TIMEOUT_S)
             counted = await client.ask(GetDeletedCount(deletion), min(left_s, QUESTION_S))
         except NotApplied as error:
             is_lasting = not is_transient(error) or isinstance(error, Unreachable)

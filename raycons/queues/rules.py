@@ -24,7 +24,7 @@ from raycons.queues import cron
 Missed = Literal["latest", "all", "skip"]
 
 LATE_US = 10_000_000  # a tick that could not enter for so long is missed
-_MIN_S, _MAX_S = 0.01, 1e9  # of an interval
+_MIN_INTERVAL_S, _MAX_INTERVAL_S = 0.01, 1e9  # of an interval
 _MINUTE_US = 60_000_000
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _WINTER_AND_SUMMER = datetime(2026, 1, 1, tzinfo=UTC), datetime(2026, 7, 1, tzinfo=UTC)
@@ -71,10 +71,10 @@ class ScheduleRule(msgspec.Struct, frozen=True):
         if isinstance(when, str):
             return cls._of_expression(" ".join(when.split()), zone, missed)
         seconds = _seconds(when)
-        if seconds is None or not _MIN_S <= seconds <= _MAX_S:
+        if seconds is None or not _MIN_INTERVAL_S <= seconds <= _MAX_INTERVAL_S:
             raise BadArgument(
                 f"a schedule cannot tick every {brief(when)}; give a cron expression such as"
-                f' "*/5 * * * *", or seconds from {_MIN_S:g} on'
+                f' "*/5 * * * *", or seconds from {_MIN_INTERVAL_S:g} on'
             )
         return cls("", round(seconds * 1e6), zone, missed).checked()._in_zone()
 

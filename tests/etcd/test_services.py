@@ -119,7 +119,7 @@ def test_without_a_quorum_errors_say_whether_a_write_may_happen(
 def test_a_lease_ends_with_its_keys_unless_it_is_kept_alive(
     etcd: EtcdClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(leases, "MIN_S", 1)
+    monkeypatch.setattr(leases, "MIN_TTL_S", 1)
     kept, left = etcd.grant(ttl=1), etcd.grant(ttl=1)
     etcd.put(b"kept", lease=kept)
     etcd.put(b"left", lease=left)

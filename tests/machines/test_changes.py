@@ -26,7 +26,7 @@ from raycons.machines.kv.coordination import (
     PutAttached,
     RevokeLease,
 )
-from raycons.machines.kv.decoding import MAX_PER_BATCH
+from raycons.machines.kv.decoding import MAX_PER_STEP
 from raycons.machines.kv.formats import AnyOperation, Replies, Reply
 
 from .dict_state import DictState
@@ -45,7 +45,7 @@ def sent(batch: list[Operation | Leased], index: int) -> list[AnyOperation]:
     operations: list[AnyOperation] = []
     for each in batch:
         if isinstance(each, Leased):
-            lease = index * MAX_PER_BATCH + len(operations)
+            lease = index * MAX_PER_STEP + len(operations)
             puts = [PutAttached(Put(key, b"leased"), lease) for key in each.keys]
             operations += [GrantLease(1), *puts, RevokeLease(lease)]
         else:

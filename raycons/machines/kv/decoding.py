@@ -16,7 +16,7 @@ from raycons.machines.kv.settings import KeyValueSettings
 from raycons.machines.kv.transactions import validate_txn
 
 # The maximum number of operations, or queries, in one answer. Part of the log's format.
-MAX_PER_BATCH = 4096
+MAX_PER_STEP = 4096
 
 # msgspec raises these for invalid bytes, for deep nesting, and for a text that is not UTF-8.
 MALFORMED = (msgspec.DecodeError, RecursionError, UnicodeDecodeError)
@@ -66,7 +66,7 @@ class CommandDecoder:
 
     def _decode(self, command: Command) -> AnyOperations:
         decoder = self._operations[min(command.version, VERSION)]
-        return decoder.decode(command.data)[:MAX_PER_BATCH]
+        return decoder.decode(command.data)[:MAX_PER_STEP]
 
 
 def _long_txn(operations: AnyOperations) -> Txn | None:

@@ -49,7 +49,7 @@ from raycons.machines.kv.coordination import (
     Take,
     WriteWithTtl,
 )
-from raycons.machines.kv.decoding import MALFORMED, MAX_PER_BATCH, CommandDecoder
+from raycons.machines.kv.decoding import MALFORMED, MAX_PER_STEP, CommandDecoder
 from raycons.machines.kv.etcd.messages import EtcdOperation, EtcdRange
 from raycons.machines.kv.etcd.operations import EtcdOperations
 from raycons.machines.kv.etcd.views import EtcdReads
@@ -169,7 +169,7 @@ class KeyValueMachine:
     def apply(self, command: Command, tell: Notify | None = None) -> bytes:
         """Carry out the encoded `Operations` in order; returns their encoded `Results`.
 
-        If the operations read more than `max_queries_bytes`, or are about more than `MAX_PER_BATCH`
+        If the operations read more than `max_queries_bytes`, or are about more than `MAX_PER_STEP`
         items of queues, the last ones are not carried out and have no result. Valid puts cannot
         fail, so their answer is sent before the work begins.
         """
@@ -224,7 +224,7 @@ class KeyValueMachine:
         queries have no result: send them again.
         """
         try:
-            queries = self._queries.decode(data)[:MAX_PER_BATCH]
+            queries = self._queries.decode(data)[:MAX_PER_STEP]
         except MALFORMED as error:
             return self._questions.reply_all(data, error)
         revision = self._versions.revision
@@ -339,8 +339,8 @@ class KeyValueMachine:
     def _apply_all(self, operations: AnyOperations, command: Command) -> list[AnyResult]:
         results: list[AnyResult] = []
         room_bytes = self._settings.max_queries_bytes
-        id = command.index * MAX_PER_BATCH  # so that ids are never used twice
-        last_id = id + MAX_PER_BATCH
+        id = command.index * MAX_PER_STEP  # so that ids are never used twice
+        last_id = id + MAX_PER_STEP
         for operation in operations:
             of_queues = type(operation) in _QUEUE_OPERATIONS
             next_id = id + (ids_needed(operation) if of_queues else 1)

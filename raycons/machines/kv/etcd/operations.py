@@ -30,7 +30,7 @@ from raycons.machines.kv.mvcc.ranges import PAIR_OVERHEAD_BYTES
 from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.settings import KeyValueSettings, invalid_failure
 
-_MAX_US = 2**62  # so that the end of a lease fits 64 bits
+_MAX_TTL_US = 2**62  # so that the end of a lease fits 64 bits
 _MAX_RENEWED = 1000  # leases in one command of a new leader
 
 
@@ -100,7 +100,7 @@ class EtcdOperations:
                 assert_never(asked)
 
     def _grant(self, asked: EtcdLeaseGrant, id: int, time_us: int) -> EtcdLeaseResult | Failed:
-        if not asked.name or not -(2**63) <= asked.name < 2**63 or asked.ttl_us > _MAX_US:
+        if not asked.name or not -(2**63) <= asked.name < 2**63 or asked.ttl_us > _MAX_TTL_US:
             return invalid_failure(
                 "the name of a lease and its time to live fit 64 bits, and are not 0"
             )
