@@ -122,12 +122,13 @@ if TYPE_CHECKING:
     from raycons.kv.transactions import Condition, KeyOf, Step, Steps
     from raycons.kv.watch import Change
     from raycons.limiters.handles import Limiter, Reservation
+    from raycons.limiters.stats import LimitPage, LimitStats
     from raycons.locks.blocking import Election, Lease, Lock, RwLock
     from raycons.locks.claimants import Claimant
     from raycons.member.monitoring.report import ElectionWon, RoleChange
     from raycons.queues import FailedItem, Length, Queued, Schedule
     from raycons.queues.blocking import Item, Items, Queue, Ticket
-    from raycons.queues.stats import Holder, QueueStats
+    from raycons.queues.stats import Holder, QueuePage, QueueStats
     from raycons.queues.steps import QueueSteps
     from raycons.serialization.codecs import ValueCodec
     from raycons.serialization.unreadable import Unreadable
@@ -197,6 +198,8 @@ __all__ = [
     "Lease",
     "LeaseEnded",
     "Length",
+    "LimitPage",
+    "LimitStats",
     "Limiter",
     "Lock",
     "LockLost",
@@ -221,6 +224,7 @@ __all__ = [
     "PythonMismatch",
     "Queue",
     "QueueEmpty",
+    "QueuePage",
     "QueueStats",
     "QueueSteps",
     "Queued",
@@ -303,7 +307,6 @@ _LATE = {
     "raycons.batches.running_units": ("RunningUnit",),
     "raycons.batches.errors": ("UnitError",),
     "raycons.member.monitoring.report": ("ElectionWon", "RoleChange"),
-    "raycons.queues.stats": ("Holder", "QueueStats"),
     "raycons.batches.handle": ("FailedUnit",),
     "raycons.api.blocking": ("Cluster", "clusters", "connect", "restore", "start", "stop"),
     "raycons.batches.blocking": ("Batch",),
@@ -324,6 +327,8 @@ _LATE = {
     "raycons.actors.handles": ("DurableActor", "DurableClass", "durable"),
     "raycons.actors.listing": ("restart_actor",),
     "raycons.actors.maps": ("Map",),
+    "raycons.queues.stats": ("Holder", "QueuePage", "QueueStats"),
+    "raycons.limiters.stats": ("LimitPage", "LimitStats"),
 }
 _MODULE_OF = {name: module for module, names in _LATE.items() for name in names}
 _LATE_MODULES = ("aio", "charts", "trace", "verify")

@@ -43,11 +43,14 @@ from raycons.cluster.status import ClusterStatus  # noqa: F401 - see `forward`
 from raycons.cluster.task_clients import task_connections
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
-from raycons.errors import Closed
+from raycons.errors import Closed, RayconsError
 from raycons.etcd.settings import EtcdSettings
 from raycons.forks import forked, refuse_fork, without_ray
 from raycons.kv.blocking import Kv
+from raycons.legible import DISPLAY_S, html_table
 from raycons.limiters.handles import Limiters
+from raycons.limiters.stats import LimitPage  # noqa: F401 - see `forward`
+from raycons.queues.stats import QueuePage, Which  # noqa: F401 - see `forward`
 from raycons.serialization.codecs import ValueCodec
 from raycons.serialization.unreadable import TolerantCodec
 from raycons.transport.contract import PeerId  # noqa: F401 - see `forward`
@@ -99,6 +102,8 @@ class Cluster(Coordination, Limiters):
         return Kv(self._client, codec if strict else TolerantCodec(codec))
 
     status = forward(AsyncCluster.status)
+    queue_stats = forward(AsyncCluster.queue_stats)
+    limit_stats = forward(AsyncCluster.limit_stats)
     digest = forward(AsyncCluster.digest)
     transfer_leader = forward(AsyncCluster.transfer_leader)
     members = forward(AsyncCluster.members)
@@ -106,6 +111,7 @@ class Cluster(Coordination, Limiters):
     add_member = forward(AsyncCluster.add_member)
     remove_member = forward(AsyncCluster.remove_member)
     fault = forward(AsyncCluster.fault)
+    kill_member = forward(AsyncCluster.kill_member)
 
     def sync(self, *, timeout: float | None = 60.0) -> None:
         """Wait until the cluster's archive has all writes that were answered before this call.
@@ -139,6 +145,18 @@ class Cluster(Coordination, Limiters):
         traceback: TracebackType | None,
     ) -> None:
         self.close()
+
+    def _repr_html_(self) -> str | None:
+        """Its members for a notebook, which shows the `repr` if the cluster does not answer."""
+        try:
+            status = self.status(timeout=DISPLAY_S)
+        except RayconsError:
+            return None
+        return html_table(
+            f"cluster {self.name!r}: {status.protocol}, term {status.term}",
+            ("member", "state", "role", "host", "committed", "lag"),
+            [(m.id, m.state, m.role, m.hostname, m.commit, m.lag) for m in status.replicas],
+        )
 
     def __repr__(self) -> str:
         return f"Cluster({self.name!r}, uuid={self.uuid!r})"

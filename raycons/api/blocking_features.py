@@ -12,6 +12,7 @@ from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.claims.acquiring import OnLost
 from raycons.client.claims.claim_request import ClaimRequest
 from raycons.client.names import text_bytes
+from raycons.client.paging import page_limit
 from raycons.locks.blocking import Election, Lease, Lock, RwLock
 from raycons.locks.claimants import Claimant, decode_claimants
 from raycons.locks.handles import EVERYTHING, lock_claim_request
@@ -216,12 +217,11 @@ class Coordination:
         found = self._client.run(lambda client: all_batches(client, timeout))
         return [Batch(self._client, self._cluster.name, *each, ResultOptions()) for each in found]
 
-    def locks(self, prefix: str = "", *, timeout: float | None = None) -> tuple[Claimant, ...]:
-        return decode_claimants(
-            self._client.run(
-                lambda client: client.ask(ListClaims(text_bytes("prefix", prefix)), timeout)
-            )
-        )
+    def locks(
+        self, prefix: str = "", *, limit: int = 0, timeout: float | None = None
+    ) -> tuple[Claimant, ...]:
+        asked = ListClaims(text_bytes("prefix", prefix), page_limit(limit))
+        return decode_claimants(self._client.run(lambda client: client.ask(asked, timeout)))
 
     def _lock(self, name: str, wants: ClaimRequest, on_lost: OnLost | None) -> Lock:
         self._cluster.check_open()

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 from raycons.client.claims.acquiring import OnLost
 from raycons.client.claims.claim_request import ClaimRequest
 from raycons.client.names import text_bytes
+from raycons.client.paging import page_limit
 from raycons.locks.claimants import Claimant, decode_claimants
 from raycons.locks.handles import (
     EVERYTHING,
@@ -320,13 +321,15 @@ class AsyncCoordination:
         return batches
 
     async def locks(
-        self, prefix: str = "", *, timeout: float | None = None
+        self, prefix: str = "", *, limit: int = 0, timeout: float | None = None
     ) -> tuple[Claimant, ...]:
-        """The programs that hold a lock, or wait for one; `prefix` is that of its `kind/name`."""
+        """The programs that hold a lock, or wait for one; `prefix` is that of its `kind/name`.
+
+        `limit`: only the first ones, up to 200; 0: all.
+        """
         self.check_open()
-        return decode_claimants(
-            await self.client.ask(ListClaims(text_bytes("prefix", prefix)), timeout)
-        )
+        asked = ListClaims(text_bytes("prefix", prefix), page_limit(limit))
+        return decode_claimants(await self.client.ask(asked, timeout))
 
     def _lock(self, name: str, wants: ClaimRequest, on_lost: OnLost | None) -> AsyncLock:
         self.check_open()

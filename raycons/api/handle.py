@@ -44,11 +44,13 @@ from raycons.etcd.hosting.gateway_config import gateway_urls
 from raycons.forks import refuse_fork
 from raycons.kv.handle import AsyncKv
 from raycons.limiters.handles import AsyncLimiters
+from raycons.limiters.stats import LimitPage, limit_page
 from raycons.member.protocol import TransferLeadership
 from raycons.member.runtime.lookup import actor_named, call_in_thread
-from raycons.member.runtime.naming import supervisor_name
+from raycons.member.runtime.naming import member_name, supervisor_name
 from raycons.member.runtime.rediscovery import FoundMember
 from raycons.numeric import whole_number
+from raycons.queues.stats import QueuePage, Which, queue_page
 from raycons.serialization.codecs import ValueCodec
 from raycons.serialization.unreadable import TolerantCodec
 from raycons.transport.contract import PeerId
@@ -249,6 +251,29 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
             return ("the supervisor does not answer; lost replicas are not replaced meanwhile",)
         return notes
 
+    async def queue_stats(
+        self,
+        start: str = "",
+        limit: int = 100,
+        *,
+        only: Which = "all",
+        timeout: float | None = None,
+    ) -> QueuePage:
+        """Up to 200 queues from the name `start` on, with their ages, and the totals of all queues.
+
+        `only`: "failed" selects the queues with failed items; "idle" those with free items, of
+        which none is taken. Unlike `queues`, this takes the same work however many there are.
+        """
+        self.check_open()
+        return await queue_page(self.client, start, limit, only, timeout)
+
+    async def limit_stats(
+        self, start: str = "", limit: int = 100, *, timeout: float | None = None
+    ) -> LimitPage:
+        """Up to 200 rate limits that are in use, from the name `start` on."""
+        self.check_open()
+        return await limit_page(self.client, start, limit, timeout)
+
     async def digest(self, member: PeerId, *, timeout: float = 60.0) -> tuple[int, str]:
         """The applied index of a member, and the digest of its logical state at that index.
 
@@ -369,6 +394,24 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
                 await found.handle.fault.remote(isolate, clients)
         except ray.exceptions.RayTaskError as error:
             raise unwrap_ray_error(error) from None
+
+    async def kill_member(self, member: PeerId, *, timeout: float = 10.0) -> None:
+        """End the process of a member at once, on whichever host; for tests. Ray starts it again.
+
+        Raises BadArgument unless the cluster was started with fault_injection=True; Unavailable
+        if the member has no process, or Ray does not answer within `timeout` seconds.
+        """
+        import ray
+
+        self._check_usable("kill_member")
+        member, timeout = _member_id(member), check_seconds("timeout", timeout)
+        if not self.cluster_spec.settings.fault_injection:
+            raise BadArgument(f"cluster {self.name!r} was started without fault_injection=True")
+        async with with_deadline(timeout, "Ray did not answer; its head may be down"):
+            actor = await call_in_thread(actor_named, member_name(self.name, member))
+            if actor is None:
+                raise Unavailable(f"cluster {self.name!r} has no running member {member}")
+            await call_in_thread(lambda: ray.kill(actor, no_restart=False))
 
     async def _check_member(self, id: PeerId, timeout: float) -> Peer:
         configuration = await self._configuration(timeout)

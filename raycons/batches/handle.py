@@ -179,9 +179,22 @@ class AsyncBatch(NotPicklable, Generic[R]):
 
         return await retry_until_timeout(read, timeout)
 
-    async def running(self, *, timeout: float | None = None) -> list[RunningUnit]:
-        """The units that run now, the oldest first. Those younger than a second may be missing."""
-        return await retry_until_timeout(self._running, timeout)
+    async def running(
+        self,
+        limit: int = 0,
+        *,
+        load: Callable[[bytes], Any] | None = None,
+        timeout: float | None = None,
+    ) -> list[RunningUnit]:
+        """The units that run now, the oldest first. Those younger than a second may be missing.
+
+        Args:
+            limit: only so many, up to 200; 0: all.
+            load: gets each pickled input, and returns what stands for it; None: it is unpickled.
+            timeout: the seconds to wait for the cluster.
+        """
+        read = partial(self._running, load or decode_or_unreadable, page_limit(limit) or None)
+        return await retry_until_timeout(read, timeout)
 
     async def durations(self, *, timeout: float | None = None) -> Durations:
         """How long the attempts took that have ended, as of some seconds ago."""
@@ -220,8 +233,8 @@ class AsyncBatch(NotPicklable, Generic[R]):
             found.append(FailedUnit(position, value, error))
         return found
 
-    async def _running(self) -> list[RunningUnit]:
-        return await running_units(self._records, await self._selection(), decode_or_unreadable)
+    async def _running(self, load: Callable[[bytes], Any], limit: int | None) -> list[RunningUnit]:
+        return await running_units(self._records, await self._selection(), load, limit)
 
     async def _retry(self) -> int:
         await self._move_to_this_job()

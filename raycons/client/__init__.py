@@ -10,6 +10,7 @@ shared_polls       sends equal questions once
 retrying           calls that wait as long as it takes
 syncing            waits until the archive has what is committed
 names              the names of keys and claims, as bytes
+paging             the size of a page in listings
 blocking           the client for blocking code
 background         its event loop
 interrupts         what a thread acquires although it can be interrupted

@@ -59,6 +59,11 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     processor_s: float = 0.0  # the processor time that its process has used
     role_changes: tuple[RoleChange, ...] = ()  # the latest since its process started
     elections: tuple[ElectionWon, ...] = ()  # the latest that this process has won
+    isolated: bool = False  # by `cluster.fault`
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # Plain values, of which earlier releases ignore the fields that they lack.
+        return msgspec.convert, (msgspec.to_builtins(self), ReplicaStatus)
 
 
 class ArchiveStatus(msgspec.Struct, frozen=True, kw_only=True):

@@ -19,7 +19,7 @@ from raycons.machines.kv.coordination import (
     Take,
 )
 from raycons.machines.kv.formats import Question, Replies
-from raycons.machines.kv.queues.messages import Enqueue, EnqueueOptions, TakeMany
+from raycons.machines.kv.queues.messages import Enqueue, EnqueueOptions, SetPaused, TakeMany
 from raycons.machines.kv.rate_limits.messages import BorrowPermits, RateRule, WaiterGroup
 from raycons.machines.kv.stats.messages import (
     GetTtls,
@@ -91,6 +91,16 @@ def test_a_delayed_or_retried_item_ages_from_when_it_is_free(group: Asked) -> No
     group.pass_time(SECOND_US)
     group.do(RetryOrDiscardAll(JOBS, retry=True))
     assert group.row().oldest_us == 0
+
+
+def test_a_paused_queue_is_listed_also_without_items_and_is_not_idle(group: Asked) -> None:
+    assert group.names(QueueFilter.ALL) == []
+    group.do(SetPaused(JOBS, True))
+    assert group.row().paused
+    group.do(Push(JOBS, b"a"))
+    assert group.names(QueueFilter.IDLE) == [] and group.row().oldest_us == 0
+    group.do(SetPaused(JOBS, False))
+    assert group.names(QueueFilter.IDLE) == [JOBS]
 
 
 def test_an_item_of_an_earlier_format_has_no_age(group: Asked) -> None:

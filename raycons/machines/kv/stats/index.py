@@ -20,7 +20,7 @@ _EMPTY = ItemCounts()
 
 
 class QueueIndex:
-    """The queues that had items at the last `update`."""
+    """The queues that had items, or were paused, at the last `update`."""
 
     def __init__(self, queues: QueueTable) -> None:
         self._queues = queues
@@ -50,12 +50,14 @@ class QueueIndex:
     def _set(self, name: bytes, counts: ItemCounts) -> None:
         others = map(sub, astuple(self.total), astuple(self.counts.pop(name, _EMPTY)))
         self.total = ItemCounts(*map(add, others, astuple(counts)))
-        if counts != _EMPTY:
+        is_paused = self._queues.is_paused(name)
+        exists = is_paused or counts != _EMPTY
+        if exists:
             self.counts[name] = counts
         for only, belongs in (
-            (QueueFilter.ALL, counts != _EMPTY),
+            (QueueFilter.ALL, exists),
             (QueueFilter.FAILED, counts.failed),
-            (QueueFilter.IDLE, counts.free and not counts.taken),
+            (QueueFilter.IDLE, counts.free and not counts.taken and not is_paused),
         ):
             if belongs:
                 self._names[only].add(name)

@@ -21,7 +21,7 @@ class QueueFilter(enum.IntEnum):
 
     ALL = 0
     FAILED = 1  # with failed items
-    IDLE = 2  # with free items, and none that is taken
+    IDLE = 2  # with free items, and none that is taken, unless it is paused
     START = 3  # the queue `start` alone, also if it has no items
 
 

@@ -78,7 +78,7 @@ class Statistics:
         idle_us = None
         if counts.free and not counts.taken:
             idle_us = self._age_us(max(free_us, self._queues.released_us(name)))
-        return QueueRow(name, counts, item_id, oldest_us, idle_us)
+        return QueueRow(name, counts, item_id, oldest_us, idle_us, self._queues.is_paused(name))
 
     def _list_holders(self, asked: ListHolders) -> HoldersListed:
         leases = self._leases
