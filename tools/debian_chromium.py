@@ -1,0 +1,64 @@
+"""Unpacks Debian's Chromium and its driver into a folder, without root; conda-forge has none.
+
+    python tools/debian_chromium.py FOLDER
+
+It fetches the packages that `apt-get install` would add to this host, from the host's own sources.
+FOLDER/bin gets `chromium` and `chromedriver`.
+"""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+PACKAGES = ("chromium", "chromium-common", "chromium-driver", "fonts-dejavu-core")
+PROGRAMS = {"chromium": "usr/lib/chromium/chromium", "chromedriver": "usr/bin/chromedriver"}
+
+
+def unpack(root: Path) -> None:
+    """Download the packages with lists and a cache of our own, and extract them into `root`."""
+    with tempfile.TemporaryDirectory() as scratch:
+        for folder in ("lists/partial", "archives/partial"):
+            Path(scratch, folder).mkdir(parents=True)
+        options = (
+            f"Dir::State::Lists={scratch}/lists",
+            f"Dir::Cache={scratch}",
+            "Debug::NoLocking=1",
+        )
+        apt = ["apt-get", "-qq", *(f"-o{option}" for option in options)]
+        subprocess.run([*apt, "update"], check=True)
+        download = "install", "--download-only", "--reinstall", "--no-install-recommends", "--yes"
+        subprocess.run([*apt, *download, *PACKAGES], check=True)
+        root.mkdir(parents=True, exist_ok=True)
+        for package in Path(scratch, "archives").glob("*.deb"):
+            subprocess.run(["dpkg-deb", "--extract", package, root], check=True)
+
+
+def write_launchers(root: Path, folder: Path) -> None:
+    """Write scripts that start the programs with the libraries and fonts in `root`."""
+    fonts = root / "fonts.conf"
+    fonts.write_text(
+        f"<fontconfig><dir>{root}/usr/share/fonts</dir><dir>/usr/share/fonts</dir></fontconfig>"
+    )
+    libraries = [*root.glob("**/lib/*-linux-gnu"), *root.glob("usr/lib/*-linux-gnu/pulseaudio")]
+    path = ":".join(map(str, [*libraries, root / "usr/lib/chromium"]))
+    folder.mkdir(exist_ok=True)
+    for name, program in PROGRAMS.items():
+        words = "env", f"LD_LIBRARY_PATH={path}", f"FONTCONFIG_FILE={fonts}", str(root / program)
+        (folder / name).write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
+        (folder / name).chmod(0o755)
+
+
+if __name__ == "__main__":
+    if not shutil.which("apt-get"):
+        sys.exit("This host has no apt-get.")
+    target = Path(sys.argv[1]).resolve()
+    try:
+        unpack(target / "root")
+    except subprocess.CalledProcessError:
+        sys.exit("apt-get did not fetch Chromium.")
+    write_launchers(target / "root", target / "bin")
