@@ -13,7 +13,8 @@ POSTGRES := $(VENV)/postgres
 ETCD := $(VENV)/etcd
 MINIO := $(VENV)/minio
 KUBERNETES := $(VENV)/kubernetes
-export PATH := $(PATH):$(CURDIR)/$(POSTGRES)/bin:$(CURDIR)/$(ETCD)/bin:$(CURDIR)/$(MINIO)/bin:$(CURDIR)/$(KUBERNETES)/bin
+CHROMIUM := $(VENV)/chromium
+export PATH := $(PATH):$(CURDIR)/$(CHROMIUM)/bin:$(CURDIR)/$(POSTGRES)/bin:$(CURDIR)/$(ETCD)/bin:$(CURDIR)/$(MINIO)/bin:$(CURDIR)/$(KUBERNETES)/bin
 conda = { $(PINNED) '.[dev-conda]' && $(BIN)/python tools/conda_forge.py $(1) $(2) || \
 	{ rm -rf $(1); false; }; }
 # Two at a time; what may not run beside what is in tests/lanes.py, and what runs alone is marked.
@@ -35,12 +36,12 @@ export RAY_USAGE_STATS_ENABLED := 0
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo test test-full newest-ray lower-bounds kubernetes benchmark notebooks docs
-.PHONY: check format clean
+.PHONY: pictures check format clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: $(STAMP) ## make .venv with the pinned versions, and get PostgreSQL, etcd and MinIO if this host lacks them
+setup: $(STAMP) ## make .venv with the pinned versions, and get PostgreSQL, etcd, MinIO and Chromium if this host lacks them
 	@$(BIN)/python -c 'from raycons.bench.postgres import find_binaries; find_binaries()' 2>/dev/null || \
 	$(call conda,$(POSTGRES),postgresql) || \
 	echo "Some tests will fail without PostgreSQL: apt-get install postgresql" >&2
@@ -48,6 +49,8 @@ setup: $(STAMP) ## make .venv with the pinned versions, and get PostgreSQL, etcd
 	echo "Some tests will fail without etcd: apt-get install etcd-server etcd-client" >&2
 	@command -v minio >/dev/null || $(call conda,$(MINIO),minio-server) || \
 	echo "Some tests will fail without MinIO: put its program minio on the PATH" >&2
+	@command -v chromedriver >/dev/null || $(BIN)/python tools/debian_chromium.py $(CHROMIUM) || \
+	echo "The tests in a browser are skipped without Chromium and chromedriver on the PATH" >&2
 
 $(STAMP): pyproject.toml constraints.txt
 	@test -n "$(PYTHON)" && $(PYTHON) -c '$(SUPPORTED)' || { echo "raycons needs Python 3.11 to 3.14, \
@@ -96,7 +99,7 @@ newest-ray: setup ## the tests of the first steps, with the newest Ray that pip 
 FEATURES := tests/test_promises.py tests/test_readme.py::test_the_python_blocks_run \
 	tests/test_protocols.py tests/cli/test_commands.py tests/cli/test_main.py tests/cli/test_output.py \
 	tests/cli/test_etcd.py tests/queues/test_rules.py tests/store tests/databases/test_docs.py \
-	tests/cluster/test_metrics.py \
+	tests/cluster/test_metrics.py tests/dashboard/on_ray/test_browser.py \
 	tests/cli/test_batch_programs.py::test_a_notebook_shows_the_progress_in_the_cell_that_waits \
 	tests/bench/test_peers.py::test_a_peer_answers_what_was_written_and_is_measured
 
@@ -107,7 +110,7 @@ lower-bounds: setup ## each feature once, with the oldest dependencies that pypr
 	@$(BIN)/python tools/lower_bounds.py > $(OLDEST)/constraints.txt
 	@$(OLDEST)/bin/python $(INSTALL) -c constraints.txt pip setuptools
 	@$(OLDEST)/bin/python $(INSTALL) -c $(OLDEST)/constraints.txt --no-build-isolation \
-	-e '.[archive,metrics,notebooks,peers,postgres,dev-pytest]'
+	-e '.[archive,dashboard,metrics,notebooks,peers,postgres,dev-pytest]'
 	$(OLDEST)/bin/pytest -n 2 -m '' $(FEATURES)
 
 kubernetes: $(STAMP) ## install kube-apiserver for the long tests, unless this host has it
@@ -120,6 +123,9 @@ benchmark: $(STAMP) ## time the pieces, save the figures, compare them with the 
 
 notebooks: setup ## execute the notebooks in place, and leave out where they ran
 	$(BIN)/python -m tests.notebooks.refresh
+
+pictures: setup ## make the pictures of the README anew, from two runs of the demo
+	$(BIN)/python -m tests.dashboard.pictures docs/images
 
 docs: $(STAMP) ## the manual and the API reference as one site with search, in build/docs
 	@$(PINNED) '.[dev-docs]'

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import os
 import re
@@ -64,13 +65,18 @@ class Browser:
         with urlopen(request, timeout=120) as answer:
             return json.load(answer)["value"]
 
-    def open(self, page: Path) -> None:
-        """Load a page."""
-        self._call("/url", {"url": page.as_uri()})
+    def open(self, page: Path | str) -> None:
+        """Load a file or a URL."""
+        self._call("/url", {"url": page if isinstance(page, str) else page.as_uri()})
 
-    def show_as(self, width: int, scheme: str) -> None:
+    def screenshot(self, selector: str = "") -> bytes:
+        """The window, or an element, as a PNG."""
+        element = f"/element/{self._find(selector)}" if selector else ""
+        return base64.b64decode(self._call(f"{element}/screenshot", method="GET"))
+
+    def show_as(self, width: int, scheme: str, height: int = 800, scale: float = 1) -> None:
         """Show pages in a window of that width, also a phone's, to who likes them light or dark."""
-        size = {"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": False}
+        size = {"width": width, "height": height, "deviceScaleFactor": scale, "mobile": False}
         self._command("Emulation.setDeviceMetricsOverride", size)
         wanted = [{"name": "prefers-color-scheme", "value": scheme}]
         self._command("Emulation.setEmulatedMedia", {"features": wanted})

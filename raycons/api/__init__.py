@@ -7,6 +7,7 @@ features            its locks, queues, steps and batches
 arguments           checks the arguments of `start`
 lifecycle           starts and stops a cluster with the parts of all features
 supervisor          the supervisor's actor, and the services that features run in it
+metrics             one of them: publishes the lengths of queues and the progress of batches
 references          what a handle takes along to another process
 passing             the handles that arrive there
 shared_clients      their clients

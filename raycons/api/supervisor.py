@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from raycons.api.metrics import MetricsService
 from raycons.autostart import Autostart
 from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.settings import COMPARED, ClusterSettings
@@ -17,7 +18,7 @@ from raycons.store.host import default_root
 from raycons.transport.contract import PeerId
 
 # What the features do in the supervisor, in the order in which they are halted.
-SERVICES = (Autostart, TickerService, GatewayService)
+SERVICES = (Autostart, TickerService, MetricsService, GatewayService)
 
 
 class Supervisor:

@@ -33,6 +33,7 @@ COMMANDS = {
     "up": ("raycons.cli.clusters", "up"),
     "down": ("raycons.cli.clusters", "down"),
     "status": ("raycons.cli.clusters", "status"),
+    "dashboard": ("raycons.cli.dashboard", "command"),
     "clusters": ("raycons.cli.clusters", "clusters"),
     "backup": ("raycons.cli.backup", "backup"),
     "restore": ("raycons.cli.backup", "restore"),

@@ -95,6 +95,7 @@ def plot(
     marked: bool = True,
     moments: Sequence[float] = (),
     from_zero: bool = False,
+    x_covers: Sequence[float] = (),
 ) -> str:
     """A plot with lines.
 
@@ -106,9 +107,10 @@ def plot(
         marked: whether to draw the points with their spread.
         moments: positions on the x axis to mark with a vertical line.
         from_zero: whether the y axis always begins at zero.
+        x_covers: positions that the x axis includes, besides those of the points.
     """
     points = [point for line in lines for point in line.points]
-    xs = scale([point.x for point in points], LEFT, WIDTH - RIGHT, from_zero=marked)
+    xs = scale([*x_covers, *(point.x for point in points)], LEFT, WIDTH - RIGHT, from_zero=marked)
     reach = [value for point in points for value in (point.y, point.low, point.high)]
     ys = scale([0.0, *reach] if from_zero else reach, HEIGHT - BOTTOM, TOP + 14)
     drawn = [*_frame(xs, ys, x_title, y_title)]

@@ -9,7 +9,7 @@ from raycons.report.plot import MAX_SERIES
 LIGHT = (
     "#0b5cad", "#c2410c", "#14804a", "#8e3bb5", "#8a6a00", "#0e7490", "#be185d", "#57534e"
 )  # fmt: skip
-STYLE = (
+COLOURS = (
     f":root {{ {'; '.join(f'--s{n}: {colour}' for n, colour in enumerate(LIGHT))} }}"
     """
 :root {
@@ -25,7 +25,9 @@ STYLE = (
     --s4: #e6c35c; --s5: #62d0e6; --s6: #ff94c2; --s7: #c3bdb6;
   }
 }
-* { box-sizing: border-box }
+"""
+)
+_PAGE = """* { box-sizing: border-box }
 body {
   margin: 0; background: var(--page); color: var(--ink);
   font: 16px/1.55 system-ui, -apple-system, "Segoe UI", Roboto, sans-serif;
@@ -90,7 +92,10 @@ thead th { border-top: 0; color: var(--soft); font-weight: 600 }
 tbody th { font-weight: 500 }
 th:first-child { position: sticky; left: 0; background: var(--card) }
 footer { padding: 40px 20px 48px; color: var(--soft); font-size: .9rem }
-figure text { fill: var(--soft); font-size: 14px }
+@media print { details > * { display: block } body { background: #fff } }
+"""
+PLOTS = (
+    """figure text { fill: var(--soft); font-size: 14px }
 @media (min-width: 600px) { figure text { font-size: 12px } }
 figure text.title, figure text.name, figure text.value { fill: var(--ink) }
 figure text.value { font-weight: 650 }
@@ -102,7 +107,6 @@ figure text.value { font-weight: 650 }
 .bar { opacity: .85 }
 
 .s4 .line, .s5 .line, .s6 .line, .s7 .line { stroke-dasharray: 6 3 }
-@media print { details > * { display: block } body { background: #fff } }
 """
     + "".join(
         f".s{n} .line, .s{n} .spread {{ stroke: var(--s{n}) }}\n"
@@ -111,3 +115,4 @@ figure text.value { font-weight: 650 }
     )
     + ".s0 .bar + .spread { stroke: var(--ink) }\n"
 )
+STYLE = COLOURS + _PAGE + PLOTS  # the dashboard has the first and the last, too

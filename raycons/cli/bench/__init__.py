@@ -8,6 +8,7 @@ import click
 
 from raycons.cli.bench.compare import compare
 from raycons.cli.bench.coordination import crowd, lock, watch
+from raycons.cli.bench.dashboard import dashboard
 from raycons.cli.bench.failovers import elections, failover
 from raycons.cli.bench.jobs import submit
 from raycons.cli.bench.large import large
@@ -45,6 +46,7 @@ for command in (
     queue,
     limiter,
     transactions,
+    dashboard,
     failover,
     cap,
     bound,

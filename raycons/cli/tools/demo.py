@@ -11,6 +11,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from rich.table import Table
 from rich.text import Text
 
+from raycons.cli.dashboard import port_option, serve_demo
 from raycons.cli.output import Format, emit, format_option, note, stderr
 from raycons.cli.session import configure_ray
 from raycons.cli.tools.proofs import proof_table
@@ -28,8 +29,14 @@ if TYPE_CHECKING:
     show_default=True,
     help="The file for the report; an existing one is overwritten.",
 )
+@click.option(
+    "--dashboard",
+    is_flag=True,
+    help="Instead, keep a cluster at work until Ctrl-C, to watch and to break in the dashboard.",
+)
+@port_option
 @format_option
-def demo(page: Path, form: Format) -> int:
+def demo(page: Path, dashboard: bool, port: int | None, form: Format) -> int:
     """Kill leaders under load, and check the result.
 
     It also kills the holders of a lock and the program of a parallel map, cuts the leader off, and
@@ -39,6 +46,10 @@ def demo(page: Path, form: Format) -> int:
     history that is not linearizable is kept. The measurements and proofs are also written as a web
     page.
     """
+    if dashboard:
+        return serve_demo(port, form)
+    if port is not None:
+        raise click.UsageError("--port is that of the dashboard: add --dashboard")
     import uvloop
 
     configure_ray()

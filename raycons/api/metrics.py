@@ -1,0 +1,162 @@
+"""Metrics about queues and batches, which the supervisor publishes through Ray.
+
+Ray keeps each series that a process has published. So only the first names get series of their
+own, and later ones share those of `OTHER`, on which the same alarms work.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from raycons.client.shell import AsyncClient
+from raycons.cluster.member_actors import MemberActors
+from raycons.cluster.supervision.service import Service
+from raycons.errors import BatchDeleted, Closed, RayconsError
+from raycons.legible import printable, shortened
+
+if TYPE_CHECKING:
+    from raycons.batches.progress import Progress
+    from raycons.queues.stats import QueueStats
+
+log = logging.getLogger(__name__)
+
+EVERY_S = 10.0  # as often as Ray exports metrics
+ENDED_EVERY_S = 60.0  # between two readings of a batch that has ended
+MAX_NAMES = 100  # of queues, and of batches
+OTHER = "(other)"
+PAGE = 100  # queues that the leader lists at once
+
+
+class Gauge(NamedTuple):
+    """A metric, with its tag for the name, and how it combines the names that share a series."""
+
+    name: str
+    tag: str
+    combine: Callable[[Iterable[float]], float]
+    description: str
+
+
+FREE = Gauge("raycons_queue_free_items", "queue", sum, "Items that wait for a worker")
+TAKEN = Gauge("raycons_queue_taken_items", "queue", sum, "Items that a worker has")
+DELAYED = Gauge("raycons_queue_delayed_items", "queue", sum, "Items that wait for their time")
+FAILED = Gauge("raycons_queue_failed_items", "queue", sum, "Items without attempts left")
+OLDEST = Gauge("raycons_queue_oldest_seconds", "queue", max, "Age of the oldest free item")
+IDLE = Gauge("raycons_queue_idle_seconds", "queue", max, "Time with free items, and none taken")
+DONE_UNITS = Gauge("raycons_batch_done_units", "batch", sum, "Units with a result")
+FAILED_UNITS = Gauge("raycons_batch_failed_units", "batch", sum, "Units without attempts left")
+LEFT_UNITS = Gauge("raycons_batch_left_units", "batch", sum, "Units that have yet to run")
+BLOCKED = Gauge("raycons_batch_blocked", "batch", sum, "1 if no unit can run")
+GAUGES = FREE, TAKEN, DELAYED, FAILED, OLDEST, IDLE, DONE_UNITS, FAILED_UNITS, LEFT_UNITS, BLOCKED
+
+Sample = tuple[Gauge, str, float]  # with the name of the queue or batch
+
+
+def samples(queues: Iterable[QueueStats], batches: Mapping[str, Progress]) -> Iterator[Sample]:
+    """The figures of these queues and batches."""
+    for queue in queues:
+        yield FREE, queue.name, queue.free
+        yield TAKEN, queue.name, queue.taken
+        yield DELAYED, queue.name, queue.delayed
+        yield FAILED, queue.name, queue.failed
+        yield OLDEST, queue.name, queue.oldest_s or 0.0
+        yield IDLE, queue.name, 0.0 if queue.paused else queue.idle_s or 0.0
+    for name, batch in batches.items():
+        yield DONE_UNITS, name, batch.done
+        yield FAILED_UNITS, name, batch.failed
+        yield LEFT_UNITS, name, 0 if batch.cancelled else batch.total - batch.done - batch.failed
+        yield BLOCKED, name, bool(batch.trouble)
+
+
+class BoundedSeries:
+    """Assigns samples to a bounded number of series."""
+
+    def __init__(self) -> None:
+        self._names: dict[str, set[str]] = {"queue": set(), "batch": set()}
+        self._series: set[tuple[Gauge, str]] = set()
+
+    def values(self, found: Iterable[Sample]) -> dict[tuple[Gauge, str], float]:
+        """The value of each series so far; that of a queue or batch that is gone is 0."""
+        parts: dict[tuple[Gauge, str], list[float]] = {series: [0.0] for series in self._series}
+        for gauge, name, value in found:
+            names, label = self._names[gauge.tag], printable(shortened(name, 200))
+            if len(names) < MAX_NAMES:
+                names.add(label)
+            parts.setdefault((gauge, label if label in names else OTHER), []).append(value)
+        self._series = {*parts}
+        return {series: float(series[0].combine(each)) for series, each in parts.items()}
+
+
+class MetricsService(Service):
+    """Reads the queues and batches with the supervisor's client, until that is closed."""
+
+    def __init__(self, cluster: str, actors: Callable[[], MemberActors | None]) -> None:
+        self._cluster = cluster
+        self._series = BoundedSeries()
+        self._gauges: dict[Gauge, Any] = {}
+        self._ended: dict[str, tuple[float, Progress]] = {}  # by id, with when it was read
+        self._client: AsyncClient | None = None
+        self._task: asyncio.Task[None] | None = None
+
+    def follow(self, client: AsyncClient) -> None:
+        """Publish what this client reads, unless that is under way."""
+        if client is not self._client or self._task is None or self._task.done():
+            self._client, self._task = client, asyncio.create_task(self._run(client))
+
+    async def _run(self, client: AsyncClient) -> None:
+        while client is self._client:
+            await asyncio.sleep(EVERY_S)
+            try:
+                found = samples(await _queues(client), await self._batches(client))
+                self._publish(self._series.values(found))
+            except Closed:
+                return
+            except RayconsError as error:  # no quorum, CASPaxos, or members of an earlier release
+                log.debug("event=metrics-skipped error=%r", error)
+
+    async def _batches(self, client: AsyncClient) -> dict[str, Progress]:
+        from raycons.batches.progress import progress_of
+        from raycons.batches.storage.catalogue import BatchCatalog
+        from raycons.batches.storage.records import BatchRecords
+
+        now, found = time.monotonic(), {}
+        self._ended = {
+            id: each for id, each in self._ended.items() if now - each[0] < ENDED_EVERY_S
+        }
+        for id, spec in (await BatchCatalog(client).all()).items():
+            if id in self._ended:
+                found[spec.name] = self._ended[id][1]
+                continue
+            records = BatchRecords(client, id)
+            try:
+                progress = await progress_of(records, await records.selection(spec))
+            except BatchDeleted:
+                continue
+            found[spec.name] = progress
+            if progress.finished or progress.cancelled:
+                self._ended[id] = now, progress
+        return found
+
+    def _publish(self, values: Mapping[tuple[Gauge, str], float]) -> None:
+        from ray.util import metrics
+
+        for (gauge, name), value in values.items():
+            if gauge not in self._gauges:
+                tags = "cluster", gauge.tag
+                self._gauges[gauge] = metrics.Gauge(gauge.name, gauge.description, tag_keys=tags)
+            self._gauges[gauge].set(value, tags={"cluster": self._cluster, gauge.tag: name})
+
+
+async def _queues(client: AsyncClient) -> list[QueueStats]:
+    from raycons.queues.stats import queue_page
+
+    found: list[QueueStats] = []
+    start: str | None = ""
+    while start is not None:
+        page = await queue_page(client, start, PAGE, "all", None)
+        found += page.queues
+        start = page.next
+    return found

@@ -1,0 +1,144 @@
+"""How fast the dashboard answers in a large cluster, and what open pages cost the writers.
+
+The dashboard runs as its command does, in a process of its own. A page is a request every second;
+browsers are left out, because they usually run on other hosts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import statistics
+import sys
+import time
+from collections.abc import AsyncIterator, Callable
+
+import aiohttp
+import msgspec
+
+from raycons.aio import AsyncCluster
+from raycons.bench.runs import write_load
+from raycons.bench.workload import summarize
+from raycons.cluster.runtime.heads import joined_head
+from raycons.errors import ClusterError
+
+NAME = "bench-dashboard"  # begins the names of all that it stores
+VIEWS = (
+    "", "consensus", "batches", f"batch?name={NAME}", "queues", f"queue?name={NAME}-0",
+    f"keys?prefix={NAME}", "locks", "limits", "schedules", "actors", "transactions",
+)  # fmt: skip
+PAGES = 10
+CLIENTS = 64
+LOOKS = 5  # at each view
+AT_ONCE = 1000  # puts
+
+
+class DashboardReport(msgspec.Struct, frozen=True, kw_only=True):
+    """The dashboard of a large cluster."""
+
+    units: int
+    items: int
+    queues: int
+    keys: int
+    slowest_view: str
+    slowest_ms: float  # of all requests for views
+    median_ms: float
+    writes_per_second: int  # the median of the rounds without a page
+    with_pages: float  # the median share of that rate with ten pages
+    shares: list[float]  # of each round
+
+
+def _unit(number: int) -> None:
+    if number % 5000 == 7:
+        raise ValueError(f"unit {number} fails")
+
+
+async def dashboard_report(
+    cluster: AsyncCluster, *, units: int, seconds: float, rounds: int, step: Callable[[int], None]
+) -> DashboardReport:
+    """Fill the cluster with as many units and keys, half as many items, and a queue for each
+    500.
+    """
+    items, queues = units // 2, max(1, units // 500)
+    await _fill(cluster, units, items, queues)
+    async with _dashboard(cluster.name) as url, aiohttp.ClientSession() as session:
+
+        async def get(view: str) -> float:
+            began = time.perf_counter()
+            async with session.get(url + view) as answer:
+                await answer.read()
+            if not answer.ok:
+                raise ClusterError(f"the dashboard answered {view!r} with status {answer.status}")
+            return time.perf_counter() - began
+
+        async def page(number: int) -> None:
+            await asyncio.sleep(number / PAGES)
+            while True:
+                took_s = await get(VIEWS[number])
+                await asyncio.sleep(1.0 - took_s)
+
+        async def rate(pages: int) -> float:
+            async with asyncio.TaskGroup() as group:
+                tasks = [group.create_task(page(number)) for number in range(pages)]
+                load = await write_load(cluster, clients=CLIENTS, seconds=seconds, value_bytes=64)
+                for task in tasks:
+                    task.cancel()
+            return summarize(load).operations_per_second
+
+        await get("")  # connects to the cluster
+        times = []
+        for _ in range(LOOKS):
+            for view in VIEWS:
+                times.append((await get(view), view.partition("?")[0] or "overview"))
+                await asyncio.sleep(0.1)  # so that no look finds the reading of the last one
+        rates = []
+        for number in range(rounds):
+            order = (0, PAGES) if number % 2 else (PAGES, 0)
+            rates.append({pages: await rate(pages) for pages in order})
+            step(number + 1)
+    shares = [round(each[PAGES] / each[0], 3) for each in rates]
+    return DashboardReport(
+        units=units,
+        items=items,
+        queues=queues,
+        keys=units,
+        slowest_view=max(times)[1],
+        slowest_ms=round(1e3 * max(times)[0], 1),
+        median_ms=round(1e3 * statistics.median(each for each, _ in times), 1),
+        writes_per_second=round(statistics.median(each[0] for each in rates)),
+        with_pages=round(statistics.median(shares), 3),
+        shares=shares,
+    )
+
+
+async def _fill(cluster: AsyncCluster, units: int, items: int, queues: int) -> None:
+    batch = await cluster.map(NAME, _unit, range(units))
+    await cluster.queue(f"{NAME}-0").put_all(range(items - queues + 1))
+    for number in range(1, queues):
+        await cluster.queue(f"{NAME}-{number}").put(number)
+    kv = cluster.kv()
+    for first in range(0, units, AT_ONCE):
+        numbers = range(first, min(first + AT_ONCE, units))
+        await asyncio.gather(*(kv.put(f"{NAME}/{number:07}", b"v") for number in numbers))
+    await batch.watch()
+
+
+@contextlib.asynccontextmanager
+async def _dashboard(name: str) -> AsyncIterator[str]:
+    """Run `raycons dashboard`; gives its URL."""
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", "raycons.cli", "dashboard", "--name", name, "--port", "0"),
+        stdout=asyncio.subprocess.PIPE,
+        env={**os.environ, "RAY_ADDRESS": joined_head()},
+    )
+    try:
+        assert process.stdout is not None
+        url = (await process.stdout.readline()).decode().strip()
+        if not url:
+            raise ClusterError("the dashboard did not start; it has said why")
+        yield url
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            process.terminate()
+        await process.wait()

@@ -1,0 +1,122 @@
+"""What the buttons do. Each action returns one sentence about its result."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from asyncio.subprocess import DEVNULL, PIPE
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from raycons.aio import AsyncBatch, AsyncCluster
+from raycons.dashboard.formatting import counted
+from raycons.dashboard.parameters import Missing, Query
+from raycons.errors import BadArgument, ClusterError
+
+Action = Callable[[AsyncCluster, Query], Awaitable[str]]
+
+
+async def batch_retry(cluster: AsyncCluster, query: Query) -> str:
+    """Run the failed units again, and go on after a cancellation."""
+    count = await (await _batch(cluster, query)).retry()
+    return f"Retrying {counted(count, 'unit')}." if count else "The batch goes on."
+
+
+async def batch_cancel(cluster: AsyncCluster, query: Query) -> str:
+    """Run no more units."""
+    await (await _batch(cluster, query)).cancel()
+    return "The batch is cancelled. Its results stay."
+
+
+async def batch_delete(cluster: AsyncCluster, query: Query) -> str:
+    """Delete a batch with its results."""
+    _check_confirmed(query)
+    await (await _batch(cluster, query)).delete()
+    return "The batch is deleted."
+
+
+async def queue_retry(cluster: AsyncCluster, query: Query) -> str:
+    """Free one failed item, or all."""
+    count = await cluster.queue(query.text("name")).retry(_items(query))
+    return f"Retrying {counted(count, 'item')}."
+
+
+async def queue_discard(cluster: AsyncCluster, query: Query) -> str:
+    """Delete one item, or all that have failed."""
+    _check_confirmed(query)
+    count = await cluster.queue(query.text("name")).discard(_items(query))
+    return f"Discarded {counted(count, 'item')}."
+
+
+async def queue_pause(cluster: AsyncCluster, query: Query) -> str:
+    """Hand out no items."""
+    await cluster.queue(query.text("name")).pause()
+    return "The queue is paused."
+
+
+async def queue_resume(cluster: AsyncCluster, query: Query) -> str:
+    """Hand out items again."""
+    await cluster.queue(query.text("name")).resume()
+    return "The queue hands out items again."
+
+
+async def actor_restart(cluster: AsyncCluster, query: Query) -> str:
+    """Start a durable actor again; in another process, because that may load the actor's class."""
+    name = query.text("name")
+    command = "actors", "restart", "--name", cluster.name, "--format", "json", "--", name
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-m", "raycons.cli", *command, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
+    )
+    result, errors = await process.communicate()
+    if process.returncode and result:
+        raise Missing(f"There is no durable actor {name!r}.")
+    if process.returncode:
+        raise ClusterError(errors.decode(errors="replace").strip().rpartition("\n")[2])
+    return "The actor has started again."
+
+
+async def member_lead(cluster: AsyncCluster, query: Query) -> str:
+    """Transfer the lead."""
+    return f"Member {await cluster.transfer_leader(query.number('id'))} leads."
+
+
+async def member_kill(cluster: AsyncCluster, query: Query) -> str:
+    """End a member's process."""
+    await cluster.kill_member(query.number("id"))
+    return "The member was killed. Ray starts it again."
+
+
+async def member_isolate(cluster: AsyncCluster, query: Query) -> str:
+    """Disconnect a member from the others, and from clients."""
+    await cluster.fault(query.number("id"), isolate=True)
+    return "The member is isolated."
+
+
+async def member_heal(cluster: AsyncCluster, query: Query) -> str:
+    """Connect it again."""
+    await cluster.fault(query.number("id"), isolate=False)
+    return "The member is connected again."
+
+
+async def _batch(cluster: AsyncCluster, query: Query) -> AsyncBatch[Any]:
+    return await cluster.batch(query.text("name"))
+
+
+def _items(query: Query) -> list[int] | None:
+    return [query.number("id")] if "id" in query else None
+
+
+def _check_confirmed(query: Query) -> None:
+    if query.get("confirmed") != "yes":
+        raise BadArgument("this deletes data for good; to go on, add confirmed=yes to the URL")
+
+
+ACTIONS: dict[str, Action] = {
+    action.__name__.replace("_", "-"): action
+    for action in (
+        batch_retry, batch_cancel, batch_delete,
+        queue_retry, queue_discard, queue_pause, queue_resume,
+        actor_restart,
+        member_lead, member_kill, member_isolate, member_heal,
+    )
+}  # fmt: skip

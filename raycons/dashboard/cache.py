@@ -1,0 +1,90 @@
+"""Lets all open pages share each reading. Nothing is read unless a page asks for it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Hashable
+from typing import Any, Generic, TypeVar
+
+from raycons.errors import RayconsError
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+FRESH_S = 0.8  # a page asks every second, so that it shows a change within two
+MAX_READINGS = 200
+
+
+class Reading(Generic[T]):
+    """The last value of something that is read again and again."""
+
+    def __init__(self, read: Callable[[], Awaitable[T]]) -> None:
+        self.value: T | None = None
+        self.error: Exception | None = None  # of the last attempt
+        self._read = read
+        self._read_at = self._tried_at = -math.inf
+        self._task: asyncio.Task[None] | None = None
+
+    @property
+    def age_s(self) -> float:
+        """The time since `value` was read; infinite if it has not been."""
+        return time.monotonic() - self._read_at
+
+    async def refresh(self, wait_s: float) -> None:
+        """Read again unless the value is fresh. After `wait_s`, that goes on in the background."""
+        if self._task is None and time.monotonic() - self._tried_at >= FRESH_S:
+            self._tried_at = time.monotonic()
+            self._task = asyncio.create_task(self._attempt())
+        if self._task is not None:
+            await asyncio.wait([self._task], timeout=wait_s)
+
+    def expire(self) -> None:
+        """Let the next `refresh` read again."""
+        self._tried_at = -math.inf
+
+    def cancel(self) -> None:
+        """End the attempt that is in progress."""
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _attempt(self) -> None:
+        try:
+            self.value, self.error = await self._read(), None
+            self._read_at = time.monotonic()
+        except Exception as error:  # the page shows it, and the other views go on
+            self.error = error
+            if not isinstance(error, RayconsError | LookupError):
+                log.exception("event=reading-failed")
+        finally:
+            self._task = None
+
+
+class Cache:
+    """The readings that pages have asked for last."""
+
+    def __init__(self) -> None:
+        self._readings: OrderedDict[Hashable, Reading[Any]] = OrderedDict()
+
+    def reading(self, key: Hashable, read: Callable[[], Awaitable[T]]) -> Reading[T]:
+        """The reading with this key, which `read` makes if it is new."""
+        if key not in self._readings:
+            self._readings[key] = Reading(read)
+        self._readings.move_to_end(key)
+        if len(self._readings) > MAX_READINGS:
+            self._readings.popitem(last=False)[1].cancel()
+        return self._readings[key]
+
+    def expire(self) -> None:
+        """Read everything again, because a button has changed something."""
+        for reading in self._readings.values():
+            reading.expire()
+
+    def clear(self) -> None:
+        """Drop all readings."""
+        while self._readings:
+            self._readings.popitem()[1].cancel()

@@ -1,0 +1,80 @@
+"""The dashboard's handle on its cluster, and the cluster's health.
+
+After a stop, also of all of Ray, each look tries to connect again.
+"""
+
+from __future__ import annotations
+
+import time
+
+from raycons import aio
+from raycons.aio import AsyncCluster
+from raycons.cluster.status import ClusterStatus
+from raycons.config import WITH_A_LOG
+from raycons.dashboard.documents import Health, State
+from raycons.errors import ClusterNotFound, RayconsError, Unavailable
+
+STATUS_S = 5.0
+ELECTION_S = 3.0  # a cluster that has had no leader for longer has no quorum
+
+
+class Connection:
+    """Finds the cluster `name`, and follows its status."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.health = Health(name=name, state="unreachable", reason="Connecting…")
+        self.status: ClusterStatus | None = None  # the last one, also of a cluster that has stopped
+        self._cluster: AsyncCluster | None = None
+        self._leaderless_since: float | None = None
+
+    @property
+    def cluster(self) -> AsyncCluster:
+        """The handle; raises Unavailable while there is none."""
+        if self._cluster is None:
+            raise Unavailable(f"cluster {self.name!r} is {self.health.state}")
+        return self._cluster
+
+    async def look(self) -> ClusterStatus:
+        """Update `health` and `status`; raises what keeps it from reading the status."""
+        try:
+            if self._cluster is None:
+                self._cluster = await aio.connect(self.name, timeout=STATUS_S)
+            self.status = await self._cluster.status(timeout=STATUS_S)
+            if all(each.state in ("unreachable", "gone") for each in self.status.replicas):
+                raise Unavailable("no member answers")
+        except RayconsError as error:
+            self._lost(error)
+            await (
+                self.close()
+            )  # the next handle also finds a new Ray, or a cluster of the same name
+            raise
+        self.health = self._health_of(self.status)
+        return self.status
+
+    async def close(self) -> None:
+        """Close the handle."""
+        cluster, self._cluster = self._cluster, None
+        if cluster is not None:
+            await cluster.close()
+
+    def _lost(self, error: RayconsError) -> None:
+        if isinstance(error, ClusterNotFound):
+            resume = f"raycons.start({self.name!r}) or `raycons up` resumes it."
+            self.health = Health(name=self.name, state="stopped", reason=resume)
+        else:
+            self.health = Health(name=self.name, state="unreachable", reason=str(error))
+
+    def _health_of(self, status: ClusterStatus) -> Health:
+        now = time.monotonic()
+        has_leader = bool(status.leader) or status.protocol not in WITH_A_LOG
+        self._leaderless_since = None if has_leader else self._leaderless_since or now
+        state: State = "serving" if has_leader else "electing"
+        if status.tolerates >= 0 and now - (self._leaderless_since or now) < ELECTION_S:
+            return Health(name=self.name, state=state)
+        usable = sum(each.state == "serving" and not each.isolated for each in status.members)
+        reason = (
+            f"{usable} of its {len(status.members)} members can vote, and they elect no leader. "
+            "Writes wait until enough members are back. This page shows what it has read last."
+        )
+        return Health(name=self.name, state="no quorum", reason=reason)

@@ -1,0 +1,59 @@
+"""Figures over time, and elections. The dashboard keeps them in memory while pages are open."""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Hashable, Iterable
+
+from msgspec.structs import replace
+
+from raycons.dashboard.documents import Election, Series
+
+SPAN_S = 300.0
+MAX_POINTS = 400  # of a series
+MAX_SERIES = 500
+MAX_ELECTIONS = 12
+
+
+class History:
+    """The last minutes of some series. Those that have had no point for longest are dropped."""
+
+    def __init__(self) -> None:
+        self._series: OrderedDict[Hashable, deque[tuple[float, float]]] = OrderedDict()
+        self._totals: dict[Hashable, tuple[Hashable, float, int]] = {}
+        self._elections: dict[int, tuple[float, Election]] = {}  # by term, with their times
+
+    def add(self, name: Hashable, now: float, value: float) -> None:
+        """Add a point to a series."""
+        self._series.setdefault(name, deque(maxlen=MAX_POINTS)).append((now, value))
+        self._series.move_to_end(name)
+        if len(self._series) > MAX_SERIES:
+            self._series.popitem(last=False)
+
+    def count(self, name: Hashable, now: float, total: int, source: Hashable = None) -> None:
+        """Add the rate of a counter. The totals of different sources cannot be compared.
+
+        >>> history = History()
+        >>> for now, total, leader in (0, 5, 1), (2, 25, 1), (3, 900, 2), (4, 930, 2):
+        ...     history.count("done", now, total, leader)
+        >>> history.series("done", now=4)
+        [(-2, 10.0), (0, 30.0)]
+        """
+        before = self._totals.get(name)
+        self._totals[name] = source, now, total
+        if before and before[0] == source and before[1] < now and before[2] <= total:
+            self.add(name, now, (total - before[2]) / (now - before[1]))
+
+    def series(self, name: Hashable, now: float) -> Series:
+        """The points of the last `SPAN_S`."""
+        points = self._series.get(name, ())
+        return [(round(at - now, 1), round(y, 3)) for at, y in points if now - at <= SPAN_S]
+
+    def elections(
+        self, reported: Iterable[Election], reported_at: float, now: float
+    ) -> list[Election]:
+        """The latest elections, with those that only a process which has ended had reported."""
+        self._elections |= {each.term: (reported_at - each.ago_s, each) for each in reported}
+        latest = sorted(self._elections.values(), key=lambda each: -each[0])[:MAX_ELECTIONS]
+        self._elections = {each.term: (at, each) for at, each in latest}
+        return [replace(each, ago_s=now - at) for at, each in latest]

@@ -1,0 +1,38 @@
+"""The parameters of a URL."""
+
+from __future__ import annotations
+
+from urllib.parse import parse_qsl
+
+from raycons.errors import BadArgument
+from raycons.legible import brief
+
+
+class Missing(LookupError):
+    """The batch, item, key or actor that a URL names does not exist."""
+
+
+class Query(dict[str, str]):
+    """Parameters by name. Bytes that are not UTF-8 become surrogates, as in the names of
+    raycons.
+    """
+
+    @classmethod
+    def parse(cls, raw: str) -> Query:
+        """The parameters in the part of a URL after its "?"."""
+        return cls(parse_qsl(raw, errors="surrogateescape"))
+
+    def text(self, name: str) -> str:
+        """A parameter that is required; raises BadArgument."""
+        if name not in self:
+            raise BadArgument(f"the URL lacks the parameter {name!r}")
+        return self[name]
+
+    def number(self, name: str, default: int | None = None) -> int:
+        """A whole number, which is required unless it has a default; raises BadArgument."""
+        if default is not None and name not in self:
+            return default
+        text = self.text(name)
+        if not (text.isascii() and text.isdecimal() and len(text) < 20):
+            raise BadArgument(f"the parameter {name!r} is {brief(text)}; expected a whole number")
+        return int(text)

@@ -1,0 +1,294 @@
+"""Reads the document of each view from the cluster, a bounded part of whatever it holds.
+
+Three readings serve all pages, and feed the charts: the status, the totals of the queues, and the
+batches. Any other view reads its own rows.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import Any, NamedTuple
+
+import msgspec
+
+from raycons.aio import AsyncBatch
+from raycons.cluster.status import ClusterStatus
+from raycons.dashboard import attention, listings
+from raycons.dashboard import documents as doc
+from raycons.dashboard.cache import Cache, Reading
+from raycons.dashboard.connection import Connection
+from raycons.dashboard.history import History
+from raycons.dashboard.listings import ROWS, TIMEOUT_S, converted
+from raycons.dashboard.parameters import Missing, Query
+from raycons.dashboard.sampling import BatchSampler
+from raycons.dashboard.values import as_text, without_passwords
+from raycons.queues.stats import QueuePage
+
+PROMPT_S = 0.2  # a view that was read before waits no longer for a new reading
+FIRST_S = 3.0  # and this long for its first
+MAX_RUNNING = 20  # units that are shown
+MAX_ERRORS = 100  # failed units that are grouped
+ERRORS_S = 5.0  # between two readings of these, once there are as many
+
+
+class _Totals(NamedTuple):
+    failed: QueuePage
+    idle: QueuePage
+
+
+class _Batches(NamedTuple):
+    handles: Mapping[str, AsyncBatch[Any]]
+    rows: Mapping[str, doc.BatchRow]
+
+
+class _Failures(NamedTuple):
+    batch: tuple[str, int]  # its name, and how many units had failed, up to MAX_ERRORS
+    read_at: float
+    groups: list[doc.FailureGroup]
+
+
+class Views:
+    """The views of one cluster."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._history = History()
+        self._sampler = BatchSampler()
+        self._cache = Cache()
+        self._failures: dict[str, _Failures] = {}
+        self._status = Reading(connection.look)
+        self._totals = Reading(self._read_totals)
+        self._batches = Reading(self._read_batches)
+        self._writes = Reading(self._count_writes)
+        # These views are made of the shared readings; they are as old as the one that they name.
+        self._composed: dict[str, tuple[Reading[Any], Callable[[Query], Any]]] = {
+            "overview": (self._status, self._overview),
+            "batches": (self._batches, self._batch_page),
+            "consensus": (self._status, self._consensus),
+        }
+        self._read: dict[str, Callable[[Query], Awaitable[Any]]] = {
+            "batch": self._batch,
+            "queues": self._queues,
+            "queue": self._queue,
+            **{name: partial(self._list, read) for name, read in listings.VIEWS.items()},
+        }
+
+    def __contains__(self, view: str) -> bool:
+        return view in self._composed or view in self._read
+
+    async def page(self, view: str, query: Query) -> tuple[doc.Page[Any], Exception | None]:
+        """A view, as fresh as it can be had promptly, and the error of its last reading."""
+        if self._status.value is None and self._status.error is None:
+            await self._status.refresh(FIRST_S)
+        shared: list[Reading[Any]] = [self._status, self._totals, self._batches, self._writes]
+        if view in self._composed:
+            reading, compose = self._composed[view]
+            await asyncio.gather(*map(self._refresh, shared))
+            data = None if reading.value is None else compose(query)
+        else:
+            reading = self._cache.reading((view, *query.items()), partial(self._read[view], query))
+            await asyncio.gather(self._refresh(reading), *(each.refresh(0) for each in shared))
+            data = None if isinstance(reading.error, Missing) else reading.value
+        is_whole = view != "overview" or reading.error is not None
+        error = reading.error if is_whole else self._totals.error or self._batches.error
+        age_s = 0.0 if data is None else round(reading.age_s, 3)
+        health = self._connection.health
+        return doc.Page(cluster=health, data=data, age_s=age_s, error=str(error or "")), error
+
+    async def _refresh(self, reading: Reading[Any]) -> None:
+        is_new = reading.age_s > FIRST_S and reading.error is None
+        serves = self._connection.health.state == "serving"
+        await reading.refresh(FIRST_S if is_new and serves else PROMPT_S)
+
+    def changed(self, query: Query) -> None:
+        """Read everything again, because a button with these parameters has changed something."""
+        self._cache.expire()
+        self._sampler.expire(query.get("name", ""))
+        self._failures.clear()
+        for reading in (self._status, self._totals, self._batches):
+            reading.expire()
+
+    def close(self) -> None:
+        """End the readings that are in progress."""
+        self._cache.clear()
+        for reading in (self._status, self._totals, self._batches, self._writes):
+            reading.cancel()
+
+    # --- the shared readings ----------------------------------------------------------------------
+
+    async def _read_totals(self) -> _Totals:
+        stats = partial(self._connection.cluster.queue_stats, timeout=TIMEOUT_S)
+        status = self._connection.status
+        failed, idle = await asyncio.gather(
+            stats(limit=attention.MAX_OF_A_KIND + 1, only="failed"), stats(limit=ROWS, only="idle")
+        )
+        now = time.monotonic()
+        self._history.add("free", now, failed.free)
+        self._history.add("failed", now, failed.failed)
+        leader = status and (status.uuid, status.term)
+        self._history.count("items", now, failed.done, leader)
+        return _Totals(failed, idle)
+
+    async def _read_batches(self) -> _Batches:
+        handles = await self._connection.cluster.batches(timeout=TIMEOUT_S)
+        now = time.monotonic()
+        rows = await self._sampler.round(handles, now, TIMEOUT_S)
+        self._history.add("units", now, sum(each.per_second for each in rows.values()))
+        return _Batches({each.name: each for each in handles}, rows)
+
+    async def _count_writes(self) -> int:
+        cluster = self._connection.cluster
+        found = await cluster.kv().range(
+            start="\0", end="\1", limit=1, counted=False, timeout=TIMEOUT_S
+        )
+        self._history.count("writes", time.monotonic(), found.revision, cluster.uuid)
+        return found.revision
+
+    def _series(self, name: object) -> doc.Series:
+        return self._history.series(name, time.monotonic())
+
+    # --- views that are made of them --------------------------------------------------------------
+
+    def _overview(self, query: Query) -> doc.Overview:
+        status, totals = self._last_status(), self._totals.value
+        batches = [*self._batches.value.rows.values()] if self._batches.value else []
+        members = converted(status.replicas, doc.Member)
+        problems = [*attention.of_members(members, status.notes), *attention.of_batches(batches)]
+        if archive := status.archive:
+            cause = without_passwords(archive.trouble)
+            problems += attention.of_archive(archive.state, archive.lag_s, archive.max_lag_s, cause)
+        if totals is not None:
+            problems += attention.of_failed_queues(converted(totals.failed.queues, doc.QueueRow))
+            problems += attention.of_idle_queues(converted(totals.idle.queues, doc.QueueRow))
+        is_live = self._connection.health.state not in ("stopped", "unreachable")
+        return doc.Overview(
+            problems=attention.errors_first(problems),
+            members=len(members),
+            serving=is_live
+            * sum(each.state == "serving" and not each.isolated for each in members),
+            leader=status.leader,
+            running=[each for each in batches if each.state in ("running", "blocked")][:10],
+            batches=len(batches),
+            items=doc.Counts() if totals is None else _counts(totals.failed),
+            units_per_second=self._series("units"),
+            items_per_second=self._series("items"),
+            writes_per_second=self._series("writes"),
+        )
+
+    def _consensus(self, query: Query) -> doc.Consensus:
+        status = self._last_status()
+        won = (
+            doc.Election(leader=member.id, **each._asdict())
+            for member in status.replicas
+            for each in member.elections
+        )
+        now = time.monotonic()
+        return doc.Consensus(
+            protocol=status.protocol,
+            leader=status.leader,
+            term=status.term,
+            tolerates=status.tolerates,
+            fault_injection=status.fault_injection,
+            members=converted(status.replicas, doc.Member),
+            notes=[*status.notes],
+            archive_lag_s=status.archive.lag_s if status.archive else None,
+            elections=self._history.elections(won, now - self._status.age_s, now),
+            writes_per_second=self._series("writes"),
+        )
+
+    def _last_status(self) -> ClusterStatus:
+        assert self._status.value is not None
+        return self._status.value
+
+    def _batch_page(self, query: Query) -> doc.Batches:
+        assert self._batches.value is not None
+        start = query.get("start", "")
+        rows = [row for name, row in self._batches.value.rows.items() if name >= start]
+        return doc.Batches(batches=rows[:ROWS], next=rows[ROWS].name if rows[ROWS:] else None)
+
+    # --- views with readings of their own ---------------------------------------------------------
+
+    async def _list(self, read: listings.Read, query: Query) -> Any:
+        return await read(self._connection, query)
+
+    async def _batch(self, query: Query) -> doc.Batch:
+        name = query.text("name")
+        await self._batches.refresh(TIMEOUT_S)
+        batches = self._batches.value
+        if batches is None or self._batches.error is not None:
+            raise self._batches.error or Missing("the batches have not been read yet")
+        if name not in batches.handles:
+            raise Missing(f"There is no batch {name!r}.")
+        batch, progress = batches.handles[name], batches.rows[name]
+        self._history.add(("batch", name), time.monotonic(), progress.per_second)
+        running, durations, failures = await asyncio.gather(
+            batch.running(MAX_RUNNING, load=listings.input_text, timeout=TIMEOUT_S),
+            batch.durations(timeout=TIMEOUT_S),
+            self._failure_groups(batch, progress.failed),
+        )
+        return doc.Batch(
+            progress=progress,
+            units_per_second=self._series(("batch", name)),
+            running=converted(running, doc.Unit),
+            failures=failures,
+            durations=durations.buckets(),
+            median_s=durations.quantile(0.5),
+        )
+
+    async def _failure_groups(self, batch: AsyncBatch[Any], failed: int) -> list[doc.FailureGroup]:
+        if not failed:
+            return []
+        now, known = time.monotonic(), self._failures.get(batch.name)
+        shown = batch.name, min(failed, MAX_ERRORS)
+        if known is None or known.batch != shown or now - known.read_at > ERRORS_S:
+            failures = [
+                (
+                    doc.FailedInput(
+                        number=each.number,
+                        input=listings.input_text(each.pickled_input),
+                        error=as_text(each.error.encode(errors="replace"), 500),
+                    ),
+                    listings.traceback_text(each.traceback),
+                )
+                for each in await batch.errors(MAX_ERRORS, timeout=TIMEOUT_S)
+            ]
+            if len(self._failures) > ROWS:
+                self._failures.clear()
+            known = self._failures[batch.name] = _Failures(shown, now, attention.grouped(failures))
+        return known.groups
+
+    async def _queues(self, query: Query) -> doc.Queues:
+        only: Any = query.get("only", "all")
+        page = await self._connection.cluster.queue_stats(
+            query.get("start", ""), ROWS, only=only, timeout=TIMEOUT_S
+        )
+        now = time.monotonic()
+        for each in page.queues:
+            self._history.add(("queue", each.name), now, each.free)
+        return doc.Queues(
+            queues=converted(page.queues, doc.QueueRow),
+            next=page.next,
+            total=_counts(page),
+            free=self._series("free"),
+            failed=self._series("failed"),
+            items_per_second=self._series("items"),
+        )
+
+    async def _queue(self, query: Query) -> doc.Queue:
+        found = await listings.queue(self._connection, query)
+        name = "queue", found.lengths.name
+        self._history.add(name, time.monotonic(), found.lengths.free)
+        return msgspec.structs.replace(found, free=self._series(name))
+
+
+def _counts(page: QueuePage) -> doc.Counts:
+    return doc.Counts(
+        queues=page.count,
+        free=page.free,
+        taken=page.taken,
+        delayed=page.delayed,
+        failed=page.failed,
+    )

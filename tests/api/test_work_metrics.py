@@ -1,0 +1,77 @@
+"""The metrics about queues and batches, and Prometheus' rules for the alarms."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Mapping
+from typing import Any
+
+import pytest
+import yaml
+
+from raycons import ClientSettings, Progress, QueueStats
+from raycons.api import metrics
+from raycons.api.metrics import BoundedSeries, MetricsService, samples
+from raycons.client.shell import AsyncClient
+from raycons.machines.contract import VERSION
+from raycons.machines.kv.queues.messages import Enqueue
+from tests.client.cluster import ADDRESSES, Cluster
+from tests.docs.pages import compare, names, read
+
+RULES = [
+    rule
+    for group in yaml.safe_load(read("deploy/prometheus-rules.yaml"))["groups"]
+    for rule in group["rules"]
+]
+MANUAL = "docs/guides/monitoring.md"
+
+
+def test_later_names_share_a_series_on_which_alarms_still_work() -> None:
+    series = BoundedSeries()
+    for day in range(5):
+        queues = [QueueStats(name=f"{day}-{n}", failed=1, oldest_s=n) for n in range(2000)]
+        values = series.values(samples(queues, {f"job-{day}": Progress(1, 2, 10)}))
+    assert len(values) == 6 * (metrics.MAX_NAMES + 1) + 4 * 5
+    assert values[metrics.FAILED, metrics.OTHER] == 2000
+    assert values[metrics.OLDEST, metrics.OTHER] == 1999
+    assert values[metrics.FAILED, "0-0"] == values[metrics.LEFT_UNITS, "job-0"] == 0
+    assert values[metrics.LEFT_UNITS, "job-4"] == 7
+
+
+def test_a_paused_queue_is_not_idle_and_a_cancelled_batch_has_nothing_left() -> None:
+    queue = QueueStats(name="a", free=1, oldest_s=9e9, idle_s=9e9, paused=True)
+    values = BoundedSeries().values(samples([queue], {"b": Progress(1, 0, 10, cancelled=True)}))
+    assert values[metrics.IDLE, "a"] == values[metrics.LEFT_UNITS, "b"] == 0
+
+
+def test_the_service_publishes_all_pages_of_queues(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(metrics, "EVERY_S", 0.01)
+
+    async def scenario() -> Mapping[tuple[metrics.Gauge, str], float]:
+        group, settings = Cluster(), ClientSettings()
+        group.version = VERSION
+        client = AsyncClient(group.transport, ADDRESSES, None, settings)
+        names = (b"queue/%03d" % number for number in range(250))
+        await asyncio.gather(*(client.submit(Enqueue(name, (b"a", b"b"))) for name in names))
+        published: asyncio.Queue[Any] = asyncio.Queue()
+        service = MetricsService("prod", lambda: None)
+        monkeypatch.setattr(service, "_publish", published.put_nowait)
+        service.follow(client)
+        try:
+            return await asyncio.wait_for(published.get(), 30)
+        finally:
+            await client.close()
+
+    values = asyncio.run(scenario())
+    assert (values[metrics.FREE, "000"], values[metrics.FREE, metrics.OTHER]) == (2, 300)
+
+
+def test_the_manual_lists_the_rules_and_the_metrics_about_work() -> None:
+    compare(f"the alarms in {MANUAL}", names(read(MANUAL), "alarm"), (r["alert"] for r in RULES))
+    published = [f"ray_{gauge.name}" for gauge in metrics.GAUGES]
+    compare(f"the metrics in {MANUAL}", names(read(MANUAL), "metric"), published)
+    used = {
+        name for r in RULES for name in re.findall(r"ray_raycons_(?:queue|batch)_\w+", r["expr"])
+    }
+    assert used <= set(published)

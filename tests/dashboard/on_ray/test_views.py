@@ -1,0 +1,136 @@
+"""The JSON of each view, the guards of changes, and the displays for notebooks."""
+
+from __future__ import annotations
+
+import json
+import ssl
+from pathlib import Path
+from typing import Any
+
+import pytest
+import ray
+
+import raycons
+from raycons import Cluster
+from raycons.cluster.runtime.heads import joined_head
+from raycons.dashboard.listings import ITEMS, ROWS
+from tests.dashboard.served import Served
+from tests.dashboard.test_values import MakesDirectory
+from tests.etcd.certificates import Authority
+
+
+def test_a_request_without_the_token_or_from_elsewhere_changes_nothing(
+    cluster: Cluster, served: Served
+) -> None:
+    queue = cluster.queue("kept")
+    unconfirmed = f"queue-discard?name=kept&id={queue.put(1).id}"
+    action = f"{unconfirmed}&confirmed=yes"
+    for path in ("/", "/overview.json", "/style.css", f"/{served.token[:-1]}/overview.json"):
+        assert served.ask(path)[0] == 403
+    assert served.ask(f"/{action}", "POST")[0] == 403
+    assert served.ask(action, "POST", Origin="http://localhost:1")[0] == 403
+    assert served.ask(action, "POST", Host="other.example")[0] == 403
+    assert served.ask(action)[0] == 405
+    assert served.ask(unconfirmed, "POST")[0] == 400
+    assert queue.length().free == 1
+    assert served.ask(action, "POST", Origin=served.origin) == (
+        200,
+        {"message": "Discarded 1 item."},
+    )
+
+
+def test_it_works_behind_a_prefix_and_explains_bad_urls(served: Served) -> None:
+    assert "<h1>Overview" in served.ask(f"/user/ada/proxy/8266/{served.token}")[1]
+    for path, status in (
+        ("nothing", 404), ("batch?name=none", 404), ("item?name=a&id=7", 404), ("key?name=no", 404),
+        ("batch", 400), ("item?name=a&id=-1", 400), ("queues?only=odd", 400), ("queue?name=", 400),
+    ):  # fmt: skip
+        assert served.ask(path)[0] == status, path
+
+
+def test_items_come_in_pages_and_none_is_unpickled(
+    cluster: Cluster, served: Served, tmp_path: Path
+) -> None:
+    class Trap(MakesDirectory):
+        def __reduce__(self) -> tuple[Any, ...]:
+            return Path.mkdir, (self.path,)
+
+    queue = cluster.queue("paged")
+    queue.put_all([*range(ITEMS + 1), Trap(tmp_path / "made")])
+    with queue.take() as item:
+        first = served.data("queue.json?name=paged")
+        assert [each["item"] for each in first["workers"]] == [item.id]
+        rest = served.data(f"queue.json?name=paged&after={first['next']}")
+    assert [each["value"] for each in first["items"]] == [str(n + 1) for n in range(ITEMS)]
+    assert first["lengths"]["oldest_s"] is not None and rest["next"] is None
+    assert "mkdir" in served.data(f"item.json?name=paged&id={rest['items'][0]['id']}")["value"]
+    assert not (tmp_path / "made").exists()
+    assert "<td>21</td>" in queue._repr_html_()
+
+
+def test_keys_come_in_pages_without_those_of_raycons(cluster: Cluster, served: Served) -> None:
+    kv = cluster.kv()
+    names = [f"{prefix}/{n:02}" for prefix in ("a", "z") for n in range(ROWS - 10)]
+    kv.txn().then(*(kv.op.put(name, b"v") for name in names)).commit()
+    kv.put("z/00", b"postgresql://ada:hunter2@db", ttl=600)
+    cluster.once("a step", lambda: "hunter2")
+    assert kv.range(prefix="raycons/")
+    first = served.data("keys.json")
+    second = served.data(f"keys.json?start={first['next']}")
+    assert [each["key"] for each in first["keys"] + second["keys"]] == names
+    assert served.data("keys.json?prefix=raycons")["keys"] == []
+    assert served.ask(f"key.json?name={kv.range(prefix='raycons/')[0].name}")[0] == 404
+    key = served.data("key.json?name=z/00")
+    assert key["value"] == "postgresql://ada:***@db" and 500 < key["ttl_s"] <= 600
+
+
+def test_locks_limits_schedules_and_actors(cluster: Cluster, served: Served) -> None:
+    @raycons.durable
+    class Counter:
+        def ready(self) -> bool:
+            return True
+
+    counter = Counter.options(name="visits", cluster=cluster.name, num_cpus=0).remote()
+    cluster.queue("reports").every("0 3 * * *", "sales", name="nightly")
+    cluster.limiter("api", 10, per=600).take(7)
+    with cluster.lock("reindex") as lock, cluster.semaphore("gpus", 2):
+        claims = served.data("locks.json")["claims"]
+        assert [each["name"] for each in claims] == ["reindex", "gpus"]
+        assert claims[0]["token"] == lock.token
+    (limit,) = served.data("limits.json")["limits"]
+    assert (limit["name"], limit["limit"]) == ("api", 10) and 7 <= limit["used"] <= 10
+    assert "T03:00:00" in served.data("schedules.json")["schedules"][0]["next"]
+    assert served.data("transactions.json") == {"transactions": []}
+    ray.get(counter.ready.remote())
+    assert served.data("actors.json")["actors"][0]["starts"] == 1
+    assert served.ask("actor-restart?name=visits", "POST")[0] == 200
+    assert served.data("actors.json", lambda data: data["actors"][0]["starts"] == 2)
+
+
+def test_a_batch_with_keys_names_its_failures_by_their_position(cluster: Cluster) -> None:
+    list(cluster.map("keyed", lambda n: 1 // n, [1, 0, 2], key=str, errors="return"))
+    batch = cluster.map("keyed", lambda n: 1 // n, [2, 1, 0], key=str)
+    (error,) = batch.errors()
+    assert error.number == 2 and error.error.startswith("ZeroDivisionError")
+    assert "<td>2</td><td>1</td><td>3</td>" in batch._repr_html_()
+    assert "<td>leader</td>" in cluster._repr_html_()
+    batch.delete()
+    assert batch._repr_html_() is None
+
+
+@pytest.mark.parametrize("limit", [-1, 201, 1.5])
+def test_a_page_has_a_limit(cluster: Cluster, limit: Any) -> None:
+    with pytest.raises(raycons.BadArgument, match="up to 200"):
+        cluster.queue_stats(limit=limit)
+
+
+def test_read_only_with_tls(cluster: Cluster, tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    cert, key = authority.issue("dashboard")
+    arguments = "--name", cluster.name, "--read-only", "--cert", cert, "--key", key
+    with Served("dashboard", *arguments, ray=joined_head()) as served:
+        served.tls = ssl.create_default_context(cafile=authority.certificate)
+        assert served.url.startswith("https://127.0.0.1:")
+        assert "<button" not in served.ask("consensus")[1]
+        status, answer = served.ask("member-kill?id=1", "POST")
+        assert status == 403 and "--read-only" in json.dumps(answer)

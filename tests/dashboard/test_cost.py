@@ -1,0 +1,88 @@
+"""Pages share readings, and a round over the batches has a budget."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from typing import Any
+
+import pytest
+
+import raycons
+from raycons.dashboard import cache, sampling
+from raycons.dashboard.cache import Reading
+from raycons.dashboard.connection import Connection
+from raycons.dashboard.parameters import Query
+from raycons.dashboard.sampling import BatchSampler
+from raycons.dashboard.views import Views
+
+
+def test_pages_share_a_reading_and_keep_its_value_while_it_fails_or_hangs() -> None:
+    async def scenario() -> None:
+        answers: asyncio.Queue[Any] = asyncio.Queue()
+
+        async def read() -> int:
+            if isinstance(answer := await answers.get(), Exception):
+                raise answer
+            return answer
+
+        reading = Reading(read)
+        answers.put_nowait(1)
+        await asyncio.gather(*(reading.refresh(60) for _ in range(10)))
+        reading.expire()
+        await reading.refresh(0)
+        assert (reading.value, reading.error) == (1, None)
+        answers.put_nowait(raycons.Unavailable("no quorum"))
+        await reading.refresh(60)
+        assert (reading.value, str(reading.error)) == (1, "no quorum")
+
+    asyncio.run(asyncio.wait_for(scenario(), 10))
+
+
+def test_ten_pages_read_the_status_once_and_nothing_runs_after_them(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(cache, "FRESH_S", 600)
+
+    class Stopped(Connection):
+        looks = 0
+
+        async def look(self) -> Any:
+            self.looks += 1
+            raise raycons.ClusterNotFound("it is stopped")
+
+    async def scenario() -> None:
+        connection = Stopped("prod")
+        views = Views(connection)
+        await asyncio.gather(*(views.page("overview", Query()) for _ in range(10)))
+        assert connection.looks == 1
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    asyncio.run(scenario())
+
+
+class Batch:
+    def __init__(self, name: str, total: int, done: int, reads: Counter[str]) -> None:
+        self.name, self.total, self.done, self.reads = name, total, done, reads
+
+    async def progress(self, timeout: float) -> raycons.Progress:  # noqa: ASYNC109
+        self.reads[self.name] += 1
+        return raycons.Progress(self.done, 0, self.total)
+
+
+def rounds(count: int, sizes: list[tuple[int, int]]) -> Counter[str]:
+    reads: Counter[str] = Counter()
+    batches: Any = [Batch(str(n), total, done, reads) for n, (total, done) in enumerate(sizes)]
+    sampler = BatchSampler()
+    for now in range(count):
+        asyncio.run(sampler.round(batches, now, 1.0))
+    return reads
+
+
+def test_a_round_reads_a_bounded_part_and_each_batch_gets_its_turn() -> None:
+    assert rounds(1, [(10, 0)] * 1000).total() == sampling.MAX_BATCHES
+    assert rounds(5, [(1_000_000, 0)] * 5) == Counter("01234")
+
+
+def test_a_large_batch_that_has_ended_is_read_rarely() -> None:
+    assert rounds(10, [(10, 0), (1_000_000, 1_000_000)]) == {"0": 10, "1": 1}

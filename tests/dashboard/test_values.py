@@ -1,0 +1,105 @@
+"""Stored values become text without running their code, and without their passwords."""
+
+from __future__ import annotations
+
+import os
+import pickle
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+from typing import Any
+
+import cloudpickle
+import msgspec
+import numpy as np
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import raycons
+from raycons.dashboard.values import as_text
+from raycons.serialization.pickles import dumps_with_references
+
+
+@dataclass
+class Login:
+    user: str
+    password: str
+
+
+class MakesDirectory:
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return os.mkdir, (str(self.path),)
+
+
+@pytest.mark.parametrize(
+    ("data", "text"),
+    [
+        (b"queued", "queued"),
+        (b'{"a": [1, null]}', "{'a': [1, None]}"),
+        (msgspec.msgpack.encode({"a": 1.5}), "{'a': 1.5}"),
+        (b"\xc1\x00", r"<2 bytes> b'\xc1\x00'"),
+        (pickle.dumps(("a", {1}, [b"x"])), "('a', {1}, [b'x'])"),
+        (pickle.dumps(PurePosixPath("a")), "PurePosixPath('a')"),
+        (pickle.dumps([np.int64(7), np.float32(0.5), np.zeros(3)]), "[7, 0.5, <numpy value>]"),
+        (pickle.dumps("x" * 300_000), "<a pickle of 300,009 bytes>"),
+        (pickle.dumps([1, 2])[:-2], "<a pickle of 18 bytes>"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_a_value_of_any_codec_is_readable(data: bytes, text: str) -> None:
+    assert as_text(data, 100) == text
+
+
+@pytest.mark.parametrize("dumps", [dumps_with_references, cloudpickle.dumps])
+def test_an_object_shows_its_fields_although_its_class_came_by_value(dumps: Any) -> None:
+    @dataclass
+    class Job:
+        url: str
+
+        def run(self) -> None: ...
+
+    assert as_text(dumps(Job("a")), 200).endswith("Job(url='a')")
+
+
+def test_no_code_of_a_pickle_runs(tmp_path: Path) -> None:
+    data = pickle.dumps(MakesDirectory(tmp_path / "made"))
+    assert as_text(data, 200).startswith("mkdir(")
+    assert not (tmp_path / "made").exists()
+    pickle.loads(data)
+    assert (tmp_path / "made").exists()
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        Login("ada", "hunter2"),
+        {"db": {"PGPASSWORD": "hunter2"}},
+        {"runtime_env": {"env_vars": {"A": "hunter2"}}},
+        "postgresql://ada:hunter2@db/shop",
+        "host=db password='a hunter2'",
+        "x" * 60 + " https://ada:hunter2hunter2hunter2hunter2hunter2hunter2@db",
+        {"Authorization": "Bearer hunter2"},
+        [pickle.dumps("hunter2")],
+        raycons.Unreadable(b"hunter2", "an object of raycons, as its handles are"),
+    ],
+    ids=range(9),
+)
+def test_passwords_and_environments_are_hidden(value: Any) -> None:
+    text = as_text(cloudpickle.dumps(value), 100)
+    assert "hunter2" not in text and "a pickle of" not in text
+
+
+def test_a_small_pickle_of_a_huge_value_is_cut_off() -> None:
+    value: list[Any] = ["x" * 1000]
+    for _ in range(7):
+        value = [value] * 100
+    value.append(value)
+    assert len(as_text(pickle.dumps(value), 200)) == 201
+
+
+@given(st.sampled_from([b"", b"{", b"[" * 5000]), st.binary())
+def test_any_bytes_have_a_text(head: bytes, rest: bytes) -> None:
+    assert len(as_text(head + rest, 50)) <= 51
