@@ -5,6 +5,7 @@ blocking       the same for blocking code
 entries        what reads and transactions return
 builder        checks keys and values, and builds operations
 pages          reads ranges of any size in parts
+parts          values above the size limit
 transactions   conditions, and the steps that depend on them
 queue_steps    transactions that change queues, too
 fencing        writes that depend on a lock or a lease

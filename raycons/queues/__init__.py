@@ -4,17 +4,26 @@
     async with await queue.take() as item:     # back in the queue if this process dies or raises
         await work_on(item.value)
 
-Like a lock, an item is a claim under the lease of this client (`client.claim_session`). If a
-program dies after its work but before it has removed the item, the next program repeats the work.
-Writes with `holding=item` are refused once another program has had the item.
+Like a lock, an item is a claim under the lease of this client (`client.claims`). If a program
+dies after its work but before it has removed the item, the next program repeats the work. Writes
+with `holding=item` are refused once another program has had the item.
 
-    handle     the queue                      builder    checks arguments, and builds operations
-    items      items that were taken          taking     their claims
-    tickets    the results of items           listings   lengths, and the items in a queue
-    steps      steps of transactions          rules      the ticks of a schedule
-    ticking    proposes these ticks           worker     the loop of `work`
-    sigterm    stops that loop                cron       the spellings of schedules
+    handle     the queue, for asyncio
+    blocking   the same for blocking code
+    builder    checks arguments, and builds operations
+    items      takes items, and finishes them
+    claims     their claims, without I/O
+    tickets    the results of items
+    listings   lengths, and the items in a queue
     stats      ages and holders, for monitoring
+    steps      steps of transactions
+    worker     the loop of `work`
+    calls      its threads, and its event loop
+    sigterm    stops that loop
+    rules      the ticks of a schedule
+    cron       the spellings of schedules
+    ticker     proposes these ticks
+    service    runs the ticker in the supervisor
 """
 
 from raycons.queues.handle import AsyncQueue

@@ -27,6 +27,7 @@ from raycons.client.syncing import archived
 from raycons.errors import BadArgument, LockLost, OutcomeUnknown, RayconsError
 from raycons.kv.fencing import Holdable
 from raycons.kv.handle import AsyncKv
+from raycons.kv.parts import get_parts, put_parts
 from raycons.locks.handles import AsyncLock, lock_claim_request
 from raycons.serialization.classes import register_classes_of
 from raycons.serialization.origins import origin_of
@@ -102,14 +103,11 @@ class StepResultStore:
                 "choose another name for it"
             )
         register_classes_of(step)
-        parts = [stored.answer]
-        for number in range(stored.parts):
-            part = await self._kv.get(key + b"/%d/%d" % (stored.token, number))
-            if part is None:
-                return None  # it was deleted in the meantime
-            parts.append(part)
+        parts = await get_parts(self._kv, key + b"/%d/" % stored.token, stored.parts)
+        if parts is None:
+            return None
         await archived(self._client)
-        return StepResult(name, b"".join(parts))
+        return StepResult(name, stored.answer + parts)
 
     async def store(
         self, name: str, step: Callable[..., Any], answer: Any, holding: Holdable, token: int
@@ -128,11 +126,9 @@ class StepResultStore:
         if len(data) > self._part_bytes - 1024:  # the record has other fields
             # First delete the parts that a program left if it died here.
             await kv.delete_range(prefix=key + b"/", holding=holding)
-            starts = range(0, len(data), self._part_bytes)
-            for number, start in enumerate(starts):
-                part = data[start : start + self._part_bytes]
-                await kv.put(key + b"/%d/%d" % (token, number), part, holding=holding)
-            stored = _StepRecord(str(origin), b"", token, len(starts), origin.file)
+            put = partial(kv.put, holding=holding)
+            count = await put_parts(put, key + b"/%d/" % token, data, self._part_bytes)
+            stored = _StepRecord(str(origin), b"", token, count, origin.file)
         await kv.put(key, msgspec.msgpack.encode(stored), holding=holding)
         await archived(self._client)
 

@@ -49,6 +49,7 @@ from raycons.client.shell import AsyncClient
 from raycons.errors import BatchDeleted, Compacted, NoRoom
 from raycons.kv.entries import Entries, Entry
 from raycons.kv.handle import AsyncKv
+from raycons.kv.parts import get_parts, put_parts
 from raycons.kv.transactions import Condition, Step
 
 ROOT = b"raycons/batches/"
@@ -115,16 +116,16 @@ class BatchRecords:
     async def put_large(self, value: bytes) -> bytes:
         """Store a value in parts; returns what stands for it in other records."""
         token = secrets.token_urlsafe(9)
-        starts = range(0, len(value), self._part_bytes)
-        for number, start in enumerate(starts):
-            part = value[start : start + self._part_bytes]
-            await self._write([self._kv.op.put(self._part(token, number), part)])
-        return b"@" + msgspec.msgpack.encode((token, len(starts)))
+        count = await put_parts(self._put_part, self._parts(token), value, self._part_bytes)
+        return b"@" + msgspec.msgpack.encode((token, count))
 
     async def get_large(self, packed: bytes) -> bytes:
         """The value that `put_large` has stored."""
         token, count = msgspec.msgpack.decode(packed[1:], type=tuple[str, int])
-        return b"".join([await self._get(self._part(token, number)) for number in range(count)])
+        value = await get_parts(self._kv, self._parts(token), count)
+        if value is None:
+            raise self._deleted()
+        return value
 
     async def pack(self, value: bytes) -> bytes:
         """What stands for a value of any length in other records."""
@@ -138,17 +139,18 @@ class BatchRecords:
         """Delete a value that nothing stands for any more."""
         if packed and inlined_value(packed) is None:
             token, _ = msgspec.msgpack.decode(packed[1:], type=tuple[str, int])
-            await self._write(
-                [self._kv.op.delete_range(prefix=self._data + f"long/{token}/".encode())]
-            )
+            await self._write([self._kv.op.delete_range(prefix=self._parts(token))])
 
     async def unpack(self, packed: bytes) -> bytes:
         """The value that `packed` stands for."""
         value = inlined_value(packed)
         return await self.get_large(packed) if value is None else value
 
-    def _part(self, token: str, number: int) -> bytes:
-        return self._data + f"long/{token}/{number}".encode()
+    def _parts(self, token: str) -> bytes:
+        return self._data + f"long/{token}/".encode()
+
+    async def _put_part(self, key: bytes, part: bytes) -> None:
+        await self._write([self._kv.op.put(key, part)])
 
     # --- the function and the inputs --------------------------------------------------------------
 
@@ -592,12 +594,6 @@ class BatchRecords:
 
     def _page_key(self, page: int) -> bytes:
         return self._unit_key("pages", page)
-
-    async def _get(self, key: bytes) -> bytes:
-        found = await self._kv.get(key)
-        if found is None:
-            raise self._deleted_error()
-        return found
 
     async def _write(self, steps: Iterable[Step]) -> int:
         kv = self._kv

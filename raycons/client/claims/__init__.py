@@ -3,5 +3,6 @@
 leases         keeps leases alive, without clock and I/O
 claim_session  the lease under which the client holds its claims
 claim_request  what a claim asks for
+acquiring      waits for a claim, with asyncio
 lease_manager  connects these to the client
 """
