@@ -152,6 +152,13 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
             codec,
         )
 
+    def reduce_queue(
+        self, name: str, codec: Any, options: dict[str, Any], *, blocking: bool
+    ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+        """See `raycons.client.not_picklable.HandleOrigin`."""
+        unpickler = unpickler_for("unpickle_queue" if blocking else "UnpickledQueue")
+        return unpickler, (self.cluster_ref(), name, codec, options)
+
     def reduce_ticket(
         self, queue: str, id: int, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:

@@ -1,4 +1,4 @@
-"""Handles that can be passed to tasks and actors: `cluster`, `kv` and tickets, of both faces.
+"""Handles that are passed to tasks and actors: `cluster`, `kv`, queues and tickets, of both faces.
 
 sender     pickles the cluster's identity, and the newest revision that it has seen
 receiver   makes a handle that finds the members by name at its first use, and whose session
@@ -26,8 +26,10 @@ from raycons.kv.blocking import Kv
 from raycons.kv.builder import OperationBuilder
 from raycons.kv.handle import AsyncKv
 from raycons.kv.transactions import Steps
-from raycons.queues import AsyncTicket
-from raycons.queues.blocking import Ticket
+from raycons.queues import AsyncQueue, AsyncTicket
+from raycons.queues.blocking import Queue, Ticket
+from raycons.queues.builder import QueueOperationBuilder
+from raycons.queues.steps import QueueSteps
 from raycons.serialization.codecs import ValueCodec
 from raycons.steps.nesting import running_steps
 
@@ -105,6 +107,28 @@ class UnpickledKv(AsyncKv[V]):
         return self.holder.client
 
 
+class UnpickledQueue(AsyncQueue[V]):
+    """A queue for asyncio from another process."""
+
+    def __init__(
+        self,
+        cluster_ref: ClusterReference,
+        name: str,
+        codec: ValueCodec[V],
+        options: dict[str, Any],
+    ) -> None:
+        self._holder: UnpickledCluster = UnpickledCluster(cluster_ref)
+        self._builder = QueueOperationBuilder(
+            name, codec, cluster_ref.settings, cluster=cluster_ref.cluster_spec.uuid, **options
+        )
+        self.name = name
+        self.op = QueueSteps(self._builder)
+
+    @cached_property
+    def _client(self) -> AsyncClient:  # type: ignore[override]  # nobody sets it
+        return self._holder.client
+
+
 def unpickle_cluster(cluster_ref: ClusterReference) -> Cluster:
     """A blocking handle from another process."""
     return Cluster(UnpickledCluster(cluster_ref))
@@ -113,6 +137,13 @@ def unpickle_cluster(cluster_ref: ClusterReference) -> Cluster:
 def unpickle_kv(cluster_ref: ClusterReference, codec: Any) -> Kv[Any]:
     """A blocking key-value handle from another process."""
     return unpickle_cluster(cluster_ref).kv(codec)
+
+
+def unpickle_queue(
+    cluster_ref: ClusterReference, name: str, codec: Any, options: dict[str, Any]
+) -> Queue[Any]:
+    """A blocking queue from another process."""
+    return unpickle_cluster(cluster_ref).queue(name, codec, **options)
 
 
 def unpickle_ticket(cluster_ref: ClusterReference, queue: str, id: int, codec: Any) -> Ticket:

@@ -1,7 +1,7 @@
 """Which handles can be pickled.
 
 Locks, transactions and the like cannot: they belong to the process that made them. A cluster's
-handle, its key-value store and tickets are made anew in the other process (`cluster.passing`).
+handle, its key-value store, queues and tickets are made anew in the other process (`api.passing`).
 """
 
 from __future__ import annotations
@@ -29,6 +29,11 @@ class HandleOrigin(Protocol):
         self, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """A function, and its arguments, that make the same handle in another process."""
+
+    def reduce_queue(
+        self, name: str, codec: Any, options: dict[str, Any], *, blocking: bool
+    ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+        """The same for a queue, with the other arguments of `cluster.queue`."""
 
     def reduce_ticket(
         self, queue: str, id: int, codec: Any, *, blocking: bool

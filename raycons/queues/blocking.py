@@ -18,7 +18,7 @@ from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.claims.acquiring import OnLost
 from raycons.client.forwarding import forward
 from raycons.client.interrupts import starts_uninterrupted
-from raycons.client.not_picklable import NotPicklable
+from raycons.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
 from raycons.client.shell import AsyncClient
 from raycons.errors import RayconsError
 from raycons.kv.fencing import HeldClaim
@@ -239,8 +239,10 @@ class Ticket(BaseTicket):
 
 
 @inherit_docstrings(AsyncQueue)
-class Queue(NotPicklable, Generic[V]):
+class Queue(Generic[V]):
     """A queue that programs share; made by `cluster.queue(name)`.
+
+    It can be passed to tasks and actors, and keeps its options there.
 
     Its `op` makes steps for the transactions of `kv`. The methods that list, retry or discard items
     may need several requests, and apply their `timeout` to each.
@@ -251,6 +253,12 @@ class Queue(NotPicklable, Generic[V]):
         self.op = QueueSteps(builder)
         self._client = client
         self._builder = builder
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        origin, builder = self._client.origin, self._builder
+        if origin is None:
+            raise not_picklable_error(self, BY_NAME)
+        return origin.reduce_queue(self.name, builder.codec, builder.options(), blocking=True)
 
     def put(
         self,

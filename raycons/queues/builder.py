@@ -65,6 +65,15 @@ class QueueOperationBuilder(Generic[V]):
         self.keep_us = microseconds("keep", keep, "for which results are kept")
         self._settings = settings
 
+    def options(self) -> dict[str, Any]:
+        """The options as arguments of `cluster.queue`."""
+        return {
+            "attempts": self.attempts,
+            "at_most": self.at_most_s or None,
+            "delay": [delay_us / 1e6 for delay_us in self.delays_us],
+            "keep": self.keep_us / 1e6,
+        }
+
     def enqueue_options(
         self, priority: Any, after: Any, expires: Any, *, kept: bool = True
     ) -> EnqueueOptions:

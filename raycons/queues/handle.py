@@ -14,7 +14,7 @@ from typing import Any, Generic, TypeVar
 from raycons import errors
 from raycons.client.claims.acquiring import OnLost
 from raycons.client.names import decode_name, name_bytes
-from raycons.client.not_picklable import HandleOrigin, NotPicklable
+from raycons.client.not_picklable import BY_NAME, HandleOrigin, not_picklable_error
 from raycons.client.shell import AsyncClient
 from raycons.legible import brief
 from raycons.machines.kv.coordination import (
@@ -56,8 +56,10 @@ from raycons.serialization.codecs import ValueCodec
 V = TypeVar("V")
 
 
-class AsyncQueue(NotPicklable, Generic[V]):
+class AsyncQueue(Generic[V]):
     """A queue that programs share; made by `cluster.queue(name)`.
+
+    It can be passed to tasks and actors, and keeps its options there.
 
     Its `op` makes steps for the transactions of `kv`. The methods that list, retry or discard items
     may need several requests, and apply their `timeout` to each.
@@ -75,6 +77,12 @@ class AsyncQueue(NotPicklable, Generic[V]):
         self._client = client
         self._builder = builder
         self._holder = holder
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        origin, builder = self._holder, self._builder
+        if origin is None:
+            raise not_picklable_error(self, BY_NAME)
+        return origin.reduce_queue(self.name, builder.codec, builder.options(), blocking=False)
 
     @property
     def _source(self) -> ItemSource[V]:

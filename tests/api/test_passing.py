@@ -48,6 +48,28 @@ def test_a_task_reads_what_its_caller_has_written(cluster: Cluster) -> None:
         assert value == {"is": number}
 
 
+def test_a_queue_of_either_face_keeps_its_options_in_a_task(cluster: Cluster) -> None:
+    @ray.remote(num_cpus=0)
+    def work(queue: Any) -> Any:
+        working = queue.work(lambda number: 1 / number, timeout=0)
+        if asyncio.iscoroutine(working):
+            asyncio.run(working)
+        return queue
+
+    async def pass_on() -> None:
+        async with await aio.connect(cluster.name) as there:
+            back = await work.remote(there.queue("passed", "json", attempts=1))
+            assert (await back.length()).failed == 1
+
+    queue = cluster.queue("passed", "json", attempts=2, delay=[3600], at_most=60)
+    ticket, _ = queue.put(2), queue.put(0)
+    back = ray.get(work.remote(queue))
+    assert (ticket.result(timeout=0), back.length().delayed) == (0.5, 1)
+    assert back._builder.options() == queue._builder.options()
+    back.put(0)
+    asyncio.run(pass_on())
+
+
 def test_a_cluster_serves_in_a_task_as_it_does_here(cluster: Cluster) -> None:
     @ray.remote(num_cpus=0)
     def work(there: Cluster) -> tuple[str, Any]:
@@ -176,7 +198,7 @@ def test_a_client_that_another_thread_adds_meanwhile_is_kept(
 
 def test_an_object_that_cannot_be_pickled_says_why(cluster: Cluster) -> None:
     kv = cluster.kv()
-    for handle in (cluster.lock("mine"), kv.txn(), cluster.queue("jobs")):
+    for handle in (cluster.lock("mine"), kv.txn()):
         with pytest.raises(raycons.BadArgument, match=r"raycons\.connect\(name\)"):
             pickle.dumps(handle)
 
