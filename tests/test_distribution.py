@@ -11,7 +11,14 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parent.parent
-BESIDE_THE_PACKAGE = {"LICENSE", "MANIFEST.in", "README.md", "constraints.txt", "pyproject.toml"}
+BESIDE_THE_PACKAGE = {
+    "LICENSE",
+    "MANIFEST.in",
+    "README.md",
+    "constraints.txt",
+    "pyproject.toml",
+    "pytest_raycons.py",
+}
 MADE = {"PKG-INFO", "setup.cfg", "raycons.egg-info"}  # by setuptools
 
 

@@ -54,6 +54,7 @@ OTHER_PAGES = {
     "docs/tutorial.md": "tests/docs/test_tutorial.py",
     "docs/guides/archive.md": "tests/archive/test_programs.py",
     "docs/guides/histories.md": "tests/verify/test_docs.py",
+    "docs/guides/testing.md": "tests/api/test_pytest_plugin.py",
     "docs/guides/transactions.md": "tests/databases/test_docs.py",
     "docs/internals/protocols.md": "tests/test_protocols.py",
     **dict.fromkeys(pages.OPERATIONS, "tests/deploy/test_operations.py"),

@@ -11,5 +11,6 @@ metrics             one of them: publishes the lengths of queues and the progres
 references          what a handle takes along to another process
 passing             the handles that arrive there
 shared_clients      their clients
+testing             the cluster of the plugin for pytest, `pytest_raycons`
 without_ray         the status while Ray's head is away
 """

@@ -18,8 +18,10 @@ _UNPICKLERS = "raycons.api.passing"
 HandleUnpickler = Literal[
     "UnpickledCluster",
     "UnpickledKv",
+    "UnpickledQueue",
     "unpickle_cluster",
     "unpickle_kv",
+    "unpickle_queue",
     "unpickle_ticket",
     "unpickle_async_ticket",
 ]

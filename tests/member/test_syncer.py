@@ -52,9 +52,7 @@ def test_all_that_was_asked_during_a_sync_shares_the_next() -> None:
             thread.request(number)
         disk.may_end.release()
         await in_thread(disk.begun)
-        await wait_until(
-            lambda: told == [1]
-        )  # what came during the first sync is not covered by it
+        await wait_until(lambda: told == [1])  # the first sync does not cover what came during it
         disk.may_end.release()
         await wait_until(lambda: told == [1, 101])
         assert disk.syncs == 2

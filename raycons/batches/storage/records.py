@@ -124,7 +124,7 @@ class BatchRecords:
         token, count = msgspec.msgpack.decode(packed[1:], type=tuple[str, int])
         value = await get_parts(self._kv, self._parts(token), count)
         if value is None:
-            raise self._deleted()
+            raise self._deleted_error()
         return value
 
     async def pack(self, value: bytes) -> bytes:

@@ -66,7 +66,7 @@ async def create_cluster(
         if seed is not None:
             await load_backup(actors, [id for id in ids if founders[id].applies], seed)
             base = (seed.base,)
-        configuration = _initial_configuration(made, cluster_spec.settings)
+        configuration = initial_configuration(made, cluster_spec.settings)
         enough: Callable[[Collection[PeerId]], bool] = partial(has_quorum, configuration)
         if cluster_spec.settings.roles is not None:
             enough = bool  # a few may be enough to acknowledge a write; missing ones are replaced
@@ -140,7 +140,8 @@ async def _gather_members(
     return list(successes.values())
 
 
-def _initial_configuration(made: Sequence[MemberInfo], settings: ClusterSettings) -> Configuration:
+def initial_configuration(made: Sequence[MemberInfo], settings: ClusterSettings) -> Configuration:
+    """The first configuration of a cluster whose members have just made their stores."""
     peers = tuple(
         Peer(
             id=each.id,

@@ -1,0 +1,46 @@
+"""The plugin for pytest: the fixture `raycons_cluster` gives each test an empty cluster.
+
+pytest imports this module in every project whose environment has raycons. So it stands outside the
+package, and imports raycons only when a test asks for the fixture.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:
+    from raycons import Cluster
+    from raycons.api.testing import TemporaryCluster
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the setting `raycons_name`."""
+    parser.addini("raycons_name", "the name of the fixture raycons_cluster", default="default")
+
+
+@pytest.fixture(scope="session")
+def _raycons_temporary(
+    pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[TemporaryCluster]:
+    from raycons.api.testing import TemporaryCluster
+
+    with pytest.MonkeyPatch.context() as patch:
+        # Neither this process nor its children may find the developer's own clusters.
+        patch.setenv("RAYCONS_HOME", str(tmp_path_factory.mktemp("raycons")))
+        patch.delenv("RAY_ADDRESS", raising=False)
+        temporary = TemporaryCluster(pytestconfig.getini("raycons_name"))
+        yield temporary
+        temporary.close()
+
+
+@pytest.fixture
+def raycons_cluster(_raycons_temporary: TemporaryCluster) -> Iterator[Cluster]:
+    """An empty raycons cluster with one member, in memory.
+
+    Its data, locks, schedules, maps and durable actors end with the test.
+    """
+    yield _raycons_temporary.connect()
+    _raycons_temporary.reset()
