@@ -83,6 +83,9 @@ CALLS: dict[str, Callable[[Cluster, Number], object]] = {
         c.queue("a", attempts=n(2), at_most=n(60), keep=n(60)).take().done()
     ),
     "Queue.take_many": lambda c, n: c.queue("a").take_many(n(2)).done(),
+    "Queue.work": lambda c, n: c.queue("idle").work(
+        len, concurrency=n(2), batch_size=n(2), timeout=0
+    ),
     "Queue.ticket": lambda c, n: c.queue("a").ticket(n(c.queue("a").put(5).id)).state(),
     "Queue.retry": lambda c, n: c.queue("aside").retry([n(set_aside(c))]),
     "Queue.discard": lambda c, n: c.queue("aside").discard([n(set_aside(c))]),
