@@ -1,0 +1,23 @@
+"""Asks a flaky API many questions, a hundred at a time: one for each line of a file.
+
+    pip install aiohttp
+    python examples/ask.py http://localhost:8000/ask questions.txt
+
+A call that fails or hangs is tried again. No stored answer is paid for twice, whatever is killed.
+"""
+
+import sys
+from functools import partial
+from pathlib import Path
+
+from models import ask
+
+import raycons
+
+url, prompts = sys.argv[1], Path(sys.argv[2]).read_text().splitlines()
+retries = {"at_most": 30, "attempts": 5, "delay": [1, 2, 4], "errors": "return"}
+
+cluster = raycons.start("examples")
+answers = cluster.map("ask", partial(ask, url), prompts, key=str, concurrency=100, **retries)
+for prompt, answer in zip(prompts, answers, strict=True):
+    print(f"{prompt}: {answer}")
