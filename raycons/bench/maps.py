@@ -82,14 +82,15 @@ async def map_report(
 def map_round(cluster: str, units: int, unit_ms: float) -> MapRound:
     """Run plain tasks, then a batch, and read it back; raises ClusterError for a wrong result."""
     name, tasks = f"bench-{uuid.uuid4().hex[:8]}", min(units, MAX_TASKS)
-    plain_s = _in_new_program(_time_plain_tasks, tasks, unit_ms)
-    took_s, *sizes = _in_new_program(_time_durable_map, cluster, name, units, unit_ms)
-    read_back_s = _in_new_program(_read_back, cluster, name, units, unit_ms)
+    plain_s = in_new_program(_time_plain_tasks, tasks, unit_ms)
+    took_s, *sizes = in_new_program(_time_durable_map, cluster, name, units, unit_ms)
+    read_back_s = in_new_program(_read_back, cluster, name, units, unit_ms)
     ours, theirs = units / took_s, tasks / plain_s
     return MapRound(ours, theirs, ours / theirs, read_back_s, *sizes)
 
 
-def _in_new_program(function: Callable[..., Any], *arguments: Any) -> Any:
+def in_new_program(function: Callable[..., Any], *arguments: Any) -> Any:
+    """Call a function in a new process on this host."""
     return ray.get(
         ray.remote(max_calls=1, max_retries=0, **on_this_node())(function).remote(*arguments)
     )

@@ -412,6 +412,18 @@ def test_the_bench_of_maps_compares_them_with_plain_tasks(console: Console) -> N
     assert console.json("batch") == []
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(("job", "units"), [("waits", "400"), ("stages", "10"), ("hang", "1")])
+def test_the_bench_of_maps_compares_a_job_with_its_peer(
+    console: Console, job: str, units: str
+) -> None:
+    options = "--name", "default", "--job", job, "--units", units, "--rounds", "1"
+    ours, peer = console.json("bench", "map", *options)["contenders"]
+    assert (ours["name"], ours["whole_ratio"]["median"]) == ("cluster.map", 1)
+    assert 0 < peer["working_s"]["median"] <= peer["whole_s"]["median"]
+    assert console.json("batch") == []
+
+
 def test_a_batch_is_shown_retried_cancelled_and_deleted(running: Sandbox, console: Console) -> None:
     program = "import raycons; raycons.connect('default').map('ints', int, ['1', '\\x1b[2J', '3'])"
     subprocess.run(

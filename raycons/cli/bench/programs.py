@@ -6,45 +6,88 @@ import asyncio
 from typing import TYPE_CHECKING
 
 import click
+import msgspec
+from rich.table import Table
 
 from raycons.cli.bench.options import BenchTarget, cluster_options
 from raycons.cli.bench.running import on_cluster, progress
-from raycons.cli.output import Format, emit, fields, format_option
+from raycons.cli.output import Format, emit, fields, format_option, text
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
     from raycons.bench.actors import ActorReport
+    from raycons.bench.map_jobs import JobReport
     from raycons.bench.maps import MapReport
     from raycons.bench.queues import QueueReport
 
 
 @click.command(name="map")
-@click.option("--units", type=click.IntRange(min=1), default=10_000, show_default=True)
+@click.option(
+    "--job",
+    type=click.Choice(["tasks", "waits", "embed", "stages", "hang"]),
+    default="tasks",
+    show_default=True,
+)
+@click.option("--units", type=click.IntRange(min=1), help="By default as many as suit the job.")
 @click.option(
     "--unit-ms",
     type=click.FloatRange(min=0),
     default=0.0,
     show_default=True,
-    help="How long each unit sleeps.",
+    help="How long each unit of --job tasks sleeps.",
 )
 @click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
 @cluster_options
 @format_option
-def parallel_map(units: int, unit_ms: float, rounds: int, place: BenchTarget, form: Format) -> None:
-    """Run `cluster.map` and plain Ray tasks of the same function, in turns.
+def parallel_map(
+    job: str, units: int | None, unit_ms: float, rounds: int, place: BenchTarget, form: Format
+) -> None:
+    """Run `cluster.map` and the plainest way to do the same job without it, in turns.
 
-    A new program then reads the results back. Of the plain tasks, at most 10,000 run in a round.
-    """
+    \b
+    tasks   10,000 units, and plain Ray tasks; a new program then reads the results back
+    waits   20,000 calls of 100 ms, 200 at a time, and one asyncio.gather
+    embed   4,000 texts with sentence-transformers, and an ActorPool and Ray Data
+    stages  two maps of 400 units of 50 ms at once, and one after the other
+    hang    a unit that hangs, with at_most=2, and ray.cancel
+    """  # noqa: D301 - click keeps the lines after \b
+    if job != "tasks":
+        if unit_ms:
+            raise click.UsageError(f"--unit-ms is for --job tasks, not for {job}")
+        _compare_job(job, units, rounds, place, form)
+        return
     from raycons.bench.maps import map_report
 
     async def measure(cluster: AsyncCluster) -> MapReport:
         with progress("plain tasks and a parallel map, in turns", rounds) as done:
             return await map_report(
-                cluster.name, units=units, unit_ms=unit_ms, rounds=rounds, progress=done
+                cluster.name, units=units or 10_000, unit_ms=unit_ms, rounds=rounds, progress=done
             )
 
     report = on_cluster(place, measure)
     emit(report, form, lambda: fields(report))
+
+
+def _compare_job(
+    job: str, units: int | None, rounds: int, place: BenchTarget, form: Format
+) -> None:
+    from raycons.bench.map_jobs import job_report
+
+    async def measure(cluster: AsyncCluster) -> JobReport:
+        with progress("a parallel map and its peers, in turns", rounds) as done:
+            return await job_report(cluster.name, job, units=units, rounds=rounds, progress=done)
+
+    def table() -> Table:
+        caption = "working: from the first unit on; ratio: this time by that of cluster.map"
+        table = Table(title=f"{job}: {report.units:,} units, {rounds} rounds", caption=caption)
+        for column in ("", "whole, s", "working, s", "whole ratio", "working ratio"):
+            table.add_column(column, justify="right" if column else "left")
+        for each in msgspec.to_builtins(report.contenders):
+            table.add_row(*map(text, each.values()))
+        return table
+
+    report = on_cluster(place, measure)
+    emit(report, form, table)
 
 
 @click.command()
