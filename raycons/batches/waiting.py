@@ -10,6 +10,8 @@ import asyncio
 import os
 
 from raycons.batches import exit_notice
+from raycons.batches.running.coordinator import start_job_coordinator
+from raycons.batches.running.jobs import this_job
 from raycons.batches.running.prints import show_prints
 from raycons.batches.storage.leased_keys import LeasedKey
 from raycons.batches.storage.records import WAITERS
@@ -33,19 +35,14 @@ class Waiter:
     async def started(self) -> None:
         """This program has started the batch, and waits for it from now on."""
         exit_notice.add(self._client, self._cluster, self._id, self._spec)
-        await self.begin()
+        await self._begin()
 
     async def begin(self) -> None:
         """The program waits, or waits again."""
-        show_prints(self._spec)
-        exit_notice.set_interrupted(self._id, is_interrupted=False)
-        if self._spec.is_detached:
-            return
-        if (self._client, self._id) not in _keys:
-            for closed in [each for each in [*_keys] if each[0].closed]:
-                _keys.pop(closed, None)
-            _keys[self._client, self._id] = LeasedKey(self._client, WAITERS, self._id)
-        await _keys[self._client, self._id].begin()
+        if not self._spec.is_detached and (self._client, self._id) not in _keys:
+            if self._spec.job == this_job():  # whose coordinator ends during a long pause
+                await start_job_coordinator(self._cluster, self._spec.job)
+        await self._begin()
 
     def interrupted(self) -> None:
         """A wait was interrupted, or cancelled."""
@@ -56,6 +53,17 @@ class Waiter:
         """The batch has ended."""
         exit_notice.remove(self._id)
         self._delete_key()
+
+    async def _begin(self) -> None:
+        show_prints(self._spec)
+        exit_notice.set_interrupted(self._id, is_interrupted=False)
+        if self._spec.is_detached:
+            return
+        if (self._client, self._id) not in _keys:
+            for closed in [each for each in [*_keys] if each[0].closed]:
+                _keys.pop(closed, None)
+            _keys[self._client, self._id] = LeasedKey(self._client, WAITERS, self._id)
+        await _keys[self._client, self._id].begin()
 
     def _delete_key(self) -> None:
         if key := _keys.pop((self._client, self._id), None):
