@@ -18,7 +18,7 @@ from raycons.batches.core.execution import (
     StoreResults,
     UnitResult,
 )
-from raycons.batches.core.planner import MAX_S, Run, RunReport
+from raycons.batches.core.planner import MAX_RUN_S, Run, RunReport
 from raycons.batches.core.runs import STATUS_S, RunOptions
 
 GOOD, BAD = UnitResult(b"good"), UnitResult(b"bad", failed=True)
@@ -82,12 +82,12 @@ def test_one_transaction_has_few_large_answers() -> None:
 
 def test_a_run_that_takes_too_long_gives_back_the_rest() -> None:
     run = execution(0b111)
-    begin(run, MAX_S)  # at least one unit runs
-    run.give_back_if_late(MAX_S + 1)
-    status = run.next_status(MAX_S + 1)
+    begin(run, MAX_RUN_S)  # at least one unit runs
+    run.give_back_if_late(MAX_RUN_S + 1)
+    status = run.next_status(MAX_RUN_S + 1)
     assert status is not None
-    assert (from_bytes(status.given_back), status.calls) == (0b110, [([0], MAX_S)])
-    assert run.next_call(MAX_S + 1) is None
+    assert (from_bytes(status.given_back), status.calls) == (0b110, [([0], MAX_RUN_S)])
+    assert run.next_call(MAX_RUN_S + 1) is None
     assert run.next_status(3600.0) is None  # it has no news
 
 

@@ -13,7 +13,7 @@ from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.blame import MAX_LOSSES, MIN_DEATHS, AttemptHistory
 from raycons.batches.core.execution import RunExecution
 from raycons.batches.core.live_runs import LiveRuns
-from raycons.batches.core.planner import MAX_S, RunPlanner
+from raycons.batches.core.planner import MAX_RUN_S, RunPlanner
 from raycons.simulation.mutants.patch import Patch
 from tests.batches.model import EPOCHS, UNIT_S, Batch, World
 from tests.batches.processes import check_seed
@@ -82,7 +82,7 @@ def test_a_worker_dies_at_any_step(batch: Batch) -> None:
         assert batch.bad or max(world.executions.values()) <= 2
         assert all(epochs <= EPOCHS for epochs in world.epochs.values())
         if batch == BATCH:
-            assert world.executions.total() - len(world.executions) <= MAX_S / UNIT_S + 1
+            assert world.executions.total() - len(world.executions) <= MAX_RUN_S / UNIT_S + 1
 
 
 @each_batch

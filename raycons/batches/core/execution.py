@@ -28,7 +28,7 @@ from typing import Any, NamedTuple
 from raycons.batches.core.bitmaps import PAGE, bitmap_of, bitmap_ranges, offsets_of, to_bytes
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.durations import Durations
-from raycons.batches.core.planner import MAX_S, Run, RunReport
+from raycons.batches.core.planner import MAX_RUN_S, Run, RunReport
 from raycons.batches.core.runs import STATUS_S, RunningCall, RunOptions, RunStatus
 
 STORE_EVERY_S = 0.5  # while calls go on
@@ -132,7 +132,7 @@ class RunExecution:
 
     def next_call(self, now: float) -> Call | None:
         """The next call to make; None: no unit waits."""
-        if now - self._began_at >= MAX_S:
+        if now - self._began_at >= MAX_RUN_S:
             self.give_back_if_late(now)
         waiting = self._waiting
         if self._halves:
@@ -150,9 +150,9 @@ class RunExecution:
     def returned(self, call: Call, results: Sequence[UnitResult], now: float) -> None:
         """A call has a result for each of its units, and no attempt follows."""
         if self._end(call, now):
-            for offset, result in zip(call.offsets, results, strict=True):
+            for at, offset in enumerate(call.offsets):  # `zip(strict=True)` is slow for one item
                 self._took_s.append(now - call.began_at)
-                self._keep(offset, result, now)
+                self._keep(offset, results[at], now)
 
     def raised(
         self, call: Call, failure: UnitResult, now: float, *, is_final: bool = False
@@ -206,7 +206,7 @@ class RunExecution:
         """Leave the units that have not begun to other workers, if the run takes too long."""
         # At least one unit runs, unless the calls of other runs fill the worker.
         has_tried = self._worked_s or self._calls or self._options.concurrency > 1
-        if has_tried and now - self._began_at >= MAX_S:
+        if has_tried and now - self._began_at >= MAX_RUN_S:
             self.give_back(now)
 
     def give_back(self, now: float) -> None:

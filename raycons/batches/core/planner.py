@@ -33,7 +33,7 @@ from raycons.batches.core.blame import AttemptHistory, DeathCause, WorkerDeath
 from raycons.batches.core.runs import RunOptions, RunStatus
 
 RUN_S = 1.0  # the planned duration of a run
-MAX_S = 2 * RUN_S  # after which a run gives back the units that have not begun
+MAX_RUN_S = 2 * RUN_S  # after which a run gives back the units that have not begun
 MIN_RUN_S = 0.05  # near the end, and at least twice what a run takes besides its units
 RUNS_PER_SLOT = 2  # one runs, and one waits beside it, so that the slot is never idle
 # Workers that store results of one page at the same time delay each other, because only one of them
@@ -206,7 +206,7 @@ class RunPlanner:
             return RUNS_PER_SLOT
         # Ray would start the runs that wait, unless they wait for an instance.
         is_limited = options.parallel and not options.is_class
-        is_slow = self._unit_s is None or self._unit_s * options.units_per_call >= MAX_S
+        is_slow = self._unit_s is None or self._unit_s * options.units_per_call >= MAX_RUN_S
         return 1 if is_limited or is_slow else RUNS_PER_SLOT
 
     def _split_off_run(self, page: int, ready: int) -> Run:

@@ -45,20 +45,20 @@ class Checkpoints:
 
     def __init__(self, records: BatchRecords, run: Run, spec: BatchSpec, present: set[int]) -> None:
         """`present` are the units that had one when the run began."""
-        self.records, self.run, self.description = records, run, spec
+        self.records, self.run, self.spec = records, run, spec
         self.present = present
 
     async def load(self, unit: int) -> bytes | None:
         """The pickled checkpoint of a unit; None: it has none."""
         _, stored = await _read(self.records, unit)
-        return stored.value if stored and stored.redone == self.description.redone else None
+        return stored.value if stored and stored.redone == self.spec.redone else None
 
     async def save(self, unit: int, value: bytes) -> None:
         """Store a checkpoint, unless a later run has stored one. Can be repeated."""
         self.present.add(unit)
         while True:
             revision, before = await _read(self.records, unit)
-            after = after_save(before, value, self.run.number, self.description.redone)
+            after = after_save(before, value, self.run.number, self.spec.redone)
             if after is None:
                 return
             if await self.records.put_checkpoint(unit, msgspec.msgpack.encode(after), revision):
@@ -77,7 +77,7 @@ class _Attempt(NotPicklable):
     @property
     def number(self) -> int:
         """The offset of its input in the list, from 0."""
-        if not self._checkpoints.description.is_keyed:
+        if not self._checkpoints.spec.is_keyed:
             return self._unit
         return self._client.run(lambda _: retry_until_served(self._number))
 
@@ -167,7 +167,7 @@ def current_call() -> tuple[BlockingClient, Checkpoints, int]:
             "thread that was called: pass the unit to other threads"
         )
     client, checkpoints, offsets = found
-    if checkpoints.description.batch_size:
+    if checkpoints.spec.batch_size:
         raise BadArgument(
             "current_unit() contradicts batch_size, with which a call has many units: leave out one"
         )

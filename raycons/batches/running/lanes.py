@@ -66,7 +66,7 @@ class ConcurrentCalls:
         self._execution = monitor.execution
         self._function = function
         self._input_at = input_at
-        self._at_most_s = monitor.checkpoints.description.at_most_s
+        self._at_most_s = monitor.checkpoints.spec.at_most_s
         self._definitions: Definitions = {}  # of the classes of this run's results
 
     def run(self) -> RunReport:
@@ -130,15 +130,14 @@ class ConcurrentCalls:
     def _next_call(self, thread: int) -> Call | None:
         monitor, execution = self._monitor, self._execution
         with monitor.lock:
-            call = None if monitor.outcome.done() else execution.next_call(time.monotonic())
-            if call is not None:
+            if (call := execution.next_call(time.monotonic())) is not None:
                 call.runner = thread
-            # The planner may send the next run now, or this one is over.
-            has_news = not (execution.has_waiting if call else execution.has_calls)
+                running.set((self._client, monitor.checkpoints, call.offsets))
+                has_news = self._room.concurrency > 1 and not execution.has_waiting  # it has room
+            else:
+                has_news = not execution.has_calls  # the run is over
         if has_news:
             monitor.wake()
-        if call is not None:
-            running.set((self._client, monitor.checkpoints, call.offsets))
         return call
 
     def _argument(self, call: Call) -> Any:
@@ -147,11 +146,15 @@ class ConcurrentCalls:
         return self._input_at(call.offsets[0])
 
     def _returned(self, call: Call, returned: Any) -> None:
-        has_list = self._function.takes_lists
-        results = results_of(returned, len(call.offsets)) if has_list else (returned,)
-        answers = [UnitResult(inline_value(dumps(each, self._definitions))) for each in results]
+        if self._function.takes_lists:
+            results = [*map(self._encoded, results_of(returned, len(call.offsets)))]
+        else:
+            results = [self._encoded(returned)]
         with self._monitor.lock:
-            self._execution.returned(call, answers, time.monotonic())
+            self._execution.returned(call, results, time.monotonic())
+
+    def _encoded(self, result: Any) -> UnitResult:
+        return UnitResult(inline_value(dumps(result, self._definitions)))
 
     def _raised(self, call: Call, error: BaseException) -> None:
         if self._function.is_fatal(error):

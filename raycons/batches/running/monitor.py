@@ -79,6 +79,7 @@ class Monitor:
         """End the run with this error, unless it has ended."""
         with self.lock:
             self.execution.close(time.monotonic())
+            self.execution.drop_calls()
             if not self.outcome.done():
                 self.outcome.set_exception(error)
         self.wake()

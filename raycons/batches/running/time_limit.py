@@ -67,7 +67,7 @@ class Watchdog:
 
     def _abandon_stuck(self, monitor: Monitor) -> bool:
         """Give each stuck call its TimeoutError; returns whether there was one."""
-        now, at_most_s = time.monotonic(), monitor.checkpoints.description.at_most_s
+        now, at_most_s = time.monotonic(), monitor.checkpoints.spec.at_most_s
         with monitor.lock:
             overdue = monitor.execution.overdue(now)
             stuck = [each for each in overdue if _is_stuck(each, now, at_most_s)]
@@ -81,7 +81,7 @@ class Watchdog:
             for monitor in self.monitors:
                 with monitor.lock:
                     monitor.execution.close(time.monotonic())
-            if culprit.checkpoints.description.concurrency > 1:
+            if culprit.checkpoints.spec.concurrency > 1:
                 await asyncio.sleep(NEIGHBOURS_S)
             for monitor in [*self.monitors]:
                 self._abandon_stuck(monitor)

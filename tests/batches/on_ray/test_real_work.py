@@ -133,3 +133,24 @@ def test_a_batch_in_which_everything_fails_pauses(cluster: raycons.Cluster, tmp_
     token.write_text("secret")
     batch.retry()
     assert batch.watch(timeout=DEADLINE_S).done == 5000
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("how", ["crashes", "blocks the loop", "holds the interpreter"])
+def test_one_bad_coroutine_among_many_fails_alone(cluster: raycons.Cluster, how: str) -> None:
+    async def ask(number: int) -> int:
+        await asyncio.sleep(0.05)
+        if number == 3 and how == "crashes":
+            os._exit(1)
+        if number == 3 and how == "blocks the loop":
+            time.sleep(3600)  # noqa: ASYNC251
+        if number == 3:
+            re.fullmatch("(a+)+", "a" * 99 + "b")
+        return raycons.current_unit().attempt
+
+    options: Any = {"concurrency": 3, "at_most": 2, "errors": "return", "timeout": DEADLINE_S}
+    found = list(cluster.map(how, ask, range(12), parallel=1, **options))
+    error = found.pop(3)
+    assert isinstance(error, raycons.UnitFailed if how == "crashes" else TimeoutError)
+    assert (f"in ask at {__file__}:" in str(error)) == (how == "blocks the loop")
+    assert found == [1] * 11
