@@ -1,0 +1,89 @@
+"""Every later version reads `format-1`. Mend the code, never that sample.
+
+A real cluster wrote it, with small objects: a first run with a snapshot in parts and some segments,
+and a second run on the same disks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from raycons.archive.copying import write_backup
+from raycons.backups.file import BackupReader
+from raycons.errors import ArchiveCorrupt, BadArgument, StoreFormatMismatch
+from raycons.machines.kv.keys import PAIR
+from raycons.machines.kv.records import HEADER_BYTES
+from raycons.member.storage.state_view import decode_piece
+
+SAMPLE = Path(__file__).parent / "format-1"
+
+
+@pytest.fixture
+def archive(tmp_path: Path) -> Path:
+    return Path(shutil.copytree(SAMPLE, tmp_path / "ml"))
+
+
+def records_of(archive: Path, name: str = "copy") -> dict[bytes, bytes]:
+    file = archive.parent / "backup"
+    asyncio.run(write_backup(str(archive), file, name, lambda done, total: None))
+    reader = BackupReader(file)
+    try:
+        return {key: value for piece in reader.chunks() for _, key, value in decode_piece(piece)}
+    finally:
+        reader.close()
+
+
+def test_the_first_format_is_read_and_nothing_is_written(archive: Path) -> None:
+    before = sorted(archive.rglob("*"))
+    records = records_of(archive)
+    keys = {key[1:]: value[HEADER_BYTES:] for key, value in records.items() if key[:1] == PAIR}
+    expected = {b"key/%02d" % number: b"%02d" % number * 40 for number in range(1, 40)}
+    assert {key: value for key, value in keys.items() if key[:4] == b"key/"} == expected
+    assert keys[b"counter"] == b"111"  # from the snapshot, and from a segment of each run
+    assert all(any(item in value for value in records.values()) for item in (b"early", b"late"))
+    assert sorted(archive.rglob("*")) == before
+
+
+def flip(file: Path) -> None:
+    content = bytearray(file.read_bytes())
+    content[len(content) // 2] ^= 1
+    file.write_bytes(content)
+
+
+@pytest.mark.parametrize("damage", [flip, Path.unlink, lambda file: file.write_bytes(b"")])
+@pytest.mark.parametrize("kind", ["000001/snapshot", "000001/part", "000001/log", "000002/from"])
+def test_an_object_that_is_damaged_or_missing_is_noticed(
+    archive: Path, kind: str, damage: Callable[[Path], None]
+) -> None:
+    damage(min(archive.glob(f"{kind}-*")))
+    with pytest.raises(ArchiveCorrupt, match=kind.partition("/")[2].replace("log", "log|segment")):
+        records_of(archive)
+
+
+def test_an_object_under_the_name_of_another_is_noticed(archive: Path) -> None:
+    first, second, *_ = sorted(archive.glob("000001/part-*"))
+    shutil.copy(first, second)
+    with pytest.raises(ArchiveCorrupt, match="was written as"):
+        records_of(archive)
+
+
+def test_objects_without_claims_are_no_empty_archive(archive: Path) -> None:
+    shutil.rmtree(archive / "claims")
+    with pytest.raises(ArchiveCorrupt, match="no claims"):
+        records_of(archive)
+
+
+def test_a_newer_format_asks_for_a_newer_raycons(archive: Path) -> None:
+    (archive / "claims" / "000003").write_text('{"version": 2}')
+    with pytest.raises(StoreFormatMismatch, match="run a newer one"):
+        records_of(archive)
+
+
+def test_a_copy_needs_a_name_of_its_own(archive: Path) -> None:
+    with pytest.raises(BadArgument, match="needs another name"):
+        records_of(archive, "sample")
