@@ -7,7 +7,7 @@ Each method waits for the asyncio method of the same name in `handle`; see `Bloc
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator  # noqa: F401 - see `forward`
 from functools import partial
 from typing import Any, Generic, Literal, Self, TypeVar, overload
 
@@ -166,6 +166,7 @@ class Kv(Generic[V]):
         )
 
     get_entry = forward(AsyncKv[V].get_entry)
+    ttls = forward(AsyncKv[V].ttls)
 
     def range(
         self,
