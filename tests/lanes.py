@@ -32,6 +32,7 @@ LANES = {
             "tests/batches/on_ray/test_out_of_memory.py",
             "tests/cluster/test_two_programs.py",
             "tests/dashboard/test_commands.py",
+            "tests/dashboard/test_layout.py",
             "tests/databases/test_new_ray.py",
             "tests/decree/test_nodes.py",
             "tests/docs/test_tutorial.py",

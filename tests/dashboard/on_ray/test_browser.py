@@ -5,7 +5,9 @@ from __future__ import annotations
 import http.server
 import json
 import threading
+import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
 
@@ -13,6 +15,7 @@ from raycons import Cluster
 from raycons.dashboard.formatting import url
 from tests.browser import Browser, needs_browser
 from tests.cluster.cluster_factory import is_healthy
+from tests.dashboard.samples import MARKUP
 from tests.dashboard.served import Served
 from tests.waiting import eventually
 
@@ -41,6 +44,67 @@ def click(browser: Browser, selector: str) -> None:
 
 def until(condition: Callable[[], Any], what: str) -> Any:
     return eventually(condition, within_s=60, what=what)
+
+
+def test_find_the_failed_unit_and_retry_it_and_name_the_straggler(
+    cluster: Cluster, served: Served, browser: Browser, tmp_path: Path
+) -> None:
+    mended, released = tmp_path / "mended", tmp_path / "released"
+
+    def parse(path: str) -> str:
+        if path == "7.pdf" and not mended.exists():
+            raise ValueError("no text")
+        while path == "29.pdf" and not released.exists():
+            time.sleep(0.05)
+        return path
+
+    batch = cluster.map("parse", parse, [f"{n}.pdf" for n in range(30)], parallel=2)
+    browser.open(served.url)
+    shows(browser, "parse has 1 failed unit", "#problems")
+    click(browser, "#problems a[href='batch?name=parse']")
+    shows(browser, "unit 7: '7.pdf'", "#failures")
+    click(browser, "#failures summary")
+    shows(browser, 'raise ValueError("no text")', "#failures")
+    mended.touch()
+    click(browser, "form[action^=batch-retry] button")
+    shows(browser, "Retrying 1 unit", "#toast")
+    until(lambda: not text(browser, "#failures"), "the failure is gone")
+
+    shows(browser, "29 straggler", "#units")
+    assert "'29.pdf'" in text(browser, "#units tbody tr")
+    browser.open(served.url)
+    shows(browser, "parse has a straggler: unit 29", "#problems")
+    released.touch()
+    assert len(list(batch)) == 30
+
+    browser.open(served.url + "batch?name=parse")
+    click(browser, ".confirm summary")
+    shows(browser, "This cannot be undone")
+    assert "parse" in [each.name for each in cluster.batches()]
+    click(browser, ".confirm button")
+    shows(browser, "There are no batches")
+
+
+def test_names_full_of_markup_stay_text_and_their_buttons_work(
+    cluster: Cluster, served: Served, browser: Browser
+) -> None:
+    queue = cluster.queue(MARKUP, attempts=1)
+    queue.put({"html": MARKUP})
+    queue.work(lambda value: int(value["html"]), timeout=0.1)
+    browser.console()
+    browser.open(served.url + "queues")
+    shows(browser, MARKUP, "#queues")
+    click(browser, "#queues a[href^='queue?name=%3C']")
+    shows(browser, "<img src=x", "#failed-items")
+    click(browser, "#failed-items form[action^=queue-retry] button")
+    until(lambda: queue.length().free, "the item is free again")
+    click(browser, "form[action^=queue-pause] button")
+    shows(browser, "paused", "h1")
+    assert queue.stats().paused
+    click(browser, "form[action^=queue-resume] button")
+    until(lambda: not queue.stats().paused, "the queue is resumed")
+    assert browser.run("return document.querySelectorAll('main img, main script').length") == 0
+    assert browser.console() == []  # which would have what the content policy has blocked
 
 
 def test_an_update_keeps_scroll_selection_focus_and_what_was_typed(
