@@ -10,6 +10,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable
 from typing import Any, Generic, TypeVar
 
+from raycons.dashboard.parameters import Missing
 from raycons.errors import RayconsError
 
 log = logging.getLogger(__name__)
@@ -58,7 +59,7 @@ class Reading(Generic[T]):
             self._read_at = time.monotonic()
         except Exception as error:  # the page shows it, and the other views go on
             self.error = error
-            if not isinstance(error, RayconsError | LookupError):
+            if not isinstance(error, RayconsError | Missing):
                 log.exception("event=reading-failed")
         finally:
             self._task = None

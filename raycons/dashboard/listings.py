@@ -14,6 +14,7 @@ import msgspec
 from raycons.actors.listing import actor_page
 from raycons.aio import AsyncKv
 from raycons.client.names import INTERNAL, decode_name, text_bytes
+from raycons.cluster.deadline import with_deadline
 from raycons.dashboard import documents as doc
 from raycons.dashboard.connection import Connection
 from raycons.dashboard.parameters import Missing, Query
@@ -144,7 +145,7 @@ async def locks(connection: Connection, query: Query) -> doc.Locks:
 
 async def actors(connection: Connection, query: Query) -> doc.Actors:
     """A page of durable actors."""
-    async with asyncio.timeout(TIMEOUT_S):
+    async with with_deadline(TIMEOUT_S, "the cluster or Ray did not list the actors"):
         found = await actor_page(connection.cluster, query.get("start", ""), ITEMS + 1)
     rows = converted(found[:ITEMS], doc.Actor)
     return doc.Actors(actors=rows, next=found[ITEMS].name if found[ITEMS:] else None)
