@@ -25,8 +25,8 @@ def until(condition):
     return value
 
 def groups():
-    alive = [node for node in ray.nodes() if node["Alive"]]
-    return {node["NodeID"]: node["Labels"].get("ray.io/node-group", "head") for node in alive}
+    known = ray._private.worker.global_worker.gcs_client.get_all_node_info().values()
+    return {it.node_id.hex(): it.node_type_name or "head" for it in known if it.state == it.ALIVE}
 
 def homes(cluster):
     return sorted(each.node for each in cluster.status().replicas if each.listed == "voter")

@@ -12,7 +12,7 @@ import contextlib
 from pathlib import Path
 from typing import Any
 
-from raycons.cluster.eligibility import Autoscaler, Node, Selector, autoscaler_of, exclusions
+from raycons.cluster.eligibility import GROUP, Autoscaler, Node, Selector, autoscaler_of, exclusions
 from raycons.cluster.runtime import shipping
 from raycons.cluster.runtime.connecting import in_worker
 from raycons.member.runtime.lookup import actor_names, call_in_thread
@@ -47,7 +47,7 @@ async def excluded_nodes(selector: Selector | None) -> dict[str, str]:
         return exclusions(nodes, selector)
     here = ray.get_runtime_context().get_node_id() if in_worker() else None
     if any(node.is_head and node.id == here for node in nodes):  # as every supervisor is
-        return exclusions(nodes, selector, *await call_in_thread(_ending))
+        return await call_in_thread(_exclusions_on_head, nodes, selector)
     environment = shipping.worker_runtime_env() or {}
     head = ray.remote(
         num_cpus=0, max_retries=0, resources={ON_HEAD: 0.001}, runtime_env=environment
@@ -55,16 +55,21 @@ async def excluded_nodes(selector: Selector | None) -> dict[str, str]:
     # Workers of an earlier release fail. Nothing is placed by this answer, only waited for.
     with contextlib.suppress(ray.exceptions.RayError, TimeoutError):
         async with asyncio.timeout(HEAD_S):
-            task: Any = head(_ending)
-            return exclusions(nodes, selector, *await task.remote())
+            task: Any = head(_exclusions_on_head)
+            return dict(await task.remote(nodes, selector))
     return exclusions(nodes, selector)
 
 
-def _ending() -> tuple[list[str], Autoscaler | None]:
-    """On the head: the nodes that are draining, and the autoscaler if it may end a worker."""
-    from ray._private.state import state
+def _exclusions_on_head(nodes: list[Node], selector: Selector | None) -> dict[str, str]:
+    import ray
 
-    return [*state.get_draining_nodes()], _autoscaler()
+    untyped: Any = ray
+    # A node has the label only if its type was known to the process that started it.
+    known = untyped._private.worker.global_worker.gcs_client.get_all_node_info().values()
+    types = {it.node_id.hex(): {GROUP: it.node_type_name} for it in known if it.node_type_name}
+    nodes = [node._replace(labels={**types.get(node.id, {}), **node.labels}) for node in nodes]
+    draining = untyped._private.state.state.get_draining_nodes()
+    return exclusions(nodes, selector, draining, _autoscaler() if selector is None else None)
 
 
 def _autoscaler() -> Autoscaler | None:
