@@ -20,4 +20,5 @@ workloads/                 clients of a queue, a limiter and maps
 proofs, timeline           claims about a run; the times of acknowledged writes
 report, picture            the result
 transactions/              a run of its own, with two databases
+losses/                    another one, in which a job loses its Ray and all disks
 """

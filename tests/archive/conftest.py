@@ -4,11 +4,11 @@ from collections.abc import Iterator
 
 import pytest
 
+from raycons.bench.archive.minio import minio_server
 from tests.archive.minio import MinIO
 
 
 @pytest.fixture(scope="session")
-def minio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MinIO]:
-    server = MinIO(tmp_path_factory.mktemp("minio"))
-    yield server
-    server.close()
+def minio() -> Iterator[MinIO]:
+    with minio_server() as server:
+        yield MinIO(*server)

@@ -43,7 +43,7 @@ def test_the_demo_proves_its_run_and_reports_it(sandbox: Sandbox, tmp_path: Path
     assert done.returncode == 0, (done.stdout + done.stderr).decode()
     report = json.loads(done.stdout)
     assert report["verdict"] is True
-    assert len(report["proofs"]) == 8
+    assert len(report["proofs"]) == 9
     assert all(proof["holds"] for proof in report["proofs"])
     failovers = report["failover_ms"]
     assert len(failovers["samples"]) == KILLS
@@ -59,7 +59,7 @@ def test_the_demo_proves_its_run_and_reports_it(sandbox: Sandbox, tmp_path: Path
     assert report["history"] is None
     assert str(page) in done.stderr.decode()
     text = page.read_text()
-    assert text.count('<li class="holds">') == 8
+    assert text.count('<li class="holds">') == 9
     assert "All 4 planned cases were measured." in text
 
 

@@ -18,6 +18,7 @@ import msgspec
 from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.bench.demo.killed_job import check_job_resumes
+from raycons.bench.demo.lost_cluster import check_job_outlives_cluster
 from raycons.bench.demo.results import save_results
 from raycons.bench.failover import Milliseconds, RecoveryTimer, milliseconds
 from raycons.bench.faults import LeaderFaultInjector
@@ -47,8 +48,8 @@ PAUSE_S = 0.2
 OBSERVED_S = 1.0  # measured before the first kill, after it, and after the member's return
 
 # The start, the load, the first kill, the others, the partition, the lock, the job, the restart,
-# the proofs.
-STEPS = 1 + 1 + 1 + KILLS + 1 + 1 + 1 + 1 + 3
+# the proofs, the lost cluster.
+STEPS = 1 + 1 + 1 + KILLS + 1 + 1 + 1 + 1 + 3 + 1
 
 Progress = Callable[[str], None]
 
@@ -128,6 +129,8 @@ async def run_demo(progress: Progress, records: ResultStore) -> DemoReport:
         finally:
             with contextlib.suppress(ClusterError):
                 await aio.stop(name, destroy=True, path=root)
+        progress("deleting a job's Ray with all its disks, and running the job again")
+        proofs.append(await asyncio.to_thread(check_job_outlives_cluster))
         progress("checking the history of the recorded clients")
         evidence = await recorded_clients.check_history()
     report = _report(

@@ -83,6 +83,12 @@ class ChildProcess:
             self._line.close()
 
 
+def private_environment(root: Path) -> dict[str, str]:
+    """For programs that must find no other Ray or cluster of this host, and write to `root`."""
+    environment = {name: value for name, value in os.environ.items() if name != "RAY_ADDRESS"}
+    return environment | {"RAY_TMPDIR": str(root), "RAYCONS_HOME": str(root / "data")}
+
+
 def parent_connection() -> Connection:
     """In a child: the connection to the run, which ends with the run."""
     descriptor = int(sys.argv[1])

@@ -52,8 +52,16 @@ QUERIES: dict[str, Callable[[Cluster], Any]] = {
 }
 
 
+def answer(query: str, cluster: Cluster) -> Any:
+    """The answer to one of `QUERIES`; None means that the cluster cannot say now."""
+    try:
+        return QUERIES[query](cluster)
+    except RayconsError:
+        return None
+
+
 def main() -> None:
-    """Answer questions until the run ends; None means that the cluster cannot say now."""
+    """Answer questions until the run ends."""
     run = parent_connection()
     settings = run.recv()
     warnings.simplefilter("ignore", UserWarning)  # its advice is for permanent clusters
@@ -63,11 +71,7 @@ def main() -> None:
         contextlib.suppress(EOFError),
     ):
         while True:
-            question = QUERIES[run.recv()]
-            try:
-                run.send(question(cluster))
-            except RayconsError:
-                run.send(None)
+            run.send(answer(run.recv(), cluster))
 
 
 if __name__ == "__main__":

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import signal
 import time
 from collections import Counter
@@ -18,7 +17,7 @@ from raycons.chaos.run import ChaosPlan, Progress
 from raycons.chaos.schedule import PlannedFault, Round, rounds
 from raycons.chaos.transactions import accounts, bank_client, cluster_process
 from raycons.chaos.transactions.bank_client import ClientConfig, TransferOutcome, read_journal
-from raycons.chaos.transactions.children import ChildProcess
+from raycons.chaos.transactions.children import ChildProcess, private_environment
 from raycons.errors import BadArgument, ClusterError
 
 KINDS = ("program", "pause", "database", "leader", "resolver", "ray")
@@ -89,8 +88,12 @@ def run_chaos(
         ClusterError: Ray or the cluster does not start, or no transfer commits without faults.
     """
     faults: Counter[str] = Counter()
-    with contextlib.closing(_BankWorkload(databases, settings, plan.seed, scratch)) as bank:
-        bank.open()
+    environment, logs = private_environment(scratch), scratch / "logs"
+    logs.mkdir()
+    keeper = ChildProcess(cluster_process.__name__, settings, logs / "keeper.log", environment)
+    with contextlib.closing(BankWorkload(databases, keeper, plan.seed, logs, environment)) as bank:
+        bank.start_ray()
+        bank.start_programs()
         if stuck := bank.wait_for_commits():
             raise ClusterError(f"no transfer commits, even without faults: {stuck[0]}")
         begin, done = time.monotonic(), 0
@@ -120,22 +123,21 @@ def run_chaos(
     )
 
 
-class _BankWorkload:
+class BankWorkload:
     """The databases, the programs, and the Ray of a run."""
 
     def __init__(
-        self, databases: Sequence[Database], settings: Mapping[str, Any], seed: int, scratch: Path
+        self,
+        databases: Sequence[Database],
+        keeper: ChildProcess,
+        seed: int,
+        logs: Path,
+        environment: Mapping[str, str],
     ) -> None:
+        """`keeper` runs Ray and the cluster, and answers the queries of `cluster_process`."""
         self._databases = databases
         self._dsns = tuple(each.dsn for each in databases)
-        # No program may find another Ray or cluster of this host.
-        environment = {name: value for name, value in os.environ.items() if name != "RAY_ADDRESS"}
-        environment |= {"RAY_TMPDIR": str(scratch), "RAYCONS_HOME": str(scratch / "data")}
-        logs = scratch / "logs"
-        logs.mkdir()
-        self._keeper = ChildProcess(
-            cluster_process.__name__, settings, logs / "keeper.log", environment
-        )
+        self._keeper = keeper
         self._journals = [logs / f"program-{number}.journal" for number in range(CLIENTS)]
         self._clients = [
             ChildProcess(
@@ -147,11 +149,10 @@ class _BankWorkload:
             for journal in self._journals
         ]
 
-    def open(self) -> None:
-        """Create the tables, and start Ray, the cluster and the programs."""
+    def start_programs(self) -> None:
+        """Create the tables, and start the programs; the cluster runs."""
         for dsn in self._dsns:
             accounts.create(dsn)
-        self._start_ray()
         for journal, each in zip(self._journals, self._clients, strict=True):
             journal.touch()
             each.start()
@@ -161,7 +162,8 @@ class _BankWorkload:
         for each in (*self._clients, self._keeper):
             each.kill()
 
-    def _start_ray(self) -> None:
+    def start_ray(self) -> None:
+        """Start Ray and the cluster."""
         self._keeper.start()
         self._keeper.ask("leader")
 
@@ -192,7 +194,7 @@ class _BankWorkload:
             case "ray":
                 self._keeper.kill()
                 yield True
-                self._start_ray()
+                self.start_ray()
             case actor:  # Ray starts it again
                 pid = self._keeper.ask(actor)
                 yield pid is not None and bool(self._keeper.signal(signal.SIGKILL, only=pid))

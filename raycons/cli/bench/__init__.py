@@ -6,6 +6,7 @@ import os
 
 import click
 
+from raycons.cli.bench.archive import archive
 from raycons.cli.bench.compare import compare
 from raycons.cli.bench.coordination import crowd, lock, watch
 from raycons.cli.bench.dashboard import dashboard
@@ -18,7 +19,7 @@ from raycons.cli.bench.partition import cap
 from raycons.cli.bench.programs import actor, parallel_map, queue
 from raycons.cli.bench.suite import suite
 from raycons.cli.bench.transactions import transactions
-from raycons.cli.session import configure_ray
+from raycons.cli.session import configure_ray, ignore_archive
 
 
 @click.group()
@@ -32,6 +33,7 @@ def bench(context: click.Context) -> None:
     """
     context.obj = "RAY_ADDRESS" in os.environ  # whether the user chose a Ray
     configure_ray()
+    ignore_archive()
 
 
 for command in (
@@ -47,6 +49,7 @@ for command in (
     limiter,
     transactions,
     dashboard,
+    archive,
     failover,
     cap,
     bound,

@@ -2,6 +2,7 @@
 
 demo                         `raycons demo`
 chaos, chaos_transactions    faults on real clusters
+chaos_losses                 the loss of Ray and all disks
 proofs                       prints the proofs of those runs
 simulate, mutants, explore   the simulator, its planted bugs, and model checking
 check                        checks a recorded history

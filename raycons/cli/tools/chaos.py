@@ -15,7 +15,8 @@ from rich.table import Table
 
 from raycons.bench.options import STORAGES, TRANSPORTS
 from raycons.cli.output import Format, Text, check_directory, emit, format_option, stderr
-from raycons.cli.session import configure_ray, roles_option
+from raycons.cli.session import configure_ray, ignore_archive, roles_option
+from raycons.cli.tools import chaos_losses
 from raycons.cli.tools.proofs import proof_table
 from raycons.config import PROTOCOLS, WITH_A_LOG
 from raycons.errors import BadArgument
@@ -44,6 +45,12 @@ SVG = ".svg"
     "kinds",
     metavar="KIND,...",
     help="Only these kinds (docs/internals/verification.md); by default all possible ones.",
+)
+@click.option(
+    "--losses",
+    type=click.IntRange(min=1),
+    help="With --faults everything, in place of --minutes: how often a job loses its Ray and all "
+    f"disks, and continues from its archive.  [default: {chaos_losses.LOSSES}]",
 )
 @click.option("--seed", default=0, show_default=True, help="Selects the schedule of faults.")
 @click.option(
@@ -91,6 +98,7 @@ SVG = ".svg"
 def chaos(
     minutes: float,
     kinds: str | None,
+    losses: int | None,
     seed: int,
     transactions: bool,
     etcd: bool,
@@ -115,15 +123,25 @@ def chaos(
     the run. Its members are killed and paused only if they run on this host, and disconnected
     only if it was started with --fault-injection. Exit code 1 if a proof fails.
     """
+    ignore_archive()
+    others = {"name": name, "nodes": nodes, "hosts": hosts, "picture": picture, "etcd": etcd}
+    others["ray-failures"] = failing
+    settings = {"replicas": replicas, "protocol": protocol, "transport": transport, "roles": roles}
+    if losses or chaos_losses.FAULT in (kinds or "").split(","):
+        chaos_losses.check_options(kinds, protocol, others)
+        settings["storage"] = storage
+        lost = chaos_losses.run(
+            losses or chaos_losses.LOSSES, seed, settings, transfers=transactions
+        )
+        emit(lost, form, lambda: chaos_losses.table(lost))
+        return 0 if lost.verdict else 1
     if transactions:
         from raycons.cli.tools import chaos_transactions
 
-        others = {"name": name, "nodes": nodes, "hosts": hosts, "picture": picture, "etcd": etcd}
-        chaos_transactions.check_options(storage, protocol, others | {"ray-failures": failing})
-        settings = {"replicas": replicas, "protocol": protocol, "transport": transport}
+        chaos_transactions.check_options(storage, protocol, others)
         plan = _plan(minutes, kinds, seed, failing)
         with _progress(plan) as progress:
-            result = chaos_transactions.run(plan, settings | {"roles": roles}, progress)
+            result = chaos_transactions.run(plan, settings, progress)
         emit(result, form, lambda: chaos_transactions.table(result))
         return 0 if result.verdict else 1
     if picture is not None and picture.suffix.lower() != SVG:

@@ -13,7 +13,7 @@ from rich.text import Text
 
 from raycons.cli.dashboard import port_option, serve_demo
 from raycons.cli.output import Format, emit, format_option, note, stderr
-from raycons.cli.session import configure_ray
+from raycons.cli.session import configure_ray, ignore_archive
 from raycons.cli.tools.proofs import proof_table
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ def demo(page: Path, dashboard: bool, port: int | None, form: Format) -> int:
     """Kill leaders under load, and check the result.
 
     It also kills the holders of a lock and the program of a parallel map, cuts the leader off, and
-    restarts everything.
+    restarts everything. Last, a job loses its Ray and all disks, and goes on from its archive.
 
     It runs three members in a Ray of its own, on temporary data. Exit code 1 if a proof fails; a
     history that is not linearizable is kept. The measurements and proofs are also written as a web
@@ -53,6 +53,7 @@ def demo(page: Path, dashboard: bool, port: int | None, form: Format) -> int:
     import uvloop
 
     configure_ray()
+    ignore_archive()
     from raycons.bench.arena import private_ray
     from raycons.bench.demo.run import STEPS, run_demo
     from raycons.bench.scratch import scratch_directory

@@ -1,0 +1,87 @@
+"""`raycons chaos --faults everything`: its options, its databases, and its report."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import tempfile
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from rich.console import Group, RenderableType
+from rich.table import Table
+
+from raycons.cli.output import Text, note
+from raycons.cli.session import configure_ray
+from raycons.cli.tools.proofs import proof_table
+from raycons.config import WITH_A_LOG
+from raycons.errors import BadArgument
+
+if TYPE_CHECKING:
+    from raycons.chaos.losses.run import LossReport
+
+FAULT = "everything"
+LOSSES = 5
+
+
+def check_options(kinds: str | None, protocol: str, others: Mapping[str, object]) -> None:
+    """Raise BadArgument for options that do not fit; none of the `others` does."""
+    if kinds != FAULT:
+        raise BadArgument(
+            f"--losses counts the fault {FAULT!r}, which comes alone: --faults {FAULT}"
+        )
+    for option, value in others.items():
+        if value:
+            raise BadArgument(f"the fault {FAULT!r} needs a Ray of its own: not with --{option}")
+    if protocol not in WITH_A_LOG:
+        raise BadArgument(
+            f"the fault {FAULT!r} needs a protocol with a log, which {protocol} is not"
+        )
+
+
+def run(losses: int, seed: int, settings: Mapping[str, Any], *, transfers: bool) -> LossReport:
+    """Carry out a run with a folder as the archive; `settings` are those of `raycons.start`."""
+    from raycons.bench.postgres import PostgresServer
+    from raycons.bench.scratch import scratch_directory, scratch_root
+    from raycons.chaos.losses.run import LossPlan, run_losses
+    from raycons.databases.interface import check_psycopg
+
+    if transfers:
+        check_psycopg()
+    configure_ray()
+    with contextlib.ExitStack() as stack:
+        databases = [stack.enter_context(PostgresServer()) for _ in range(2 * transfers)]
+        scratch = stack.enter_context(scratch_directory("loss"))
+        report = run_losses(
+            settings,
+            LossPlan(losses=losses, seed=seed),
+            scratch=scratch,
+            progress=lambda done, doing: note(f"{done} of {losses} losses: {doing}"),
+            databases=databases,
+        )
+        if not report.verdict:
+            kept = tempfile.mkdtemp(prefix="raycons-losses-", dir=scratch_root())
+            for folder in ("logs", "archive"):
+                shutil.copytree(scratch / folder, f"{kept}/{folder}")
+            note(f"the archive, the journals and the output of the programs are kept in {kept}")
+    return report
+
+
+def table(report: LossReport) -> RenderableType:
+    """The report for a terminal."""
+    measured = Table(
+        title=f"{report.losses} losses of Ray and all disks in {report.seconds:.0f} s, "
+        f"seed {report.seed}",
+        title_justify="left",
+        show_header=False,
+    )
+    measured.add_column(style="cyan")
+    measured.add_column(justify="right")
+    measured.add_row("further losses during a start", str(report.interrupted_starts))
+    measured.add_row("most work that a worker repeated", f"{max(report.repeated_s):.1f} s")
+    verdict = (
+        Text("Verdict: the job went on, and nothing confirmed was lost", "bold green")
+        if report.verdict
+        else Text("Verdict: a proof fails", "bold red")
+    )
+    return Group(measured, proof_table(report.proofs), verdict)
