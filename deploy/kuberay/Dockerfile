@@ -2,5 +2,5 @@
 #   docker build -f deploy/kuberay/Dockerfile -t raycons:0.2.0 .
 FROM rayproject/ray:2.60.0-py311
 COPY --chown=ray:users . /tmp/raycons
-RUN pip install --no-cache-dir -c /tmp/raycons/constraints.txt '/tmp/raycons[metrics]' \
+RUN pip install --no-cache-dir -c /tmp/raycons/constraints.txt '/tmp/raycons[archive,metrics]' \
     && rm -rf /tmp/raycons

@@ -82,12 +82,13 @@ def _unusable_hosts_note(hosts: list[HostReport]) -> str:
 
 
 async def warn_of_shared_hosts(spec: ClusterSpec, client: AsyncClient) -> None:
-    """Warn if the loss of one host would cost more than one member."""
+    """Warn if the loss of one host would cost more than one member, and there is no archive."""
     if _is_single_host_ray():
         return
     with contextlib.suppress(RayconsError):
         configuration = configuration_of(await client.inspect(timeout_s=INSPECT_S))
-        if warning := shared_host_warning(spec.name, configuration):
+        warning = shared_host_warning(spec.name, configuration)
+        if warning and not client.has_archive:
             parts = [warning, *exclusion_notes(await excluded_nodes(spec.settings.hosts))]
             if machine_count(configuration) == 1:
                 parts.append(NO_ARCHIVE_WARNING)

@@ -15,6 +15,7 @@ import kubernetes_validate
 import msgspec
 import yaml
 
+from raycons.archive.settings import VARIABLE, address, is_in_cloud
 from tests.deploy.commands import check
 
 ROOT = Path(__file__).parents[2]
@@ -51,12 +52,20 @@ class ClusterSpec(Strict):
     auth_options: AuthOptions
     head_group_spec: HeadGroup
     worker_group_specs: list[WorkerGroup]
+    enable_in_tree_autoscaling: bool = False
 
 
 class JobSpec(Strict):
     cluster_selector: dict[str, str]
     entrypoint: str
     submission_mode: Literal["K8sJobMode", "HTTPMode", "InteractiveMode"]
+
+
+class OwnClusterJobSpec(Strict):
+    entrypoint: str
+    backoff_limit: int
+    shutdown_after_job_finishes: bool
+    ray_cluster_spec: ClusterSpec
 
 
 class Metadata(Strict):
@@ -134,6 +143,27 @@ def test_the_job_starts_a_cluster_in_this_one() -> None:
     job = msgspec.convert(yaml.safe_load((PLACE / "rayjob.yaml").read_text()), RayJob)
     assert job.spec.cluster_selector == {"ray.io/cluster": cluster().metadata.name}
     check(job.spec.entrypoint)
+
+
+def test_the_job_with_an_archive_is_valid_and_needs_no_disk() -> None:
+    files, job = yaml.safe_load_all((PLACE / "archived-job.yaml").read_text())
+    kubernetes_validate.validate(files, KUBERNETES, strict=True)
+    spec = msgspec.convert(job["spec"], OwnClusterJobSpec)
+    ray = spec.ray_cluster_spec
+    assert spec.backoff_limit > 0 and ray.ray_version == cluster().spec.ray_version
+    for group in (ray.head_group_spec, *ray.worker_group_specs):
+        pod = group.template.spec
+        made = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": pod}
+        kubernetes_validate.validate(made, KUBERNETES, strict=True)
+        assert pod["containers"][0]["image"] == pods()[0]["containers"][0]["image"]
+        assert "persistentVolumeClaim" not in str(pod)
+    (head,) = ray.head_group_spec.template.spec["containers"]
+    environment = {each["name"]: each["value"] for each in head["env"]}
+    assert is_in_cloud(address(environment[VARIABLE]))
+    ((name, program),) = files["data"].items()
+    assert spec.entrypoint == f"python {head['volumeMounts'][0]['mountPath']}/{name}"
+    compile(program, name, "exec")
+    assert "[archive," in (PLACE / "Dockerfile").read_text()
 
 
 def test_versions_are_those_of_the_project() -> None:
