@@ -120,6 +120,7 @@ UNRECORDED = {
     "api/test_dropped_handles.py": "the same",
     "cli/test_commands.py::test_a_program_joins_without_any_setting": "a program of a user's own",
     "cli/test_ray_jobs.py::test_a_job_of_a_users_own_gets_raycons": "a program of a user's own",
+    "cluster/test_autoscaler.py::FIXED": "a program of a user's own",
     "cluster/test_ipv6.py::PROGRAM": "a program of a user's own",
     "cli/test_killed_programs.py::PROGRAM": "a program of a user's own",
     "test_promises.py": "programs of a user's own",
