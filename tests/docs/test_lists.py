@@ -224,7 +224,7 @@ def claims(files: list[Path]) -> Iterator[str]:
         if function.name in passing:
             continue
         for call in ast.walk(function):
-            if isinstance(call, ast.Call) and called(call) in {"Proof", *passing}:
+            if isinstance(call, ast.Call) and call.args and called(call) in {"Proof", *passing}:
                 yield value(call.args[0], function, file)
 
 
