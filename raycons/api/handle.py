@@ -166,6 +166,11 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         name: HandleUnpickler = "unpickle_ticket" if blocking else "unpickle_async_ticket"
         return unpickler_for(name), (self.cluster_ref(), queue, id, codec)
 
+    remade_kv = reduce_kv
+    """@private The former name."""
+    remade_ticket = reduce_ticket
+    """@private The former name."""
+
     @property
     def name(self) -> str:
         """The cluster's name."""

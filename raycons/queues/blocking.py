@@ -152,11 +152,11 @@ class Items(NotPicklable, Sequence[Item[V]]):
         self._leaving = client.prepare_release(lambda _, *how: items.__aexit__(*how))
 
     @overload
-    def __getitem__(self, item_id: int) -> Item[V]: ...
+    def __getitem__(self, place: int) -> Item[V]: ...
     @overload
-    def __getitem__(self, item_id: slice) -> Sequence[Item[V]]: ...
-    def __getitem__(self, item_id: int | slice) -> Item[V] | Sequence[Item[V]]:
-        return self._items[item_id]
+    def __getitem__(self, place: slice) -> Sequence[Item[V]]: ...
+    def __getitem__(self, place: int | slice) -> Item[V] | Sequence[Item[V]]:
+        return self._items[place]
 
     def __len__(self) -> int:
         return len(self._items)

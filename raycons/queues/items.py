@@ -235,11 +235,11 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         self._most = most
 
     @overload
-    def __getitem__(self, item_id: int) -> AsyncItem[V]: ...
+    def __getitem__(self, place: int) -> AsyncItem[V]: ...
     @overload
-    def __getitem__(self, item_id: slice) -> Sequence[AsyncItem[V]]: ...
-    def __getitem__(self, item_id: int | slice) -> AsyncItem[V] | Sequence[AsyncItem[V]]:
-        return self._items[item_id]
+    def __getitem__(self, place: slice) -> Sequence[AsyncItem[V]]: ...
+    def __getitem__(self, place: int | slice) -> AsyncItem[V] | Sequence[AsyncItem[V]]:
+        return self._items[place]
 
     def __len__(self) -> int:
         return len(self._items)

@@ -38,6 +38,8 @@ INTERNAL = {
     "reduce_kv",
     "reduce_queue",
     "reduce_ticket",
+    "remade_kv",
+    "remade_ticket",
 }
 
 

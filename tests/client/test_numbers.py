@@ -92,7 +92,7 @@ CALLS: dict[str, Callable[[Cluster, Number], object]] = {
     "Queue.every": lambda c, n: c.queue("a").every(n(60), 1, priority=n(1), expires=n(60)),
 }
 # These need a Ray, and have tests of their own; or only raycons calls them.
-ELSEWHERE = {"Cluster.map", "Cluster.reduce_ticket"}
+ELSEWHERE = {"Cluster.map", "Cluster.reduce_ticket", "Cluster.remade_ticket"}
 
 
 def results(n: Number) -> dict[str, str]:

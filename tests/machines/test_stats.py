@@ -144,7 +144,7 @@ def test_the_index_agrees_with_the_lengths_and_changes_no_state(seed: int) -> No
             each.pass_time(5)
         listed = group.ask(ListQueues(b"", 100))
         lengths = {
-            name: ItemCounts(*rest)
+            name: ItemCounts(*rest[:4])
             for name, *rest in map(_fields, group.ask(GetQueueLengths(b"")).queues)
         }
         assert {row.name: row.counts for row in listed.rows} == lengths
