@@ -200,11 +200,11 @@ def test_a_rate_limit_has_few_rules() -> None:
         {"loan_us": 2**63},
         {"need": 0},
         {"need": 2},
-        {"need": 11, "places": (WaiterGroup(11, 0),)},
-        {"places": ()},
-        {"places": (WaiterGroup(1, 0),) * 9},
-        {"places": (WaiterGroup(1, 0), WaiterGroup(0, 0))},
-        {"places": (WaiterGroup(1, -1),)},
+        {"need": 11, "groups": (WaiterGroup(11, 0),)},
+        {"groups": ()},
+        {"groups": (WaiterGroup(1, 0),) * 9},
+        {"groups": (WaiterGroup(1, 0), WaiterGroup(0, 0))},
+        {"groups": (WaiterGroup(1, -1),)},
         *(
             {field: number}
             for field in ("used", "kept", "idle_us", "spare")

@@ -2,7 +2,7 @@
 
 raycons/batches/made/ID              the spec; see `catalogue`
 raycons/batches/data/ID/in/UNIT      the inputs from this unit on
-raycons/batches/data/ID/marks/UNIT   their digests; see `keys`
+raycons/batches/data/ID/marks/UNIT   their digests; see `inputs.digests`
 raycons/batches/data/ID/keyed        it got keys later; whether all digests have them; see `keying`
 raycons/batches/data/ID/pages/PAGE   the units of a page with a result; see `bitmap`
 raycons/batches/data/ID/out/UNIT     the results from this unit on
@@ -281,7 +281,7 @@ class BatchRecords:
                 return spec, await self.unpack(part(spec))
 
     async def selection(self, spec: BatchSpec) -> UnitSelection:
-        """The units of the inputs; raises BatchDeleted, and Replaced if it has others now."""
+        """The units of the inputs; raises BatchDeleted, and InputsReplaced after a change."""
         if not spec.is_keyed:
             return UnitSelection([(0, spec.total)])
         try:
@@ -347,7 +347,7 @@ class BatchRecords:
             txn.then(kv.op.put(self._owner, msgspec.msgpack.encode(spec)))
         return (await txn.commit()).succeeded
 
-    # --- answers ----------------------------------------------------------------------------------
+    # --- results ----------------------------------------------------------------------------------
 
     async def page(self, page: int) -> PageState:
         """Which units of a page have a result."""
