@@ -176,7 +176,7 @@ def test_a_cancelled_or_paused_batch_stops_until_it_goes_on(stopped: dict[str, A
 
 def test_a_pause_leaves_no_runs_that_the_next_coordinator_would_count_as_lost() -> None:
     class Hanging(Threads):
-        async def carry_out(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
+        async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
             return await asyncio.Future()
 
     async def scenario(client: AsyncClient) -> None:
@@ -204,7 +204,7 @@ def test_a_cancelled_batch_begins_no_run_that_waited() -> None:
         free = asyncio.Lock()
         stopped = asyncio.Event()
 
-        async def carry_out(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
+        async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
             async with self.free:
                 self.began += 1
                 await self.stopped.wait()
@@ -281,11 +281,11 @@ def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
         async def slots(self, spec: BatchSpec) -> int:
             return spec.parallel or 4
 
-        async def carry_out(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
+        async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
             self.hanging = self.hanging or run
             if spec.attempts == 1:
                 await self.released.wait()
-            return await super().carry_out(run, spec, alone=alone)
+            return await super().execute(run, spec, alone=alone)
 
     async def scenario(client: AsyncClient) -> None:
         records, two = BatchRecords(client, id), msgspec.structs.replace(SQUARES, parallel=2)
@@ -315,12 +315,12 @@ def test_a_unit_is_given_up_although_each_death_ends_the_scheduler(death: type[W
         has_died = False
         ended: asyncio.Event
 
-        async def carry_out(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
+        async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
             if self.has_died:
                 self.ended.set()
                 await asyncio.Event().wait()
             try:
-                return await super().carry_out(run, spec, alone=alone)
+                return await super().execute(run, spec, alone=alone)
             except WorkerDied:
                 self.deaths += 1
                 self.has_died = True

@@ -28,7 +28,7 @@ def used_bytes(root: Path, pattern: str = "*") -> int:
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
-    ("results_mib", "log_mib"), [(60, 4), pytest.param(1024, 64, input_digests=pytest.mark.long)]
+    ("results_mib", "log_mib"), [(60, 4), pytest.param(1024, 64, marks=pytest.mark.long)]
 )
 def test_a_forgotten_batch_frees_its_disk_and_leaves_the_history(
     cluster_factory: ClusterFactory, recordings: Recordings, results_mib: int, log_mib: int

@@ -48,7 +48,7 @@ def test_instances_take_what_there_is_and_give_it_back(cluster: Cluster) -> None
     batch.forget()
 
 
-@pytest.mark.parametrize("is_class", [False, pytest.param(True, input_digests=pytest.mark.long)])
+@pytest.mark.parametrize("is_class", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_no_unit_is_blamed_for_a_function_that_cannot_be_loaded(
     cluster: Cluster, tmp_path: Path, is_class: bool
 ) -> None:
