@@ -37,7 +37,7 @@ class LocalCluster:
 
 
 @pytest.mark.parametrize(
-    ("waits", "circle"),
+    ("waits", "cycle"),
     [
         ({"a": "a"}, ["a"]),
         ({"a": "b!", "b": "a"}, ["a", "b"]),

@@ -18,7 +18,7 @@ from raycons.backups.file import BackupReader
 from raycons.errors import ArchiveCorrupt, BadArgument, StoreFormatMismatch
 from raycons.machines.kv.keys import PAIR
 from raycons.machines.kv.records import HEADER_BYTES
-from raycons.member.storage.state_view import decode_piece
+from raycons.member.storage.state_view import decode_chunk
 
 SAMPLE = Path(__file__).parent / "format-1"
 
@@ -33,7 +33,7 @@ def records_of(archive: Path, name: str = "copy") -> dict[bytes, bytes]:
     asyncio.run(write_backup(str(archive), file, name, lambda done, total: None))
     reader = BackupReader(file)
     try:
-        return {key: value for piece in reader.chunks() for _, key, value in decode_piece(piece)}
+        return {key: value for piece in reader.chunks() for _, key, value in decode_chunk(piece)}
     finally:
         reader.close()
 

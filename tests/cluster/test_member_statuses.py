@@ -23,7 +23,7 @@ AT = Address("10.0.0.3", 7000)
 
 
 @pytest.mark.parametrize(
-    ("state", "door", "shown"),
+    ("state", "port_state", "shown"),
     [
         ("gone", PortState.SILENT, "unreachable"),  # Ray takes a host that was cut off for dead
         ("gone", PortState.CLOSED, "gone"),
