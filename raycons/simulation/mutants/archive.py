@@ -25,6 +25,12 @@ def interrupted_starts(drawn: Scenario) -> Scenario:
     return replace(drawn, rates={"ray-crash": 0.6, "everything-lost": 0.5, "impatience": 1.0})
 
 
+def paused_owners(drawn: Scenario) -> Scenario:
+    """Owners pause between two requests, and others claim the archive meanwhile."""
+    rates = {"archiver-pause": 0.5, "lost-answers": 0.5, "impatience": 1.0, "everything-lost": 0.1}
+    return replace(drawn, rates=rates)
+
+
 def flapping_mounts(drawn: Scenario) -> Scenario:
     """Owners are superseded while they write, and folders come and go."""
     rates = {"unmounted": 1.0, "archiver-pause": 0.1, "impatience": 1.0, "everything-lost": 0.1}
@@ -51,7 +57,7 @@ def no_check_after_a_segment(patch: Patch) -> None:
     patch.edit(Writer._write_segment, "await self._check()", "pass")
 
 
-@mutant("write, then check")
+@mutant("write, then check", paused_owners)
 def check_before_the_segment(patch: Patch) -> None:
     """A run looks for a successor first, and then writes its segment."""
     put, check = "await self._put(name, content)", "await self._check()"
