@@ -51,7 +51,7 @@ def test_the_types_that_a_handle_returns_are_exported(handle: str) -> None:
         for path, module in list(sys.modules.items())
         if path.startswith("raycons.")
         for name, kind in vars(module).items()
-        if isinstance(kind, type) and kind.__module__.startswith("raycons.")
+        if isinstance(kind, type) and str(kind.__module__).startswith("raycons.")
     }
     assert set(re.findall(r"\w+", " ".join(results))) & ours <= {*raycons.__all__, "Transaction"}
 

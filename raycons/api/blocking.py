@@ -132,6 +132,9 @@ class Cluster(Coordination, Limiters):
             background().run(self._cluster.close())
         self._client.close()
 
+    def _check_open(self) -> None:
+        self._cluster.check_open()
+
     def _wait(self, call: Callable[[AsyncCluster], Coroutine[Any, Any, T]]) -> T:
         return background().run(call(self._cluster))
 

@@ -41,12 +41,15 @@ class Finder:
     def __init__(self) -> None:
         self._attributes: dict[str, dict[str, str]] = {}  # present module: former names and paths
         self._pickled: dict[str, list[str]] = {}  # present module: former paths
+        self._aliases: dict[str, set[str]] = {}  # present module: former ones that pickles name
         for former in MOVED:
             module, _, name = former.partition(":") if ":" in former else former.rpartition(".")
             self._attributes.setdefault(MOVED.get(module, module), {})[name] = former
         for former in PICKLED:
             if (present := present_path(former)) != former:
                 self._pickled.setdefault(present.partition(":")[0], []).append(former)
+            if (module := former.partition(":")[0]) in MOVED:
+                self._aliases.setdefault(MOVED[module], set()).add(module)
 
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
@@ -57,7 +60,7 @@ class Finder:
         inner = name.removeprefix(_PREFIX)
         if inner in MOVED:
             return ModuleSpec(name, _AliasLoader())  # type: ignore[arg-type]  # not of the ABC
-        if inner not in self._attributes and inner not in self._pickled:
+        if not any(inner in each for each in (self._attributes, self._pickled, self._aliases)):
             return None
         for finder in sys.meta_path:
             if not isinstance(finder, Finder) and (spec := finder.find_spec(name, path, target)):
@@ -69,6 +72,9 @@ class Finder:
         inner = module.__name__.removeprefix(_PREFIX)
         if inner in self._attributes:
             _offer(module, self._attributes[inner])
+        # cloudpickle pickles by value whatever belongs to a module that is not imported.
+        for former in self._aliases.get(inner, ()):
+            sys.modules.setdefault(_PREFIX + former, module)
         for former in self._pickled.get(inner, ()):
             _pickle_as(getattr(module, present_path(former).partition(":")[2]), former)
 
@@ -78,8 +84,15 @@ class _AliasLoader:
         return None
 
     def exec_module(self, module: ModuleType) -> None:
+        former = module.__name__.removeprefix(_PREFIX)
+        # Another thread may have found this placeholder, and uses it when the import has ended.
+        vars(module)["__getattr__"] = lambda name: (
+            _missing(module, name) if name.startswith("__") else getattr(resolve(former), name)
+        )
         # An import returns whatever its module has left in `sys.modules`.
-        sys.modules[module.__name__] = resolve(module.__name__.removeprefix(_PREFIX))
+        present = sys.modules[module.__name__] = resolve(former)
+        if hasattr(present, "__path__"):
+            module.__path__ = present.__path__
 
 
 class _CompletingLoader:
@@ -108,9 +121,13 @@ def _offer(module: ModuleType, formers: dict[str, str]) -> None:
             return resolve(formers[name])
         if own is not None:
             return own(name)
-        raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+        return _missing(module, name)
 
     vars(module)["__getattr__"] = attribute
+
+
+def _missing(module: ModuleType, name: str) -> Any:
+    raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
 
 
 def _pickle_as(thing: Any, former: str) -> None:
@@ -119,8 +136,6 @@ def _pickle_as(thing: Any, former: str) -> None:
     Ray pickles the methods of an actor's class by their paths, too.
     """
     module, _, name = former.partition(":")
-    # cloudpickle pickles by value whatever belongs to a module that is not imported.
-    sys.modules.setdefault(_PREFIX + module, resolve(module))
     for member in vars(thing).values():
         method = member.__func__ if isinstance(member, staticmethod | classmethod) else member
         if isinstance(method, FunctionType) and method.__module__ == thing.__module__:

@@ -28,7 +28,6 @@ from raycons.machines.kv.rate_limits.messages import MAX_PERMITS, MAX_WINDOW_US,
 from raycons.numeric import real_number
 
 if TYPE_CHECKING:
-    from raycons.api.handle import AsyncCluster
     from raycons.client.shell import AsyncClient
 
 MAX_NAME_BYTES = 1024
@@ -249,7 +248,7 @@ class Reservation(_Reservation):
         self._cluster = cluster
 
     def correct(self, n: int, *, timeout: float | None = None) -> None:
-        self._cluster._cluster.check_open()
+        self._cluster._check_open()
         self._cluster._client.run(lambda client: self._correct(client, n, timeout))
 
 
@@ -282,19 +281,22 @@ class AsyncLimiters:
 class Limiters:
     """The limiters of a `Cluster`."""
 
-    _cluster: AsyncCluster
     _client: BlockingClient
     _limits: PermitPools | None = None
+
+    def _check_open(self) -> None:
+        """Raise Closed if the handle is closed."""
+        raise NotImplementedError
 
     def limiter(
         self, name: str, limit: int, *, per: float = 1.0, burst: int | None = None
     ) -> Limiter:
-        self._cluster.check_open()
+        self._check_open()
         return Limiter(self, rate_limit_spec(name, limit, per, burst))
 
     def _process_pools(self) -> PermitPools:
         """The permits of this process, not those of one that it was forked from."""
-        self._cluster.check_open()
+        self._check_open()
         if self._limits is None or self._limits.inherited:
             self._limits = self._client.run(_pools_of)
         return self._limits

@@ -9,11 +9,11 @@ from pathlib import Path
 PROGRAM = """
 import pickle, sys
 from raycons.client.background import background
-from raycons.cluster import passing, spare_clients
+from raycons.api import passing, shared_clients
 from tests.api.test_dropped_handles import fakes, handle_on
 
 passing.join_ray = lambda name: None
-spare_clients.home = lambda: "here"
+shared_clients.local_host = lambda: "here"
 own = handle_on(fakes.Cluster())
 own._client.run(lambda client: client.inspect())
 arrived = pickle.loads(pickle.dumps(own._cluster))

@@ -20,10 +20,10 @@ WITHIN_S = 300.0
 LOSES_A_WRITE = """
 import sys
 
-from raycons.bench.demo import story
+from raycons.bench.demo import run as demo
 from raycons.cli import main
 
-prove = story._proofs
+prove = demo._run_checks
 
 
 async def lose_a_write(cluster, ledger, progress):
@@ -32,7 +32,7 @@ async def lose_a_write(cluster, ledger, progress):
     return await prove(cluster, ledger, progress)
 
 
-story._proofs, story.KILLS, story.LOAD_S = lose_a_write, 1, 1.0
+demo._run_checks, demo.KILLS, demo.LOAD_S = lose_a_write, 1, 1.0
 sys.exit(main.run(["demo", "--report", sys.argv[1], "--format", "json"]))
 """
 

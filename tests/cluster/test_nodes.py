@@ -269,7 +269,7 @@ def test_what_a_killed_node_held_goes_to_the_next_in_time(
         tmp_path,
         f"""
         import threading
-        from raycons.chaos.nodes import _children
+        from raycons.system.processes import descendants
         from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
         ray_cluster, nodes = three_nodes()
@@ -298,7 +298,7 @@ def test_what_a_killed_node_held_goes_to_the_next_in_time(
         eventually(lambda: len(lock.claimants()) == 2, 5, "the lock is held and waited for")
         killed_at = time.monotonic()
         raylet = nodes[1].all_processes["raylet"][0].process.pid
-        for pid in [raylet, *_children(raylet)]:  # Ray itself kills only the raylet
+        for pid in [raylet, *descendants(raylet)]:  # Ray itself kills only the raylet
             os.kill(pid, signal.SIGKILL)
         waiting.join(30)
         assert granted_at, cluster.locks()

@@ -27,6 +27,18 @@ assert raycons.client.queues.rules.Schedule is raycons.Schedule
 assert kv.AsyncKv is raycons.aio.AsyncKv and Kv is raycons.Kv and Cluster is raycons.Cluster
 """
 
+IN_THREADS = """
+from concurrent.futures import ThreadPoolExecutor
+import raycons
+
+def load(_):
+    from raycons.client.blocking_queues import Queue
+    return Queue
+
+with ThreadPoolExecutor(4) as threads:
+    assert {*threads.map(load, range(4))} == {raycons.Queue}
+"""
+
 
 def test_each_former_path_gives_the_present_object() -> None:
     for former in MOVED:
@@ -65,3 +77,7 @@ def test_pickles_name_the_released_paths() -> None:
 
 def test_every_form_of_import_works_in_a_new_process() -> None:
     subprocess.run([sys.executable, "-c", FORMS_OF_IMPORT], check=True, timeout=120)
+
+
+def test_threads_import_a_former_module_at_the_same_time() -> None:
+    subprocess.run([sys.executable, "-c", IN_THREADS], check=True, timeout=120)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import inspect
 import pickle
+import re
 from collections.abc import Iterator
 from pathlib import Path
+from pkgutil import resolve_name
 
 import pytest
 import ray
@@ -67,6 +69,12 @@ def present_pickles() -> dict[str, tuple[bytes, pickles.Leaves]]:
     for function in (tasks.carry_out, tasks.load):
         task = tasks._remote_task(function, 0)._function
         made[f"task around {function.__name__}"] = pickles.references(task), {}
+    # A user's task names in its pickle what its code and annotations use.
+    for line in Path(__file__).with_name("interface.txt").read_text().splitlines():
+        if exported := re.match(r"(?:async )?(raycons(?:\.aio)?:[a-zA-Z]\w*)(?:\(|$)", line):
+            thing = resolve_name(exported[1])
+            if inspect.isclass(thing) or inspect.isfunction(thing):
+                made[exported[1]] = cloudpickle.dumps(thing), {}
     coordinator = ray.remote(batch_coordinator.coordinator_class())
     made["marked coordinator"] = pickles.references(coordinator.__ray_metadata__.modified_class), {}
     return made

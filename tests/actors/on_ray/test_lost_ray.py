@@ -49,7 +49,7 @@ def test_an_actor_whose_node_is_killed_goes_on_elsewhere(tmp_path: Path) -> None
         JOIN
         + LEDGER
         + """
-from raycons.chaos.nodes import _children
+from raycons.system.processes import descendants
 
 cluster = raycons.start("prod")
 anywhere_else = {"ray.io/node-id": f"!{ray_cluster.head_node.node_id}"}
@@ -74,7 +74,7 @@ for each in callers:
 eventually(lambda: len(answered) > 200, 30, "calls are under way")
 killed_at = time.monotonic()
 raylet = doomed.all_processes["raylet"][0].process.pid
-for pid in [raylet, *_children(raylet)]:  # Ray itself kills only the raylet
+for pid in [raylet, *descendants(raylet)]:  # Ray itself kills only the raylet
     os.kill(pid, signal.SIGKILL)
 before = len(answered)
 eventually(lambda: len(answered) > before + 200, 120, "calls are answered again")
