@@ -26,6 +26,7 @@ html_theme = "furo"
 html_title = f"raycons {release}"
 html_show_copyright = False
 html_copy_source = False
+html_search_scorer = str(Path(__file__).with_name("scorer.js"))
 
 
 def navigation(contents: str) -> Iterator[str]:
@@ -55,6 +56,10 @@ def extend(app: Sphinx, page: str, source: list[str]) -> None:
     """Add to a page what only the site has."""
     if page == "index":
         source[0] = "\n\n".join([source[0], *navigation(source[0])])
+    elif (
+        page.startswith("internals/") and page.replace("internals", "guides") in app.env.found_docs
+    ):
+        source[0] = source[0].replace("\n", " (internals)\n", 1)  # the search shows only titles
     elif page == "reference/api":
         source[0] = "\n\n".join([source[0], *api_index(Path(app.outdir) / "api")])
 

@@ -21,6 +21,8 @@ import raycons.aio
 
 MODULES = ("raycons", "raycons.aio", "raycons.verify", "raycons.charts")  # and their submodules
 
+_FIRST = ("start", "connect", "stop", "Cluster", "Batch", "Queue", "Lock", "Limiter", "Kv")
+
 # Methods return these, so the reference omits their constructors; likewise for their asyncio twins.
 _HANDLES = frozenset(
     """
@@ -45,8 +47,10 @@ _INNER_PATH = re.compile(
 def write(folder: Path) -> None:
     """Write the pages; the first is `index.html`."""
     for module in (raycons, raycons.aio):  # they import some names when these are first used
-        names = sorted({*module.__all__, *module._MODULE_OF})
-        vars(module).update({name: getattr(module, name) for name in names}, __all__=names)
+        exports = {name: getattr(module, name) for name in {*module.__all__, *module._MODULE_OF}}
+        vars(module).update(
+            exports, __all__=[name for name, _ in sorted(exports.items(), key=_rank)]
+        )
     pdoc.render.configure(docformat="google", footer_text=f"raycons {raycons.__version__}")
     with warnings.catch_warnings():
         warnings.simplefilter("error")
@@ -59,6 +63,14 @@ def write(folder: Path) -> None:
         pdoc.pdoc(*MODULES, output_directory=folder)
     for page in (folder / "raycons.html", folder / "raycons" / "aio.html"):
         page.write_text(_INNER_PATH.sub("", page.read_text("utf-8")), "utf-8")
+
+
+def _rank(export: tuple[str, object]) -> tuple[int, bool, str]:
+    """The order on a page: what programs begin with, all else by name, and exceptions last."""
+    name, value = export
+    plain = name.removeprefix("Async")
+    is_error = isinstance(value, type) and issubclass(value, Exception)
+    return _FIRST.index(plain) if plain in _FIRST else len(_FIRST), is_error, name
 
 
 def _flatten(kind: pdoc.doc.Class) -> None:
