@@ -5,18 +5,20 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import msgspec
 import numpy as np
 import pytest
+import uvloop
 
 import raycons
 from raycons import aio
 from raycons.batches.core.bitmaps import range_bitmap
 from raycons.batches.core.planner import Run
+from raycons.batches.running.calls import frames_of_task, timeout_error
 from raycons.batches.running.worker import BatchWorker
 from raycons.batches.running_units import running_units
 from raycons.batches.storage.catalogue import BatchCatalog
@@ -171,6 +173,23 @@ def test_an_overdue_coroutine_is_cancelled(client: BlockingClient, function: Any
     assert isinstance(error, TimeoutError)
     assert f"at_most=0.3 s, in hangs at {__file__}:" in str(error)
     assert "await asyncio.sleep(3600" in describe_failure(error)[1]
+
+
+def test_the_place_of_a_coroutine_that_blocks_its_loop_is_found() -> None:
+    blocked: Future[asyncio.Task[Any] | None] = Future()
+
+    async def blocks() -> None:
+        blocked.set_result(asyncio.current_task())
+        gate.wait(DEADLINE_S)
+
+    gate.clear()
+    with ThreadPoolExecutor(1) as threads:
+        threads.submit(uvloop.run, blocks())  # the loop of Ray's workers
+        task = blocked.result(DEADLINE_S)
+        assert task is not None
+        error = timeout_error(1.0, frames_of_task(task))
+        gate.set()
+    assert f"in blocks at {__file__}:" in str(error)
 
 
 def waits(number: int) -> int:

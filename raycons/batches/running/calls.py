@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from types import FrameType, TracebackType
 from typing import Any
@@ -74,9 +74,15 @@ def frames_of_thread(ident: int) -> list[tuple[FrameType, int]]:
     return frames[::-1]
 
 
-def frames_of_task(task: asyncio.Task[Any]) -> Iterator[tuple[FrameType, int]]:
-    """Where a task waits, the outermost frame first."""
+def frames_of_task(task: asyncio.Task[Any]) -> list[tuple[FrameType, int]]:
+    """Where a task waits, or blocks its event loop; the outermost frame first."""
     awaited: Any = task.get_coro()
+    if awaited.cr_running:  # then its frames are on the stack of a thread
+        for frames in map(frames_of_thread, sys._current_frames()):
+            if any(frame is awaited.cr_frame for frame, _ in frames):
+                return frames
+    frames = []
     while frame := getattr(awaited, "cr_frame", None):
-        yield frame, frame.f_lineno
+        frames.append((frame, frame.f_lineno))
         awaited = awaited.cr_await
+    return frames

@@ -32,7 +32,7 @@ async def within(call: Call, coroutine: Awaitable[Any], at_most_s: float) -> Any
     call.runner, errors = task, []
 
     def cancel() -> None:
-        errors.append(timeout_error(at_most_s, [*frames_of_task(task)]))
+        errors.append(timeout_error(at_most_s, frames_of_task(task)))
         task.cancel()
 
     timer = task.get_loop().call_later(call.began_at + at_most_s - time.monotonic(), cancel)
@@ -111,7 +111,4 @@ def _is_stuck(call: Call, now: float, at_most_s: float) -> bool:
 def _frames(call: Call) -> list[Any]:
     if not isinstance(call.runner, asyncio.Task):
         return frames_of_thread(call.runner)
-    loop: Any = call.runner.get_loop()
-    if asyncio.current_task(loop) is call.runner:  # it blocks the loop
-        return frames_of_thread(loop._thread_id)
-    return [*frames_of_task(call.runner)]
+    return frames_of_task(call.runner)
