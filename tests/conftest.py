@@ -36,6 +36,8 @@ QUIET = {
     "RAY_USAGE_STATS_ENABLED": "0",
     "SCAN_EVENT_DIR_INTERVAL_SECONDS": "60",
 }
+# Its import would make the process that collects doctests look like one on a Mac.
+collect_ignore = ["system/like_macos"]
 FORKED_WORKERS = str(Path(__file__).with_name("forked_workers"))
 
 
