@@ -181,11 +181,11 @@ def test_a_client_that_another_thread_adds_meanwhile_is_kept(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     spares: list[Any] = []
-    late = SimpleNamespace(stranded=False, fits=lambda cluster_ref: True, take=lambda: None)
+    late = SimpleNamespace(is_loop_closed=False, matches=lambda ref: True, acquire=lambda: None)
 
     class Early:
         @property
-        def stranded(self) -> bool:
+        def is_loop_closed(self) -> bool:
             spares.append(late)
             return True
 

@@ -85,7 +85,7 @@ def test_no_founder_begins_if_a_reachable_host_could_not_be_marked(
     async def untold(*asked: object) -> dict[str, str]:
         return {"n1": "no space left"}
 
-    for step in ("spawn", "make"):
+    for step in ("spawn", "create_store"):
         monkeypatch.setattr(MemberActors, step, nothing)
     monkeypatch.setattr(MemberActors, "bootstrap", begin)
     monkeypatch.setattr(hosts, "on_every_node", untold)
@@ -232,10 +232,10 @@ def found_until(
 @pytest.mark.parametrize(
     ("step", "actors_live"),
     [
-        ("make", True),
-        pytest.param("begin", True, marks=pytest.mark.long),
-        pytest.param("begin", False, marks=pytest.mark.long),
-        pytest.param("make", False, marks=pytest.mark.long),
+        ("create_store", True),
+        pytest.param("bootstrap", True, marks=pytest.mark.long),
+        pytest.param("bootstrap", False, marks=pytest.mark.long),
+        pytest.param("create_store", False, marks=pytest.mark.long),
     ],
 )
 def test_the_next_start_makes_the_cluster(

@@ -26,7 +26,7 @@ from raycons.simulation.mutants.patch import Patch, StaleEdit
 
 SHIPPED = tuple(
     f"raycons.{part}"
-    for part in ("consensus", "member", "machines", "store", "client", "archive.core")
+    for part in ("consensus", "member", "machines", "store", "client", "kv", "archive.core")
 )
 SEEDS = 200  # at most so many are tried for one bug
 

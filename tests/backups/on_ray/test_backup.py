@@ -162,7 +162,7 @@ def test_a_name_that_exists_is_refused(cluster_factory: ClusterFactory, tmp_path
 def test_what_an_interrupted_restore_left_is_replaced(
     copies: ClusterFactory, monkeypatch: pytest.MonkeyPatch, actors_live: bool
 ) -> None:
-    found_until("make", copies, "disk", monkeypatch)
+    found_until("create_store", copies, "disk", monkeypatch)
     if not actors_live:
         raycons.stop(copies.name)
     assert restored(copies, FIRST_BACKUP).kv().get("a") == b"2"
