@@ -19,7 +19,7 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING, Any
 
-import raycons.endings
+import raycons.exit_hooks
 import raycons.forks  # noqa: F401 - sees each fork from now on
 from raycons import errors
 from raycons.compatibility import importing
@@ -128,7 +128,7 @@ if TYPE_CHECKING:
     from raycons.member.monitoring.report import ElectionWon, RoleChange
     from raycons.queues import FailedItem, Length, Queued, Schedule
     from raycons.queues.blocking import Item, Items, Queue, Ticket
-    from raycons.queues.stats import Holder, QueuePage, QueueStats
+    from raycons.queues.stats import QueueConsumer, QueuePage, QueueStats
     from raycons.queues.steps import QueueSteps
     from raycons.serialization.codecs import ValueCodec
     from raycons.serialization.unreadable import Unreadable
@@ -185,7 +185,6 @@ __all__ = [
     "FutureRevision",
     "GiveUp",
     "Grid",
-    "Holder",
     "InsideForkedProcess",
     "InsideRayWorker",
     "Item",
@@ -223,6 +222,7 @@ __all__ = [
     "ProtocolMismatch",
     "PythonMismatch",
     "Queue",
+    "QueueConsumer",
     "QueueEmpty",
     "QueuePage",
     "QueueStats",
@@ -327,7 +327,7 @@ _LATE = {
     "raycons.actors.handles": ("DurableActor", "DurableClass", "durable"),
     "raycons.actors.listing": ("restart_actor",),
     "raycons.actors.maps": ("Map",),
-    "raycons.queues.stats": ("Holder", "QueuePage", "QueueStats"),
+    "raycons.queues.stats": ("QueueConsumer", "QueuePage", "QueueStats"),
     "raycons.limiters.stats": ("LimitPage", "LimitStats"),
 }
 _MODULE_OF = {name: module for module, names in _LATE.items() for name in names}

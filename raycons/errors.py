@@ -21,7 +21,7 @@ from contextlib import suppress
 from typing import Any, Self, cast
 
 from raycons.compatibility.constructors import LateConstructor, former_class
-from raycons.legible import brief, shortened
+from raycons.formatting import brief, shortened
 from raycons.numeric import real_number
 
 LONGEST_MESSAGE = 2000  # characters

@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 import sys
 
-from raycons.endings import skip_ray_shutdown
 from raycons.errors import InsideForkedProcess
+from raycons.exit_hooks import skip_ray_shutdown
 
 _without_ray = False
 

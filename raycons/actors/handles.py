@@ -43,7 +43,7 @@ from raycons.cluster.runtime.connecting import is_actor_dead, is_ray_pickling, j
 from raycons.cluster.runtime.private_ray import check_ray_alive
 from raycons.errors import BadArgument
 from raycons.forks import refuse_fork
-from raycons.legible import brief
+from raycons.formatting import brief
 from raycons.member.runtime.lookup import call_in_thread, ray_connection_id
 from raycons.numeric import whole_number
 from raycons.serialization.classes import register_class

@@ -46,8 +46,8 @@ from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import Closed, RayconsError
 from raycons.etcd.settings import EtcdSettings
 from raycons.forks import forked, refuse_fork, without_ray
+from raycons.formatting import DISPLAY_S, html_table
 from raycons.kv.blocking import Kv
-from raycons.legible import DISPLAY_S, html_table
 from raycons.limiters.handles import Limiters
 from raycons.limiters.stats import LimitPage  # noqa: F401 - see `forward`
 from raycons.queues.stats import QueuePage, Which  # noqa: F401 - see `forward`

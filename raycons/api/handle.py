@@ -218,14 +218,14 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
             share_s = SHARE * timeout
             self._actors.forget_old_ray()
             had_actors = bool(self._actors.ids)
-            named, trouble = await self._members_in_ray(min(HEAD_S, share_s))
+            named, ray_error = await self._members_in_ray(min(HEAD_S, share_s))
             answers, notes = await asyncio.gather(
                 collect_statuses(self.client, self._actors, named, min(MEMBERS_S, share_s)),
-                self._supervisor_notes(trouble, min(NOTES_S, share_s)),
+                self._supervisor_notes(ray_error, min(NOTES_S, share_s)),
             )
             if not any(map(has_answered, answers.values())) and not self._actors.ids:
                 # A supervisor restores members that have just ended.
-                if trouble or not had_actors or not await has_supervisor(self.name):
+                if ray_error or not had_actors or not await has_supervisor(self.name):
                     await find_live_members(self.cluster_spec)  # raises the reason
             self._known = newest_configuration(answers) or self._known
         return summarize(
@@ -249,12 +249,12 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
             pass
         return [], head_down_note(joined_head())
 
-    async def _supervisor_notes(self, trouble: str, seconds: float) -> tuple[str, ...]:
+    async def _supervisor_notes(self, ray_error: str, seconds: float) -> tuple[str, ...]:
         """What the supervisor reports, or the reason why Ray cannot reach it."""
         import ray
 
-        if trouble:
-            return (trouble,)
+        if ray_error:
+            return (ray_error,)
         try:
             async with asyncio.timeout(seconds):
                 supervisor = await self._supervisor()

@@ -119,7 +119,7 @@ async def stop_cluster(
     archive: str | None = None,
 ) -> None:
     """Close this process's handles, and end all actors of the cluster; see `lifecycle.stop`."""
-    link, trouble = None, ""
+    link, blocked_reason = None, ""
 
     async def before_supervisor(name: str) -> None:
         nonlocal link
@@ -128,10 +128,10 @@ async def stop_cluster(
         link = await archives.stored_link(name, path) if destroy else None
 
     async def before_members(name: str) -> None:
-        nonlocal trouble
+        nonlocal blocked_reason
         await call_in_thread(kill_programs, name)
         await stop_gateways(name)
-        trouble = await archives.finish(name, 0 if destroy else min(FINISH_S, timeout_s / 2))
+        blocked_reason = await archives.finish(name, 0 if destroy else min(FINISH_S, timeout_s / 2))
 
     features = lifecycle.StopHooks(before_supervisor, before_members)
     try:
@@ -142,10 +142,10 @@ async def stop_cluster(
         return
     if destroy:
         await archives.destroy(name, archive, link, has_ray=True)
-    elif trouble:
+    elif blocked_reason:
         raise ArchiveError(
-            f"cluster {name!r} has stopped, but its archive lacks the last writes: {trouble}. Only "
-            "its disks have them: keep these, and start it on them again"
+            f"cluster {name!r} has stopped, but its archive lacks the last writes: "
+            f"{blocked_reason}. Only its disks have them: keep these, and start it on them again"
         )
 
 

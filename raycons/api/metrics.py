@@ -16,7 +16,7 @@ from raycons.client.shell import AsyncClient
 from raycons.cluster.member_actors import MemberActors
 from raycons.cluster.supervision.service import Service
 from raycons.errors import BatchDeleted, Closed, RayconsError
-from raycons.legible import printable, shortened
+from raycons.formatting import printable, shortened
 
 if TYPE_CHECKING:
     from raycons.batches.progress import Progress

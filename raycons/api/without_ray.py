@@ -33,7 +33,7 @@ from raycons.transport.contract import Address, PeerId
 REPLY_TIMEOUT_S = 1.0  # for a member on this host to answer
 
 
-class Neighbour(NamedTuple):
+class LocalCluster(NamedTuple):
     """A cluster with a living member on this host."""
 
     cluster_spec: ClusterSpec
@@ -57,7 +57,7 @@ class Neighbour(NamedTuple):
         )
 
 
-def neighbours() -> dict[str, Neighbour]:
+def running_local_clusters() -> dict[str, LocalCluster]:
     """The clusters with a living member on this host, by name, but for those whose Ray's head
     answers.
     """
@@ -68,14 +68,14 @@ def neighbours() -> dict[str, Neighbour]:
         names = sorted(filter(is_valid_name, os.listdir(directory.default_root())))
     except OSError:  # there is none, or it is another user's
         names = []
-    found = {name: _neighbour(name, head) for name in names if not _has_another(name, head)}
+    found = {name: _local_cluster(name, head) for name in names if not _has_another(name, head)}
     on_disk = {name: each for name, each in found.items() if each is not None}
     return _in_memory(local_endpoints()) | on_disk
 
 
-def _in_memory(posted: Sequence[LocalEndpoint]) -> dict[str, Neighbour]:
+def _in_memory(posted: Sequence[LocalEndpoint]) -> dict[str, LocalCluster]:
     away = {head for head in {notice.head for notice in posted} if not is_alive(head)}
-    found: dict[str, Neighbour] = {}
+    found: dict[str, LocalCluster] = {}
     for each in posted:
         if each.head in away and accepts_connections(*each.address):
             with contextlib.suppress(msgspec.MsgspecError):  # another release
@@ -85,7 +85,7 @@ def _in_memory(posted: Sequence[LocalEndpoint]) -> dict[str, Neighbour]:
                     secret=each.secret,
                     settings=decode_settings(each.settings),
                 )
-                first = found.setdefault(each.cluster, Neighbour(cluster_spec, {}, each.head))
+                first = found.setdefault(each.cluster, LocalCluster(cluster_spec, {}, each.head))
                 if first.cluster_spec.uuid == each.uuid:  # each Ray may have a cluster of the name
                     first.members[each.id] = each.address
     return found
@@ -100,7 +100,7 @@ def _has_another(name: str, silent: str) -> bool:
     return head not in ("", silent) and is_alive(head)
 
 
-def _neighbour(name: str, head: str) -> Neighbour | None:
+def _local_cluster(name: str, head: str) -> LocalCluster | None:
     marker = read_marker(name)
     root = Path(marker.path) if marker is not None and marker.path else directory.default_root()
     members: dict[PeerId, Address] = {}
@@ -117,4 +117,4 @@ def _neighbour(name: str, head: str) -> Neighbour | None:
                     secret=(path / directory.SECRET).read_bytes(),
                     settings=decode_settings((path / directory.SETTINGS).read_bytes()),
                 )
-    return Neighbour(cluster_spec, members, head) if cluster_spec is not None else None
+    return LocalCluster(cluster_spec, members, head) if cluster_spec is not None else None

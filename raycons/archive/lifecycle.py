@@ -26,8 +26,8 @@ from raycons.cluster.member_actors import CALLS, PAUSE_S, find_member_actors
 from raycons.cluster.naming import running_members
 from raycons.cluster.runtime.connecting import is_head_lost, unwrap_ray_error
 from raycons.cluster.settings import ClusterSettings
-from raycons.endings import after_all_other_work
 from raycons.errors import ArchiveError, ClusterError, MembersMissing, Unavailable, Unsupported
+from raycons.exit_hooks import after_all_other_work
 from raycons.member.runtime.lookup import (
     actor_named,
     call_in_thread,
@@ -166,13 +166,15 @@ def _end_of_program() -> None:
             continue  # and with it the archiver; a call would wait for both
         call = archiver.finish if started_ray_here() else archiver.sync
         try:  # in this thread: Python starts no other one now
-            trouble = ray.get(call.remote(FINISH_S), timeout=FINISH_S + MARGIN_S)
+            blocked_reason = ray.get(call.remote(FINISH_S), timeout=FINISH_S + MARGIN_S)
         except ray.exceptions.ActorDiedError:
             continue  # another program has stopped the cluster
         except ray.exceptions.RayError:
-            trouble = "its archiver does not answer"
-        if trouble:
-            sys.stderr.write(f"raycons: the archive of {name!r} lacks the last writes: {trouble}\n")
+            blocked_reason = "its archiver does not answer"
+        if blocked_reason:
+            sys.stderr.write(
+                f"raycons: the archive of {name!r} lacks the last writes: {blocked_reason}\n"
+            )
 
 
 # --- destruction ----------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Any, Protocol, Self, TextIO
 
 from raycons.batches.progress import Progress, format_duration
-from raycons.legible import printable
+from raycons.formatting import printable
 
 FIRST_S = 1.0  # a program that gets all results sooner shows no bar
 BAR_CELLS = 20

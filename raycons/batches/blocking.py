@@ -32,7 +32,7 @@ from raycons.client.forwarding import forward
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.errors import RayconsError
-from raycons.legible import DISPLAY_S, html_table
+from raycons.formatting import DISPLAY_S, html_table
 
 R = TypeVar("R")
 T = TypeVar("T")

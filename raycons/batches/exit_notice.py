@@ -19,9 +19,9 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
 from raycons.cluster.runtime.connecting import in_worker
-from raycons.endings import before_ray_ends, was_stopped
 from raycons.errors import BatchDeleted, RayconsError
-from raycons.legible import printable
+from raycons.exit_hooks import before_ray_ends, was_stopped
+from raycons.formatting import printable
 from raycons.member.runtime.lookup import started_ray_here
 
 MAX_BATCHES = 20  # the latest ones

@@ -10,7 +10,7 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, inputs_replaced_error
 from raycons.errors import BatchCancelled
-from raycons.legible import printable
+from raycons.formatting import printable
 
 log = logging.getLogger(__name__)
 

@@ -74,11 +74,11 @@ async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progr
         return counts._replace(left_s=0.0)
     if spec.is_cancelled:
         return counts._replace(cancelled=True)
-    trouble = spec.paused or throughput.blocked_reason
+    blocked_reason = spec.paused or throughput.blocked_reason
     if not (spec.is_detached or spec.paused or await records.has_waiter()):
-        trouble = NO_WAITER
-    if trouble or not throughput.units_per_s:
-        return counts._replace(trouble=trouble)
+        blocked_reason = NO_WAITER
+    if blocked_reason or not throughput.units_per_s:
+        return counts._replace(trouble=blocked_reason)
     left_s = (counts.total - recorded) / throughput.units_per_s
     unit, age_s = throughput.straggler or (0, 0.0)
     if not age_s or not selection.pages.get(unit // PAGE, 0) >> unit % PAGE & 1:

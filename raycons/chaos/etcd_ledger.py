@@ -124,11 +124,11 @@ async def gateway_ledger(
         )
     async with contextlib.aclosing(EtcdClient()) as client:
         for _ in range(ATTEMPTS):
-            if not (trouble := await client.add_gateways(urls)):
+            if not (problem := await client.add_gateways(urls)):
                 break
             await asyncio.sleep(PAUSE_S)
         else:
-            raise ClusterError(trouble)
+            raise ClusterError(problem)
         target.etcd = client
         ledger = EtcdLedger(writers, prefix, client)
         async with ledger.watch_in_background():

@@ -15,7 +15,7 @@ from rich.table import Table
 from raycons.cli.output import Format, Text, emit, format_option
 from raycons.cli.session import connected, running_option
 from raycons.errors import BadArgument
-from raycons.legible import printable
+from raycons.formatting import printable
 
 if TYPE_CHECKING:
     from raycons.api.blocking import Cluster

@@ -13,7 +13,7 @@ from rich.table import Table
 from raycons.cli.hints import AliasGroup, TextCommand
 from raycons.cli.output import Format, emit, format_option, note
 from raycons.cli.session import connected, running_option, timeout_option
-from raycons.legible import printable_lines
+from raycons.formatting import printable_lines
 
 if TYPE_CHECKING:
     from raycons.kv.blocking import Kv

@@ -15,7 +15,7 @@ from rich.table import Table
 from raycons.cli import child_process
 from raycons.cli.output import Format, emit, format_option
 from raycons.cli.session import connected, running_option
-from raycons.legible import printable
+from raycons.formatting import printable
 
 if TYPE_CHECKING:
     from raycons.locks.blocking import Lock

@@ -22,7 +22,7 @@ import click
 
 from raycons.cli.hints import AliasGroup
 from raycons.errors import BadArgument, RayconsError
-from raycons.legible import printable, printable_lines
+from raycons.formatting import printable, printable_lines
 from raycons.version import __version__
 
 DEBUG_VARIABLE = "RAYCONS_DEBUG"
@@ -145,7 +145,7 @@ def leave_ray() -> None:
         import ray
 
         from raycons.cluster.runtime.connecting import is_head_lost
-        from raycons.endings import skip_ray_shutdown
+        from raycons.exit_hooks import skip_ray_shutdown
 
         if is_head_lost():
             skip_ray_shutdown()

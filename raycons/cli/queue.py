@@ -14,7 +14,7 @@ from raycons.cli.keyvalue import value_bytes
 from raycons.cli.output import Format, Text, emit, format_option
 from raycons.cli.queue_work import CODECS, as_bytes, encode_text, run_worker
 from raycons.cli.session import connected, running_option
-from raycons.legible import printable, shortened
+from raycons.formatting import printable, shortened
 
 if TYPE_CHECKING:
     from raycons.api.blocking import Cluster

@@ -14,7 +14,7 @@ from raycons.errors import ClusterNotFound, Unavailable
 
 if TYPE_CHECKING:
     from raycons.api.blocking import Cluster
-    from raycons.api.without_ray import Neighbour
+    from raycons.api.without_ray import LocalCluster
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -122,11 +122,11 @@ def connected(name: str | None) -> Iterator[Cluster]:
 
 
 @contextlib.contextmanager
-def connected_read_only(name: str | None) -> Iterator[Cluster | Neighbour]:
+def connected_read_only(name: str | None) -> Iterator[Cluster | LocalCluster]:
     """As `connected`, but on a host with a member this also works while Ray's head is away."""
-    from raycons.api.without_ray import neighbours
+    from raycons.api.without_ray import running_local_clusters
 
-    found = neighbours()
+    found = running_local_clusters()
     one = next(iter(found.values())) if name is None and len(found) == 1 else None
     neighbour = found.get(DEFAULT_NAME if name is None else name, one)
     if neighbour is not None:

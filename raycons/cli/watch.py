@@ -11,7 +11,7 @@ import msgspec
 from raycons.cli.hints import TextCommand
 from raycons.cli.output import Format, format_option, json_line
 from raycons.cli.session import connected, running_option
-from raycons.legible import printable
+from raycons.formatting import printable
 
 if TYPE_CHECKING:
     from raycons.kv.watch import Change

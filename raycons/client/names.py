@@ -10,7 +10,7 @@ from typing import Any
 from urllib.parse import quote, unquote
 
 from raycons.errors import BadArgument
-from raycons.legible import brief
+from raycons.formatting import brief
 from raycons.machines.kv.coordination import (
     Claim,
     GetQueueLengths,

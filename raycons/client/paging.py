@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raycons.errors import BadArgument
-from raycons.legible import brief
+from raycons.formatting import brief
 from raycons.machines.kv.stats.messages import MAX_ROWS
 from raycons.numeric import whole_number
 

@@ -17,8 +17,8 @@ from raycons.cluster.runtime.addresses import is_head_down
 from raycons.cluster.runtime.private_ray import check_ray_alive, in_private_ray
 from raycons.cluster.settings import FRAME_MARGIN_BYTES
 from raycons.config import MemberSettings
-from raycons.endings import is_ending
 from raycons.errors import ClusterLost, Unavailable, Unreachable
+from raycons.exit_hooks import is_ending
 from raycons.member.codec import MemberCodec
 from raycons.member.protocol import GROUP
 from raycons.member.runtime.lookup import (

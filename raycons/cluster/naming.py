@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from raycons.errors import BadArgument
-from raycons.legible import brief
+from raycons.formatting import brief
 from raycons.member.runtime.lookup import actor_names
 from raycons.member.runtime.naming import cluster_of, member_id
 

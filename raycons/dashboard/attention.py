@@ -40,13 +40,13 @@ def of_members(members: Iterable[Member], notes: Iterable[str]) -> Iterator[Prob
         yield Problem(level="warning", kind="cluster", subject="", text=note, url=url("consensus"))
 
 
-def of_archive(state: str, lag_s: float, max_lag_s: float, trouble: str) -> list[Problem]:
+def of_archive(state: str, lag_s: float, max_lag_s: float, cause: str) -> list[Problem]:
     """An archive that lags, or that another cluster has claimed; see `raycons.ArchiveStatus`."""
     if state == "superseded":
         text = "was claimed by another cluster, so this one has stopped for good"
     elif lag_s >= ARCHIVE_LAG_S:
         writes = "are refused" if lag_s > max_lag_s else f"stop at {duration(max_lag_s)}"
-        text = f"is {duration(lag_s)} behind, and writes {writes}{trouble and ': '}{trouble}"
+        text = f"is {duration(lag_s)} behind, and writes {writes}{cause and ': '}{cause}"
     else:
         return []
     level: Level = "error" if state == "superseded" or lag_s > max_lag_s else "warning"

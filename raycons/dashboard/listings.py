@@ -21,8 +21,8 @@ from raycons.dashboard.parameters import Missing, Query
 from raycons.dashboard.values import as_text, without_passwords
 from raycons.databases.listing import decided
 from raycons.errors import Unsupported
+from raycons.formatting import shortened
 from raycons.kv.entries import Entry
-from raycons.legible import shortened
 
 D = TypeVar("D")
 Read = Callable[[Connection, Query], Awaitable[Any]]

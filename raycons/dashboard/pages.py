@@ -16,7 +16,7 @@ from raycons.dashboard import charts
 from raycons.dashboard.attention import lacks_workers
 from raycons.dashboard.documents import Page
 from raycons.dashboard.formatting import counted, duration, url
-from raycons.legible import printable_lines
+from raycons.formatting import printable_lines
 from raycons.report.formatting import format_bytes, format_number
 from raycons.report.style import COLOURS, PLOTS
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from urllib.parse import parse_qsl
 
 from raycons.errors import BadArgument
-from raycons.legible import brief
+from raycons.formatting import brief
 
 
 class Missing(LookupError):

@@ -24,7 +24,7 @@ from raycons.databases.conflicts import CONFLICTS
 from raycons.databases.conninfo import Connection, with_password
 from raycons.databases.drivers import CommandResult, run
 from raycons.databases.libpq import ConnectionLost
-from raycons.databases.participants import Away, EndedOtherwise
+from raycons.databases.participants import Away, HeuristicOutcome
 from raycons.databases.postgres import Postgres
 
 ENDED = (
@@ -174,11 +174,11 @@ class PostgresBranch(Postgres):
         try:
             status = await self._status()
         except errors.OutcomeUnknown as error:
-            raise EndedOtherwise(f"{error}, and may have lost what was prepared") from error
+            raise HeuristicOutcome(f"{error}, and may have lost what was prepared") from error
         if status == "in progress":
             raise Away("another program is finishing it")
         if status != expected:  # otherwise the resolver was faster
-            raise EndedOtherwise(
+            raise HeuristicOutcome(
                 f"what was prepared there is {status or 'gone'}: another program has ended it, or "
                 "a standby without it took over"
             )

@@ -28,7 +28,7 @@ from raycons.databases.gathering import gather
 from raycons.databases.participants import (
     RETRY_S,
     Away,
-    EndedOtherwise,
+    HeuristicOutcome,
     Participant,
     retry_until_answered,
 )
@@ -62,7 +62,7 @@ class TwoPhaseCommit:
         self._writers: list[str] = []
         self._decide_by = 0.0
         self._errors: dict[str, Exception] = {}  # by participant; "" is the cluster
-        self._ended_otherwise: dict[str, EndedOtherwise] = {}  # by participant
+        self._heuristic_outcomes: dict[str, HeuristicOutcome] = {}  # by participant
         self._answer = Answer(None)
 
     async def run(self) -> None:
@@ -192,8 +192,8 @@ class TwoPhaseCommit:
         finish = participant.commit if outcome is Outcome.COMMIT else participant.roll_back
         try:
             await self._retry_until_answered(name, lambda: finish(self._name(name)))
-        except EndedOtherwise as error:
-            self._ended_otherwise[name] = error  # there is nothing left to finish
+        except HeuristicOutcome as error:
+            self._heuristic_outcomes[name] = error  # there is nothing left to finish
         except Exception as error:  # noqa: BLE001 - a participant may raise anything
             self._errors.setdefault(name, error)
             return False  # the resolver tries again
@@ -250,7 +250,7 @@ class TwoPhaseCommit:
     # --- the answer -------------------------------------------------------------------------------
 
     def _raise_unless_committed(self) -> None:
-        if self._ended_otherwise:
+        if self._heuristic_outcomes:
             raise self._partly_committed_error()
         waits_for = " and ".join(sorted(self._answer.unfinished))
         match self._answer.outcome:
@@ -282,7 +282,7 @@ class TwoPhaseCommit:
         committed = self._answer.outcome is Outcome.COMMIT
         said = " and ".join(
             f"{name} ({self._participants[name].address}: {error})"
-            for name, error in self._ended_otherwise.items()
+            for name, error in self._heuristic_outcomes.items()
         )
         return errors.PartlyCommitted(
             f"the transaction {self._id} is {'committed' if committed else 'rolled back'}, except "

@@ -32,7 +32,7 @@ class Away(Exception):
     """The database gave no answer, so that nobody knows whether it did what was requested."""
 
 
-class EndedOtherwise(Exception):
+class HeuristicOutcome(Exception):
     """The database no longer holds the work, and did not end it as the transaction was decided."""
 
 
@@ -80,7 +80,7 @@ class Participant(ABC):
     async def commit(self, name: str) -> None:
         """Commit what is prepared under `name`. If nothing is, it was committed before.
 
-        A database that can tell whether it was raises EndedOtherwise if not.
+        A database that can tell whether it was raises HeuristicOutcome if not.
         """
 
     @abstractmethod

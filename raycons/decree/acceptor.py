@@ -19,7 +19,7 @@ from raycons.consensus.paxos.messages import NO_BALLOT
 from raycons.consensus.paxos.synod import Acceptor, AcceptorState, Keep, LearnerId
 from raycons.consensus.quorum import AcceptorId
 from raycons.decree.messaging import Messenger, synod_directory
-from raycons.decree.spec import AcceptorStatus, Letter, SynodSpec, acceptor_name
+from raycons.decree.spec import AcceptorStatus, Envelope, SynodSpec, acceptor_name
 from raycons.errors import StoreCorrupt, StoreError, StoreLocked
 from raycons.member.storage.kernel_syncer import make_syncer
 from raycons.member.storage.syncer import Syncer, abort_process
@@ -106,14 +106,14 @@ class AcceptorProcess:
 
     # --- messages ---------------------------------------------------------------------------------
 
-    async def receive(self, nonce: int, letter: Letter) -> Letter | None:
+    async def receive(self, nonce: int, envelope: Envelope) -> Envelope | None:
         """Answer a proposer's request; None if there is no answer, or it was lost on purpose."""
         if not await self._has_nonce(nonce):
             return None
-        proposer = self._spec.asker_name(letter.sender)
-        what = self._post.unwrap(letter, proposer)
-        sends = await self._apply_effects(self._role.receive(letter.sender, what))
-        answer: Letter | None = None
+        proposer = self._spec.asker_name(envelope.sender)
+        what = self._post.unwrap(envelope, proposer)
+        sends = await self._apply_effects(self._role.receive(envelope.sender, what))
+        answer: Envelope | None = None
         for send in sends:
             if send.to in self._learners:
                 task = asyncio.ensure_future(self._notify_learner(send.to, send.message))
@@ -123,13 +123,15 @@ class AcceptorProcess:
                 answer = self._post.wrap(send.message, proposer)
         return answer if await self._post.simulate_delivery() else None
 
-    async def remind(self, nonce: int, learner: LearnerId) -> Letter | None:
+    async def remind(self, nonce: int, learner: LearnerId) -> Envelope | None:
         """Answer a learner with the accepted value, if any."""
         if not await self._has_nonce(nonce):
             return None
         sends = await self._apply_effects(self._role.remind(learner))
-        letters = [self._post.wrap(each.message, self._spec.asker_name(learner)) for each in sends]
-        return letters[0] if letters and await self._post.simulate_delivery() else None
+        envelopes = [
+            self._post.wrap(each.message, self._spec.asker_name(learner)) for each in sends
+        ]
+        return envelopes[0] if envelopes and await self._post.simulate_delivery() else None
 
     async def _has_nonce(self, nonce: int) -> bool:
         if not await self._ensure_open():
@@ -174,11 +176,11 @@ class AcceptorProcess:
         import ray
 
         name = self._spec.asker_name(learner)
-        letter = self._post.wrap(what, name)
+        envelope = self._post.wrap(what, name)
         actor = await self._post.actor(name) if await self._post.simulate_delivery() else None
         if actor is not None:
             try:
-                await actor.hear.remote(letter)
+                await actor.hear.remote(envelope)
             except ray.exceptions.RayError:
                 return  # it is unreachable, and will ask when it is back
 

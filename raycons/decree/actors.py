@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from raycons.decree.spec import AcceptorStatus, Letter, Nonces, SynodSpec
+    from raycons.decree.spec import AcceptorStatus, Envelope, Nonces, SynodSpec
 
 
 class AcceptorActor:
@@ -24,11 +24,11 @@ class AcceptorActor:
         """Create the store; possible once."""
         return await self._process.make()
 
-    async def receive(self, nonce: int, letter: Letter) -> Letter | None:
+    async def receive(self, nonce: int, envelope: Envelope) -> Envelope | None:
         """Answer a proposer."""
-        return await self._process.receive(nonce, letter)
+        return await self._process.receive(nonce, envelope)
 
-    async def remind(self, nonce: int, learner: int) -> Letter | None:
+    async def remind(self, nonce: int, learner: int) -> Envelope | None:
         """Answer a learner."""
         return await self._process.remind(nonce, learner)
 
@@ -62,9 +62,9 @@ class LearnerActor:
         log_to_file(spec.actor(spec.asker_name(id)))
         self._process = LearnerProcess(spec, id)
 
-    async def hear(self, letter: Letter) -> None:
+    async def hear(self, envelope: Envelope) -> None:
         """Receive an acceptance."""
-        await self._process.hear(letter)
+        await self._process.hear(envelope)
 
     async def learn(self, nonces: Nonces, timeout_s: float) -> bytes:
         """The chosen value."""

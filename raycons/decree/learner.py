@@ -7,7 +7,7 @@ import asyncio
 from raycons.consensus.paxos.synod import Chosen, Learner, LearnerId
 from raycons.consensus.quorum import AcceptorId
 from raycons.decree.messaging import Messenger
-from raycons.decree.spec import Letter, Nonces, SynodSpec, acceptor_name
+from raycons.decree.spec import Envelope, Nonces, SynodSpec, acceptor_name
 from raycons.errors import Unavailable
 
 ASK_EVERY_S = 0.5  # until a value is known, because messages may be lost
@@ -24,10 +24,10 @@ class LearnerProcess:
         self._known = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def hear(self, letter: Letter) -> None:
+    async def hear(self, envelope: Envelope) -> None:
         """Receive an acceptance."""
-        what = self._post.unwrap(letter, acceptor_name(letter.sender))
-        for effect in self._role.receive(letter.sender, what):
+        what = self._post.unwrap(envelope, acceptor_name(envelope.sender))
+        for effect in self._role.receive(envelope.sender, what):
             if isinstance(effect, Chosen):
                 self._post.record_learned(effect.value)
                 self._known.set()
@@ -66,8 +66,8 @@ class LearnerProcess:
         if actor is None:
             return
         try:
-            letter: Letter | None = await actor.remind.remote(nonce, self._id)
+            envelope: Envelope | None = await actor.remind.remote(nonce, self._id)
         except ray.exceptions.RayError:
             return  # it is unreachable; the next attempt follows
-        if letter is not None:
-            await self.hear(letter)
+        if envelope is not None:
+            await self.hear(envelope)

@@ -10,7 +10,7 @@ from typing import Any
 from raycons.charts.events import Kind
 from raycons.consensus.paxos.messages import describe, shortened
 from raycons.decree.recording import Recording
-from raycons.decree.spec import Letter, SynodSpec
+from raycons.decree.spec import Envelope, SynodSpec
 from raycons.errors import Unavailable
 from raycons.member.runtime.lookup import actor_named
 from raycons.store.directory import default_root
@@ -39,11 +39,11 @@ class Messenger:
         self._actors: dict[str, Any] = {}
         self._random = SystemRandom()
 
-    def wrap(self, what: Any, to: str) -> Letter:
+    def wrap(self, what: Any, to: str) -> Envelope:
         """Create and record a message to send now."""
-        letter = Letter(self.recording.next_message(), self._id, what)
-        self.recording.write(Kind.SENT, describe(what), letter.id, to)
-        return letter
+        envelope = Envelope(self.recording.next_message(), self._id, what)
+        self.recording.write(Kind.SENT, describe(what), envelope.id, to)
+        return envelope
 
     async def simulate_delivery(self) -> bool:
         """Wait for the delay of a message; returns whether it arrives."""
@@ -52,10 +52,10 @@ class Messenger:
             await asyncio.sleep(self._random.uniform(least, most))
         return self._random.random() >= self._settings.loss
 
-    def unwrap(self, letter: Letter, sender: str) -> Any:
+    def unwrap(self, envelope: Envelope, sender: str) -> Any:
         """Record and decode a received message."""
-        self.recording.write(Kind.RECEIVED, describe(letter.what), letter.id, sender)
-        return letter.what
+        self.recording.write(Kind.RECEIVED, describe(envelope.what), envelope.id, sender)
+        return envelope.what
 
     async def actor(self, name: str) -> Any:
         """The actor with this name; None if it has ended."""

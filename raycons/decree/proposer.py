@@ -101,12 +101,12 @@ class ProposerProcess:
         import ray
 
         name = acceptor_name(acceptor)
-        letter = self._post.wrap(message, name)
+        envelope = self._post.wrap(message, name)
         actor = await self._post.actor(name) if await self._post.simulate_delivery() else None
         if actor is None:
             return
         try:
-            answer = await actor.receive.remote(self._nonces[acceptor], letter)
+            answer = await actor.receive.remote(self._nonces[acceptor], envelope)
         except ray.exceptions.RayError:
             return  # it is unreachable, which is the same as a lost message
         if answer is not None:

@@ -50,7 +50,7 @@ def acceptor_name(id: AcceptorId) -> str:
 Nonces = Mapping[AcceptorId, int]  # identify the stores; a new store has forgotten its promises
 
 
-class Letter(msgspec.Struct, frozen=True):
+class Envelope(msgspec.Struct, frozen=True):
     """A message with its metadata."""
 
     id: str  # unique

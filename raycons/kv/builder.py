@@ -11,9 +11,9 @@ from raycons.client.names import INTERNAL, text_bytes
 from raycons.client.requests.follower_reads import SESSION, StalenessBound
 from raycons.client.settings import ClientSettings
 from raycons.errors import BadArgument
+from raycons.formatting import brief
 from raycons.kv.entries import Entries, Entry, Key
 from raycons.kv.pages import RangePager
-from raycons.legible import brief
 from raycons.machines.kv import commands
 from raycons.machines.kv.coordination import Increment
 from raycons.machines.kv.keys import after_prefix

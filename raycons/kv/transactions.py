@@ -20,10 +20,10 @@ from typing import Any, Generic, NamedTuple, NoReturn, Self, TypeVar
 
 from raycons.client.requests.calls import operation_bytes
 from raycons.errors import BadArgument, OutcomeUnknown
+from raycons.formatting import brief
 from raycons.kv.builder import OperationBuilder
 from raycons.kv.entries import Entries, Entry, Key, Outcome
 from raycons.kv.queue_steps import QueueTxnStep, TxnWithQueueSteps
-from raycons.legible import brief
 from raycons.machines.kv import commands
 from raycons.machines.kv.commands import Relation, Target
 from raycons.machines.kv.queues.messages import QueueTransactionDone

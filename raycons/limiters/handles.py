@@ -20,8 +20,8 @@ from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.names import check_length, decode_name, name_bytes
 from raycons.client.not_picklable import NotPicklable
 from raycons.errors import BadArgument, NotApplied, Unsupported
+from raycons.formatting import brief
 from raycons.kv.builder import check_whole_number, timeout_seconds
-from raycons.legible import brief
 from raycons.limiters.loans import PermitPools, PermitRequest, RateLimitSpec
 from raycons.limiters.permit_pool import PermitReceipt
 from raycons.machines.kv.rate_limits.messages import MAX_PERMITS, MAX_WINDOW_US, RateRule

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from raycons import errors
 from raycons.client.background import background
 from raycons.client.timers import ResettableTimer
-from raycons.endings import before_ray_ends, is_ending
+from raycons.exit_hooks import before_ray_ends, is_ending
 from raycons.limiters.permit_pool import (
     POSTPONED_S,
     RETRY_S,

@@ -243,7 +243,7 @@ class ArchiveReport(_Message, tag=2, frozen=True):
     state: ArchiveState
     archived: int  # the last index in the archive
     lag_s: float  # the archive has everything that was committed longer ago
-    trouble: str  # why it is behind, or who has superseded the run
+    blocked_reason: str  # why it is behind, or who has superseded the run
 
 
 class AwaitArchived(_Message, tag=3, frozen=True):

@@ -21,8 +21,8 @@ from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
 from raycons.client.shell import AsyncClient
 from raycons.errors import RayconsError
+from raycons.formatting import DISPLAY_S, html_table
 from raycons.kv.fencing import HeldClaim
-from raycons.legible import DISPLAY_S, html_table
 from raycons.queues import (
     AsyncItem,
     AsyncItems,
@@ -37,7 +37,7 @@ from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of 
 from raycons.queues.calls import Calls
 from raycons.queues.rules import Missed  # noqa: F401
 from raycons.queues.sigterm import Aborted, SigtermStop
-from raycons.queues.stats import Holder, QueueStats  # noqa: F401
+from raycons.queues.stats import QueueConsumer, QueueStats  # noqa: F401
 from raycons.queues.steps import QueueSteps
 from raycons.queues.tickets import BaseTicket
 from raycons.queues.worker import QueueWorker

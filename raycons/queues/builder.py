@@ -9,7 +9,7 @@ from typing import Any, Generic, Protocol, TypeVar
 from raycons.client.names import text_bytes
 from raycons.client.settings import ClientSettings
 from raycons.errors import BadArgument
-from raycons.legible import brief, shortened
+from raycons.formatting import brief, shortened
 from raycons.locks.handles import checked_at_most, label_of
 from raycons.machines.kv.queues.messages import (
     MAX_DELAYS,

@@ -16,7 +16,7 @@ from raycons.client.claims.acquiring import OnLost
 from raycons.client.names import decode_name, name_bytes
 from raycons.client.not_picklable import BY_NAME, HandleOrigin, not_picklable_error
 from raycons.client.shell import AsyncClient
-from raycons.legible import brief
+from raycons.formatting import brief
 from raycons.machines.kv.coordination import (
     Push,
     Pushed,
@@ -46,7 +46,7 @@ from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of,
 from raycons.queues.items import AsyncItem, AsyncItems, ItemSource, take
 from raycons.queues.listings import FailedItem, Length, Queued
 from raycons.queues.rules import Missed, Schedule, ScheduleRule, default_name
-from raycons.queues.stats import Holder, QueueStats, holders, queue_stats
+from raycons.queues.stats import QueueConsumer, QueueStats, holders, queue_stats
 from raycons.queues.steps import QueueSteps, first_id
 from raycons.queues.ticker import wall_us
 from raycons.queues.tickets import AsyncTicket
@@ -263,7 +263,9 @@ class AsyncQueue(Generic[V]):
         """The numbers of items, and the age of the oldest one that is free."""
         return await queue_stats(self._client, self._builder.label, timeout)
 
-    async def holders(self, limit: int = 100, *, timeout: float | None = None) -> list[Holder]:
+    async def holders(
+        self, limit: int = 100, *, timeout: float | None = None
+    ) -> list[QueueConsumer]:
         """The first programs that have taken an item, and then those that wait for one."""
         return await holders(self._client, self._builder.label, limit, timeout)
 

@@ -16,7 +16,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from raycons.errors import BadArgument
-from raycons.legible import brief
+from raycons.formatting import brief
 from raycons.machines.kv.queues.messages import MAX_ITEMS
 from raycons.numeric import real_number
 from raycons.queues import cron

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any, TypeVar
 
-from raycons.endings import exit_on_sigterm, has_sigterm_handler
+from raycons.exit_hooks import exit_on_sigterm, has_sigterm_handler
 
 T = TypeVar("T")
 V = TypeVar("V")

@@ -13,7 +13,7 @@ from raycons.client.names import text_bytes
 from raycons.client.paging import page_limit
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
-from raycons.legible import brief
+from raycons.formatting import brief
 from raycons.machines.kv.stats.messages import (
     HoldersListed,
     ListHolders,
@@ -54,7 +54,7 @@ class QueuePage(msgspec.Struct, frozen=True, kw_only=True):
     done: int  # items since the leader's process started; compare it only under one leader
 
 
-class Holder(msgspec.Struct, frozen=True, kw_only=True):
+class QueueConsumer(msgspec.Struct, frozen=True, kw_only=True):
     """A program that has taken an item of a queue, or waits for one."""
 
     item: int | None  # its id; None: the program waits
@@ -90,11 +90,11 @@ async def queue_stats(client: AsyncClient, label: bytes, timeout: float | None) 
 
 async def holders(
     client: AsyncClient, label: bytes, limit: int, timeout: float | None
-) -> list[Holder]:
+) -> list[QueueConsumer]:
     """See `AsyncQueue.holders`."""
     listed: HoldersListed = await client.ask(ListHolders(label, page_limit(limit)), timeout)
     return [
-        Holder(
+        QueueConsumer(
             item=row.item or None,
             seconds=row.age_us / 1e6,
             host=owner.host,

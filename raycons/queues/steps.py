@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from raycons.errors import BadArgument
+from raycons.formatting import brief
 from raycons.kv.queue_steps import QueueTxnStep
-from raycons.legible import brief
 from raycons.machines.kv.queues.messages import (
     Disposition,
     Enqueued,

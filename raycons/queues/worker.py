@@ -23,7 +23,7 @@ from typing import Any, Generic, TypeVar, cast
 from raycons import errors
 from raycons.client.claims.acquiring import REPLY_TIMEOUT_S
 from raycons.client.shell import AsyncClient
-from raycons.legible import brief
+from raycons.formatting import brief
 from raycons.machines.kv.claims import LOST
 from raycons.machines.kv.queues.messages import GetItemState, ItemState, ItemStatus
 from raycons.numeric import whole_number

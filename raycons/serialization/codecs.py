@@ -28,7 +28,7 @@ from typing import Any, Generic, Literal, Protocol, TypeVar, overload
 import msgspec
 
 from raycons.errors import BadArgument, BadValueType, RayconsError
-from raycons.legible import brief
+from raycons.formatting import brief
 from raycons.serialization.pickles import PickleTooLong, dumps_with_references, loads
 from raycons.serialization.round_trip import (
     describe_value,

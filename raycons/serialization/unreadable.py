@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from raycons.errors import BadArgument
-from raycons.legible import brief
+from raycons.formatting import brief
 from raycons.serialization.codecs import ValueCodec, codec_named
 
 

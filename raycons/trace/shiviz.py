@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from raycons.charts.events import Event, Kind
-from raycons.legible import printable
+from raycons.formatting import printable
 
 PARSER = r"(?<host>\S*) (?<clock>{.*})\n(?<event>.*)"
 Clock = dict[str, int]

@@ -42,7 +42,7 @@ async def retry(client: AsyncClient, id: str) -> int:
 
 def failed(client: BlockingClient, id: str) -> list[int]:
     found = client.run(lambda client: list_failures(BatchRecords(client, id), ALL))
-    return [each.offset for each in found]
+    return [each.position for each in found]
 
 
 def test_failed_units_run_again_and_no_others() -> None:
@@ -77,7 +77,7 @@ def test_failures_are_those_of_the_present_inputs() -> None:
         found = client.run(
             lambda client: list_failures(BatchRecords(client, id), UnitSelection([(3, 2), (0, 1)]))
         )
-        assert [(each.offset, each.unit) for each in found] == [(0, 3)]
+        assert [(each.position, each.unit) for each in found] == [(0, 3)]
 
 
 def test_a_late_release_changes_nothing() -> None:

@@ -115,8 +115,11 @@ def test_a_member_that_no_call_reaches_is_given_up(monkeypatch: pytest.MonkeyPat
 @pytest.mark.parametrize(
     ("failures", "raised"),
     [
-        (("lost", "lost"), creation._Doubtful),  # with the one that began, these may be a majority
-        (("lost", "refused"), creation._Doubtful),
+        (
+            ("lost", "lost"),
+            creation._StartUncertain,
+        ),  # with the one that began, these may be a majority
+        (("lost", "refused"), creation._StartUncertain),
         (("refused", "refused"), ClusterError),
     ],
 )

@@ -97,17 +97,19 @@ def test_a_member_of_this_host_shows_the_cluster_without_ray(
     cluster = cluster_factory.start(storage=storage)
     eventually(is_healthy(cluster), within_s=20, what="all three serve")
     monkeypatch.setenv("RAYCONS_HOME", str(cluster_factory.root))
-    assert cluster_factory.name not in without_ray.neighbours()  # Ray's head answers
+    assert cluster_factory.name not in without_ray.running_local_clusters()  # Ray's head answers
     monkeypatch.setattr(without_ray, "unreachable_head", lambda: "10.0.0.9:6379")
-    assert cluster_factory.name not in without_ray.neighbours()  # the silent one is of another Ray
+    assert (
+        cluster_factory.name not in without_ray.running_local_clusters()
+    )  # the silent one is of another Ray
     head = ray.get_runtime_context().gcs_address
     monkeypatch.setattr(without_ray, "unreachable_head", lambda: head)
     monkeypatch.setattr(without_ray, "is_alive", lambda _: False)
-    shown = without_ray.neighbours()[cluster_factory.name].status()
+    shown = without_ray.running_local_clusters()[cluster_factory.name].status()
     usual = cluster.status()
     assert serving_voters(shown) == [1, 2, 3]
     assert (shown.leader, shown.tolerates) == (usual.leader, 1)
     assert [each.pid for each in shown.replicas] == [each.pid for each in usual.replicas]
     assert f"{head}, does not answer" in shown.notes[0]
     raycons.stop(cluster_factory.name)
-    assert cluster_factory.name not in without_ray.neighbours()
+    assert cluster_factory.name not in without_ray.running_local_clusters()

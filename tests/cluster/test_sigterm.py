@@ -14,7 +14,7 @@ import pytest
 import ray
 
 from raycons.cluster.runtime import connecting, sigterm
-from raycons.endings import exit_on_sigterm, has_sigterm_handler
+from raycons.exit_hooks import exit_on_sigterm, has_sigterm_handler
 from tests.cli.sandbox import Sandbox
 from tests.cluster.cluster_factory import ClusterFactory
 from tests.waiting import eventually

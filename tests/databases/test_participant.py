@@ -14,7 +14,7 @@ from raycons.bench.postgres import PostgresServer
 from raycons.client.shell import AsyncClient
 from raycons.databases.branch import DatabaseIdentity, PostgresBranch
 from raycons.databases.other_clusters import OtherCluster
-from raycons.databases.participants import Away, EndedOtherwise
+from raycons.databases.participants import Away, HeuristicOutcome
 from raycons.databases.postgres import Postgres
 from raycons.databases.sessions import identify_databases, participants_of
 from raycons.errors import OutcomeUnknown, Unavailable
@@ -160,7 +160,7 @@ def test_a_standby_that_lacks_what_was_prepared(server: PostgresServer, others: 
                 other.commit()
         with pytest.raises(Away):  # over the lost connection
             await participant.commit(NAME)
-        with pytest.raises(EndedOtherwise, match="may have lost" if others else "is aborted"):
+        with pytest.raises(HeuristicOutcome, match="may have lost" if others else "is aborted"):
             await participant.commit(NAME)
 
     asyncio.run(order())

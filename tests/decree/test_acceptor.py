@@ -14,7 +14,7 @@ from raycons.consensus.paxos.messages import Accept, Accepted, Ballot, Prepare, 
 from raycons.decree import acceptor
 from raycons.decree.acceptor import AcceptorProcess
 from raycons.decree.arguments import settings_of_synod
-from raycons.decree.spec import Letter, SynodSpec
+from raycons.decree.spec import Envelope, SynodSpec
 from raycons.errors import StoreError, StoreFull
 from raycons.store import directory
 
@@ -63,8 +63,8 @@ class Host:
         """What a new process answers."""
 
         async def story(process: AcceptorProcess) -> list[Any]:
-            letters = [Letter(str(n), 1, each) for n, each in enumerate(messages)]
-            answers = [await process.receive(nonce, letter) for letter in letters]
+            envelopes = [Envelope(str(n), 1, each) for n, each in enumerate(messages)]
+            answers = [await process.receive(nonce, envelope) for envelope in envelopes]
             return [None if answer is None else answer.what for answer in answers]
 
         answers: list[Any] = self.run(story)
@@ -124,7 +124,7 @@ def test_a_disk_that_refuses_ends_the_process_before_it_answers(
     async def story(process: AcceptorProcess) -> None:
         assert await process._ensure_open()
         monkeypatch.setattr(process._store, "write", refuse)
-        await process.receive(nonce, Letter("1", 1, Prepare(HIGH)))
+        await process.receive(nonce, Envelope("1", 1, Prepare(HIGH)))
 
     monkeypatch.setattr(acceptor, "abort_process", end)
     with pytest.raises(Ended):

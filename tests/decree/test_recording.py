@@ -101,8 +101,8 @@ def test_letters_are_lost_as_often_as_asked(tmp_path: Path, loss: float) -> None
         return sum([await post.simulate_delivery() for _ in range(2000)])
 
     assert abs(asyncio.run(arrived()) - 2000 * (1 - loss)) <= (400 if loss else 0)
-    letter = post.wrap(Prepare(Ballot(1, 1, 7)), "a1")
-    assert post.unwrap(letter, "p1") == Prepare(Ballot(1, 1, 7))
+    envelope = post.wrap(Prepare(Ballot(1, 1, 7)), "a1")
+    assert post.unwrap(envelope, "p1") == Prepare(Ballot(1, 1, 7))
     [history] = histories(read_recordings(tmp_path / "synod-x"), [])
     assert [(event.kind, event.text, event.peer) for event in history] == [
         (Kind.SENT, "prepare 1.1", "a1"),

@@ -54,10 +54,10 @@ class Member:
         state: ArchiveState = ArchiveState.SERVING,
         *,
         token: str = "a",
-        trouble: str = "",
+        blocked_reason: str = "",
         now: float = 0.0,
     ) -> list[tuple[int, Any]]:
-        report = ArchiveReport(token, state, archived, now, trouble)
+        report = ArchiveReport(token, state, archived, now, blocked_reason)
         sent = self.gets(ARCHIVER, GetStatus(1, archive=report), now)
         return [each for each in sent if getattr(each[1], "request", 0) != 1]
 
@@ -93,7 +93,7 @@ def test_a_cluster_that_gets_an_archive_goes_on_serving_and_tells_its_clients() 
 
 def test_writes_stop_when_the_archive_is_too_far_behind_and_reads_go_on() -> None:
     member = serving()
-    member.report(trouble="the bucket does not answer", now=599.0)
+    member.report(blocked_reason="the bucket does not answer", now=599.0)
     assert member.refusal(WRITE, 599.5) == ""
     assert "601 s: the bucket does not answer" in member.refusal(WRITE, 601.0)
     assert "archiver has been silent" in member.refusal(WRITE, 700.0)
@@ -102,7 +102,7 @@ def test_writes_stop_when_the_archive_is_too_far_behind_and_reads_go_on() -> Non
 
 def test_a_superseded_member_tells_its_clients_and_never_serves_that_run_again() -> None:
     member = serving()
-    told = member.report(state=ArchiveState.SUPERSEDED, trouble="a successor")
+    told = member.report(state=ArchiveState.SUPERSEDED, blocked_reason="a successor")
     assert told == [(CLIENT, ArchiveNews("a successor"))]
     member.report(9)  # of an archiver that was paused
     assert member.refusal(READ) == "a successor"

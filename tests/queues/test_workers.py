@@ -16,7 +16,7 @@ import pytest
 from raycons import errors
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
-from raycons.endings import exit_on_sigterm
+from raycons.exit_hooks import exit_on_sigterm
 from raycons.machines.kv.coordination import ListClaims
 from raycons.queues import AsyncQueue, sigterm
 from raycons.queues.blocking import Queue

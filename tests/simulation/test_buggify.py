@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 from click.testing import CliRunner
 
+from raycons.buggify import buggify_points
 from raycons.cli.tools.simulate import command
-from raycons.provocation import buggify_points
 from raycons.simulation.nemesis.buggify import (
     MULTIPAXOS_POINTS,
     POINTS,

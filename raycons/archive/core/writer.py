@@ -43,7 +43,7 @@ SEGMENT_S = 1.0  # between two segments, unless a caller of `sync` waits
 URGENT_S = 0.02  # between two segments while one does
 HOUSEKEEPING_S = 10.0  # between two segments of an idle cluster
 RETRY_S = 1.0
-SLOW_S = 5.0  # a longer lag is trouble, even if no request has failed
+SLOW_S = 5.0  # a longer lag is reported, even if no request has failed
 
 
 class Sizes(NamedTuple):
@@ -77,7 +77,7 @@ class Writer:
         self._bucket = bucket
         self._runtime = runtime
         self._sizes = sizes
-        self._troubles: dict[str, str] = {}  # by activity
+        self._blocked_reasons: dict[str, str] = {}  # by activity
         self._is_over = False
         self._is_closing = self._is_flushed = False
         self._is_doubtful = False  # the last check has failed
@@ -96,8 +96,8 @@ class Writer:
             state = ArchiveState.SUPERSEDED if self.superseded else ArchiveState.STOPPING
         lag_s = self._runtime.now() - self.complete_at
         slow = "the archive is slower than the cluster" if SLOW_S < lag_s < math.inf else ""
-        trouble = self.superseded or next(filter(None, self._troubles.values()), slow)
-        return ArchiveReport(self.claim.token, state, self.archived.index, lag_s, trouble)
+        blocked_reason = self.superseded or next(filter(None, self._blocked_reasons.values()), slow)
+        return ArchiveReport(self.claim.token, state, self.archived.index, lag_s, blocked_reason)
 
     async def begin(
         self, source: Source, settings: str, chain: Chain | None, last: Position
@@ -167,11 +167,11 @@ class Writer:
                 self.superseded, self._is_over = str(error), True
                 self._tell_members()
             except RayconsError as error:
-                self._troubles[activity] = str(error)
+                self._blocked_reasons[activity] = str(error)
                 self._tell_members()
                 await self._runtime.sleep(RETRY_S)
             else:
-                self._troubles[activity] = ""
+                self._blocked_reasons[activity] = ""
 
     def _tell_members(self) -> None:
         if self.is_serving:

@@ -7,7 +7,7 @@ import platform
 
 from raycons.archive.core.claims import read_claims, wait_for_turn
 from raycons.archive.core.takeover import destroy
-from raycons.archive.running import presence
+from raycons.archive.running import liveness
 from raycons.archive.running.tasks import Tasks
 from raycons.archive.stores import open_bucket
 from raycons.errors import ArchiveError
@@ -25,6 +25,6 @@ async def destroy_archive(name: str, url: str, token: str | None, timeout_s: flo
         return False
     if owner.cluster != name:
         raise ArchiveError(f"the archive {url} belongs to cluster {owner.cluster!r}, not {name!r}")
-    if token is None and not owner.destroyed and not presence.has_died_here(owner.token):
+    if token is None and not owner.destroyed and not liveness.has_died_here(owner.token):
         await wait_for_turn(bucket, owner, tasks, tasks.now() + timeout_s, lambda _: None)
     return await destroy(bucket, owner, platform.node(), tasks)

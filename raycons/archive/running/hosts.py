@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from raycons.archive.core.format import Claim
 from raycons.archive.core.replay import in_pieces
 from raycons.archive.core.takeover import Disks, Fallback, Members
-from raycons.archive.running import presence
+from raycons.archive.running import liveness
 from raycons.archive.running.aside import set_aside, set_aside_older, uuids_on
 from raycons.archive.running.members import ClusterSource
 from raycons.archive.running.messages import Progress, StartRequest
@@ -275,7 +275,7 @@ class RayHosts:
         return (
             owner.token == self.own_token
             or (is_on_its_disks and owner.hostname == platform.node())
-            or presence.has_died_here(owner.token)
+            or liveness.has_died_here(owner.token)
         )
 
     def waits(self, owner: Claim) -> None:
@@ -286,7 +286,7 @@ class RayHosts:
         """See Hosts."""
         self.progress = Progress()
         if self._owner is not None:
-            presence.forget(self._owner.token)
+            liveness.forget(self._owner.token)
         self._on_claim(claim)
 
     def reads(self, done_bytes: int, total_bytes: int) -> None:

@@ -30,9 +30,9 @@ from raycons.archive.core.takeover import (
 from raycons.archive.core.writer import Sizes, Writer
 from raycons.archive.running.destruction import destroy_archive
 from raycons.archive.running.hosts import RayHosts, newest_link, open_source
+from raycons.archive.running.liveness import RunLiveness
 from raycons.archive.running.members import ClusterSource
 from raycons.archive.running.messages import Progress, StartRequest
-from raycons.archive.running.presence import Presence
 from raycons.archive.running.tasks import Tasks
 from raycons.archive.stores import open_bucket
 from raycons.autostart import kill_programs
@@ -56,15 +56,15 @@ class Run:
 
     def __init__(self) -> None:
         self.tasks = Tasks()
-        self.claim_session: Presence | None = None
+        self.liveness: RunLiveness | None = None
         self.source: ClusterSource | None = None
         self.writer: Writer | None = None
 
     async def close(self) -> None:
         """Stop all its work, without a word to the members or the bucket."""
         self.tasks.cancel()
-        if self.claim_session is not None:
-            self.claim_session.end()
+        if self.liveness is not None:
+            self.liveness.end()
         if self.source is not None:
             await self.source.client.close()
 
@@ -79,7 +79,7 @@ class ArchiverProcess:
         self._turn = asyncio.Lock()  # starts, ends and the rejoining happen one at a time
         self._run: Run | None = None
         self._hosts: RayHosts | None = None  # of the start in progress
-        self._trouble = ""  # why it has not rejoined its run
+        self._blocked_reason = ""  # why it has not rejoined its run
         self._tasks = Tasks()
         with warnings.catch_warnings(action="ignore"):  # Ray calls its own deprecated property
             self._is_rejoining = bool(ray.get_runtime_context().was_current_actor_reconstructed)
@@ -117,10 +117,10 @@ class ArchiverProcess:
             def claimed(claim: Claim) -> None:
                 if before is not None:
                     before.tasks.cancel()
-                self._run, self._is_rejoining, run.claim_session = (
+                self._run, self._is_rejoining, run.liveness = (
                     None,
                     False,
-                    Presence(claim.token),
+                    RunLiveness(claim.token),
                 )
 
             self._hosts = hosts = RayHosts(self._name, request, run.tasks, claimed)
@@ -167,27 +167,27 @@ class ArchiverProcess:
     # --- while it runs ----------------------------------------------------------------------------
 
     async def _watch(self) -> None:
-        """Rejoin the run after a restart, publish its trouble, and act if it is superseded."""
-        gauge, halted = TroubleGauge(self._name), None
+        """Rejoin the run after a restart, publish why it lags, and act if it is superseded."""
+        gauge, halted = BlockedGauge(self._name), None
         while True:
             async with self._turn:
                 if self._is_rejoining:
                     await self._rejoin()
                 run = self._run
                 report = self._report(run) if run is not None and run.source is not None else None
-                gauge.set(report.trouble if report is not None else "")
+                gauge.set(report.blocked_reason if report is not None else "")
                 if report is not None and report.state == ArchiveState.SUPERSEDED:
                     if halted is not run and await self._halt_programs():
                         halted = run
             await asyncio.sleep(LOOK_S)
 
     def _report(self, run: Run) -> ArchiveReport:
-        """The writer's report; before it has rejoined, only the trouble."""
+        """The writer's report; before it has rejoined, only the reason."""
         if run.writer is not None:
             return run.writer.report()
         assert run.source is not None and run.source.link is not None
         state = ArchiveState.STARTING if self._is_rejoining else ArchiveState.SUPERSEDED
-        return ArchiveReport(run.source.link.token, state, 0, 0.0, self._trouble)
+        return ArchiveReport(run.source.link.token, state, 0, 0.0, self._blocked_reason)
 
     async def _rejoin(self) -> None:
         """One attempt to go on with the run that an earlier process of this actor has begun."""
@@ -207,13 +207,13 @@ class ArchiverProcess:
                     return
                 run = Run()
                 run.source = await open_source(actors.cluster_spec, run.tasks)
-                run.claim_session, run.source.link, self._run = Presence(link.token), link, run
+                run.liveness, run.source.link, self._run = RunLiveness(link.token), link, run
                 run.source.keep_reporting(lambda: self._report(run))
             await self._rejoin_writer(self._run)
         except Superseded as error:
-            self._trouble, self._is_rejoining = str(error), False
+            self._blocked_reason, self._is_rejoining = str(error), False
         except RayconsError as error:
-            self._trouble = str(error)
+            self._blocked_reason = str(error)
 
     async def _rejoin_writer(self, run: Run) -> None:
         assert run.source is not None and run.source.link is not None
@@ -248,7 +248,7 @@ class ArchiverProcess:
         try:
             if self._run is not None and self._run.source is not None:
                 if (report := self._report(self._run)).state == ArchiveState.SUPERSEDED:
-                    return report.trouble
+                    return report.blocked_reason
                 await sync(self._run.source.client, timeout_s)
         except RayconsError as error:
             return str(error)
@@ -261,20 +261,22 @@ class ArchiverProcess:
             while self._is_rejoining and boottime() < deadline:
                 await self._rejoin()
                 await asyncio.sleep(LOOK_S * self._is_rejoining)
-            trouble = (self._trouble or "no leader answers") if self._is_rejoining else ""
+            blocked_reason = (
+                (self._blocked_reason or "no leader answers") if self._is_rejoining else ""
+            )
             run, self._run, self._is_rejoining = self._run, None, False
             if run is None:
-                return trouble
+                return blocked_reason
             if run.writer is not None and run.source is not None:
                 run.writer.close()
                 run.source.hurry()
                 await run.source.report_once(run.writer.report)
                 if not await run.writer.flush(deadline) and not run.writer.superseded:
-                    trouble = run.writer.report().trouble or "it is too slow"
+                    blocked_reason = run.writer.report().blocked_reason or "it is too slow"
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(run.writer.end(), max(LOOK_S, deadline - boottime()))
             await run.close()
-            return trouble
+            return blocked_reason
 
     async def destroy(self, url: str, token: str | None, timeout_s: float) -> bool:
         """See `destroy_archive`."""
@@ -282,7 +284,7 @@ class ArchiverProcess:
             return await destroy_archive(self._name, url, token, timeout_s)
 
 
-class TroubleGauge:
+class BlockedGauge:
     """Publishes why the archive falls behind. The members publish by how much."""
 
     def __init__(self, cluster: str) -> None:
@@ -293,10 +295,10 @@ class TroubleGauge:
         self._cluster = cluster
         self._cause = ""
 
-    def set(self, trouble: str) -> None:
-        """Publish the present trouble; "": there is none."""
+    def set(self, blocked_reason: str) -> None:
+        """Publish why the archive is blocked; "": it is not."""
         # Without numbers and names of objects, each of which would be a series of its own.
-        cause = re.sub(r"\S*\d\S*", "_", trouble)[:200]
+        cause = re.sub(r"\S*\d\S*", "_", blocked_reason)[:200]
         if self._cause and cause != self._cause:
             self._gauge.set(0, {"cluster": self._cluster, "cause": self._cause})
         if cause:

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from raycons.batches.code.contents import array_bytes, is_array, library_parts, pickle_reduce
 from raycons.batches.code.fingerprint import fingerprint
-from raycons.legible import brief, printable, shortened
+from raycons.formatting import brief, printable, shortened
 from raycons.serialization.origins import module_of
 
 EXCERPT = 40  # characters of a long text that are shown

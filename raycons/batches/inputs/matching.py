@@ -19,7 +19,7 @@ from raycons.batches.inputs.equality import first_difference, is_same
 from raycons.batches.storage.records import BatchRecords, KeysAdded
 from raycons.batches.storage.spec import BatchSpec, refusal
 from raycons.errors import BadArgument
-from raycons.legible import brief
+from raycons.formatting import brief
 from raycons.serialization.bytecode import with_python_version
 from raycons.serialization.pickles import loads
 

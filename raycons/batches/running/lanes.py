@@ -38,7 +38,7 @@ class UserFunction(NamedTuple):
     is_fatal: Callable[[BaseException], bool]  # whether an error is the worker's, and no unit's
 
 
-class Room:
+class CallExecutors:
     """The threads and the event loop that the runs of one worker share."""
 
     def __init__(self, concurrency: int) -> None:
@@ -54,14 +54,14 @@ class ConcurrentCalls:
     def __init__(
         self,
         client: BlockingClient,
-        room: Room,
+        executors: CallExecutors,
         monitor: Monitor,
         function: UserFunction,
         input_at: Callable[[int], Any],
     ) -> None:
         """`input_at` loads the input at an offset of the page."""
         self._client = client
-        self._room = room
+        self._executors = executors
         self._monitor = monitor
         self._execution = monitor.execution
         self._function = function
@@ -72,12 +72,13 @@ class ConcurrentCalls:
     def run(self) -> RunReport:
         """Make the calls, and wait for the end of the run."""
         if is_coroutine_function(self._function.call):
-            self._room.loop.run(self._run_coroutines())
-        elif self._room.concurrency == 1:
+            self._executors.loop.run(self._run_coroutines())
+        elif self._executors.concurrency == 1:
             self._lane()  # here, where Ray knows its task and an instance was made
         else:
             lanes = [
-                self._room.threads.submit(self._lane) for _ in range(self._execution.concurrency)
+                self._executors.threads.submit(self._lane)
+                for _ in range(self._execution.concurrency)
             ]
             self._monitor.outcome.exception()
             for lane in lanes:
@@ -106,7 +107,7 @@ class ConcurrentCalls:
                 try:
                     returned = self._function.call(self._argument(call))
                     if inspect.iscoroutine(returned):  # as from a lambda
-                        returned = self._room.loop.run(within(call, returned, self._at_most_s))
+                        returned = self._executors.loop.run(within(call, returned, self._at_most_s))
                     self._returned(call, returned)
                 except BaseException as error:  # noqa: BLE001  the user's code may raise anything
                     self._raised(call, error)
@@ -115,7 +116,7 @@ class ConcurrentCalls:
 
     async def _async_lane(self) -> None:
         monitor, thread = self._monitor, threading.get_ident()
-        async with self._room.coroutines:
+        async with self._executors.coroutines:
             while True:
                 if self._execution.must_wait(time.monotonic()):
                     await asyncio.wrap_future(monitor.catch_up())
@@ -133,7 +134,9 @@ class ConcurrentCalls:
             if (call := execution.next_call(time.monotonic())) is not None:
                 call.runner = thread
                 running.set((self._client, monitor.checkpoints, call.offsets))
-                has_news = self._room.concurrency > 1 and not execution.has_waiting  # it has room
+                has_news = (
+                    self._executors.concurrency > 1 and not execution.has_waiting
+                )  # it has room
             else:
                 has_news = not execution.has_calls  # the run is over
         if has_news:

@@ -11,7 +11,7 @@ import sys
 from typing import Any
 
 from raycons.batches.storage.spec import BatchSpec
-from raycons.legible import printable
+from raycons.formatting import printable
 
 _prefixes: set[str] = set()  # of the names of workers
 _is_installed = False

@@ -141,7 +141,7 @@ def missing_resources(options: Mapping[str, Any], present: Mapping[str, float]) 
 
 
 def pending_reason(options: Mapping[str, Any]) -> str:
-    """The trouble of a batch whose workers wait for Ray, with all that they wait for.
+    """The blocked reason of a batch whose workers wait for Ray, with all that they wait for.
 
     >>> pending_reason({"accelerator_type": "H100"})
     "Ray has not started a worker, which needs 1 CPU, accelerator_type='H100'"

@@ -33,7 +33,7 @@ from raycons.batches.storage.spec import BatchSpec
 from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
 from raycons.errors import BatchDeleted, RayconsError
-from raycons.legible import printable
+from raycons.formatting import printable
 
 log = logging.getLogger(__name__)
 
@@ -377,7 +377,7 @@ class BatchScheduler:
         elif self._live.was_silent(run):
             self._executor.kill(run)
 
-    # --- trouble and throughput -------------------------------------------------------------------
+    # --- backoff and throughput -------------------------------------------------------------------
 
     async def _count_failed_init(self, spec: BatchSpec, error: InitFailed) -> None:
         if spec.code != self._spec.code or time.monotonic() < self._paused_until:

@@ -42,14 +42,14 @@ from raycons.cluster.hosts import install_raycons
 from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
 from raycons.cluster.task_clients import with_client
-from raycons.legible import printable
+from raycons.formatting import printable
 from raycons.limiters.loans import return_unused_permits
 
 T = TypeVar("T")
 
 POLL_S = 5.0  # between two looks at the resources of the Ray cluster
 FIRST_POLL_S = 2.0  # how long to wait for the first one
-START_S = 8.0  # after which it is trouble that Ray has started no worker
+START_S = 8.0  # after which a batch without a started worker counts as blocked
 UNEXPLAINED = "its process has crashed or was killed, perhaps for lack of memory"
 
 _bringing = asyncio.Lock()

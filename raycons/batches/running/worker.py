@@ -31,7 +31,7 @@ from raycons.batches.core.runs import OVERDUE
 from raycons.batches.provenance import CodeChanged, CodeVersionFence
 from raycons.batches.running.calls import timeout_error
 from raycons.batches.running.checkpoints import Checkpoints
-from raycons.batches.running.lanes import ConcurrentCalls, Room, UserFunction
+from raycons.batches.running.lanes import CallExecutors, ConcurrentCalls, UserFunction
 from raycons.batches.running.monitor import Monitor, retry_while_full
 from raycons.batches.running.time_limit import Watchdog
 from raycons.batches.storage.outcomes import encode_failure
@@ -82,18 +82,20 @@ class BatchWorker:
         self._records = client.run(opened)
         self._loaded: _LoadedFunction | None = None
         self._loading = threading.Lock()
-        self._room: Room | None = None
+        self._executors: CallExecutors | None = None
         self._watchdog = Watchdog()
 
     def execute(self, run: Run) -> RunReport:
         """Run units until all of `run` have a result, or its time is over."""
         loaded = self._poison_stand_in(run.given_up) if run.given_up else self._load()
         _check_references(loaded.references)
-        monitor, room, inputs = self._wait(partial(self._begin, run, loaded))
+        monitor, executors, inputs = self._wait(partial(self._begin, run, loaded))
         # To load the input may be what kills the workers.
         input_at = (lambda _: None) if run.given_up else partial(self._input, inputs)
         try:
-            return ConcurrentCalls(self._client, room, monitor, loaded.function, input_at).run()
+            return ConcurrentCalls(
+                self._client, executors, monitor, loaded.function, input_at
+            ).run()
         except CodeChanged as error:  # the next run loads the present function
             if self._loaded is loaded:
                 self._loaded = None
@@ -148,7 +150,7 @@ class BatchWorker:
 
     async def _begin(
         self, run: Run, loaded: _LoadedFunction
-    ) -> tuple[Monitor, Room, dict[int, bytes]]:
+    ) -> tuple[Monitor, CallExecutors, dict[int, bytes]]:
         """Start the monitor of a run; also returns the inputs, by their offsets in the page."""
         await self._watchdog.wait_if_ending()
         records, began_at = self._records, time.monotonic()
@@ -162,8 +164,8 @@ class BatchWorker:
         )
         batch_size = (spec.batch_size or 1) if loaded.function.takes_lists else 0
         spec = replace(spec, batch_size=batch_size)
-        if self._room is None or self._room.concurrency != spec.concurrency:
-            self._room = Room(spec.concurrency)
+        if self._executors is None or self._executors.concurrency != spec.concurrency:
+            self._executors = CallExecutors(spec.concurrency)
         execution = RunExecution(
             run,
             page.bitmap,
@@ -176,7 +178,7 @@ class BatchWorker:
         monitor = Monitor(execution, page, checkpoints, loaded.fence, check, self._watchdog.look)
         self._watchdog.monitors.add(monitor)
         monitor.start(began_at)
-        return monitor, self._room, dict(enumerate(inputs, offset))
+        return monitor, self._executors, dict(enumerate(inputs, offset))
 
     def _input(self, inputs: dict[int, bytes], offset: int) -> Any:
         packed = inputs[offset]

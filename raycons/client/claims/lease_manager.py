@@ -18,9 +18,9 @@ import msgspec
 from raycons.client.claims.claim_session import ClaimSession
 from raycons.client.claims.leases import Callback, LeaseKeeper
 from raycons.client.timers import call_later
-from raycons.endings import before_ray_ends, others_run
 from raycons.errors import ClusterLost, RayconsError
-from raycons.legible import printable
+from raycons.exit_hooks import before_ray_ends, others_run
+from raycons.formatting import printable
 from raycons.machines.kv.formats import Coordination, Question
 from raycons.member.clock import boottime
 

@@ -26,8 +26,8 @@ from raycons.cluster.runtime.tokens import (
     reload_ray_settings,
     unwritable_token_error,
 )
-from raycons.endings import before_ray_ends, keep_excepthook_from_waiting, skip_ray_shutdown
 from raycons.errors import ClusterError, ClusterNotFound, InsideRayWorker, Unavailable
+from raycons.exit_hooks import before_ray_ends, keep_excepthook_from_waiting, skip_ray_shutdown
 from raycons.forks import without_ray
 from raycons.member.runtime.lookup import ray_connection_id, started_ray_here
 

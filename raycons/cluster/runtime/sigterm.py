@@ -13,7 +13,7 @@ import threading
 from collections.abc import Iterator
 from typing import Any
 
-from raycons.endings import exit_on_sigterm
+from raycons.exit_hooks import exit_on_sigterm
 
 # Unlike the module `signal`, these see native handlers, and work in every thread.
 _Handler = ctypes.c_void_p

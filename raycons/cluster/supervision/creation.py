@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 NOT_BEGUN = (MemberState.VACANT, MemberState.MADE)
 
 
-class _Doubtful(ClusterError):
+class _StartUncertain(ClusterError):
     """It is unknown whether enough members began to serve."""
 
 
@@ -73,7 +73,7 @@ async def create_cluster(
         began = await _gather_members(
             (actors.bootstrap(id, configuration, {}, *base) for id in ids), enough=enough
         )
-    except _Doubtful as error:
+    except _StartUncertain as error:
         # The cluster may serve, and may have acknowledged writes: the next start examines it.
         raise ClusterError(str(error)) from error
     except ClusterError:
@@ -121,8 +121,8 @@ async def _gather_members(
     """The results of the calls to members 1, 2, ..., once all have ended.
 
     Raises the ClusterError of a failed call, unless `enough` returns true for the members whose
-    calls succeeded; the supervisor then replaces the others. Raises _Doubtful if `enough` would
-    return true only if calls whose outcome is unknown have succeeded, too.
+    calls succeeded; the supervisor then replaces the others. Raises _StartUncertain if `enough`
+    would return true only if calls whose outcome is unknown have succeeded, too.
     """
     outcomes = await asyncio.gather(*calls, return_exceptions=True)
     numbered = list(enumerate(outcomes, 1))
@@ -135,7 +135,7 @@ async def _gather_members(
         doubtful = {id: each for id, each in errors.items() if may_have_executed(each)}
         if enough and enough(successes.keys() | doubtful.keys()):
             first = next(iter(doubtful.values()))
-            raise _Doubtful(f"{first}; it may have started nonetheless: start again")
+            raise _StartUncertain(f"{first}; it may have started nonetheless: start again")
         raise next(iter(failures.values()))
     return list(successes.values())
 

@@ -15,6 +15,7 @@ from collections import deque
 from random import Random
 from typing import NamedTuple
 
+from raycons.buggify import buggify
 from raycons.config import RaftSettings
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import (
@@ -29,7 +30,6 @@ from raycons.consensus.raft.log import Log
 from raycons.consensus.raft.messages import PreVote
 from raycons.consensus.raft.progress import Progress
 from raycons.consensus.replica_state import ReplicaState
-from raycons.provocation import buggify
 
 
 class Start(NamedTuple):

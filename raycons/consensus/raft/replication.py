@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from raycons.buggify import buggify
 from raycons.consensus import quorum
 from raycons.consensus.contract import (
     ENTRY_OVERHEAD_BYTES,
@@ -30,7 +31,6 @@ from raycons.consensus.raft.messages import (
     HeartbeatReply,
 )
 from raycons.consensus.raft.progress import Mode, Progress
-from raycons.provocation import buggify
 
 
 class Replication(Idleness):

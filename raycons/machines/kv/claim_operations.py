@@ -68,7 +68,7 @@ class ClaimOperations:
 
     # --- making -----------------------------------------------------------------------------------
 
-    def claim(self, asked: Claim | Take, item_id: int, time_us: int) -> ClaimState | Failed:
+    def claim(self, asked: Claim | Take, position: int, time_us: int) -> ClaimState | Failed:
         """Make a claim; returns its state, also if it exists already."""
         present = self._existing_reply(asked)
         if present is not None:
@@ -83,11 +83,11 @@ class ClaimOperations:
         if not asked.waits and not self._is_free(asked, time_us):
             return ClaimState(0, False)
         if isinstance(asked, Take):
-            held = StoredClaim(asked.name, 1, 0, asked.at_most_us, item_id)
+            held = StoredClaim(asked.name, 1, 0, asked.at_most_us, position)
             held.most_deliveries = asked.most_deliveries
             held.delays_us = asked.delays_us if isinstance(asked, TakeMany) else ()
         else:
-            held = StoredClaim(asked.name, asked.units, asked.capacity, asked.at_most_us, item_id)
+            held = StoredClaim(asked.name, asked.units, asked.capacity, asked.at_most_us, position)
         return self._create(asked, held, time_us)
 
     def _is_free(self, asked: Claim | Take, time_us: int) -> bool:
@@ -100,7 +100,7 @@ class ClaimOperations:
             return self._queues.first_free(asked.name, time_us) is not None
         return self._claims.is_available(asked.name, asked.units)
 
-    def take_another(self, asked: TakeAnother, item_id: int, time_us: int) -> ClaimState | Failed:
+    def take_another(self, asked: TakeAnother, position: int, time_us: int) -> ClaimState | Failed:
         """Claim another item beside the one that the same program has taken just before."""
         present = self._existing_reply(asked)
         if present is not None:
@@ -116,16 +116,16 @@ class ClaimOperations:
         ):
             return ClaimState(0, False)
         self._claims.set_max_deliveries((asked.lease, asked.beside), 0)
-        return self._create(asked, StoredClaim(name, 1, 0, asked.at_most_us, item_id), time_us)
+        return self._create(asked, StoredClaim(name, 1, 0, asked.at_most_us, position), time_us)
 
-    def take_many(self, asked: TakeMany, item_id: int, time_us: int) -> ClaimState | Failed:
+    def take_many(self, asked: TakeMany, position: int, time_us: int) -> ClaimState | Failed:
         """Claim several items; a repeated request gets those that it has taken before."""
         refused = _validate_take_many(asked)
         if refused is not None:
             return refused
         id = asked.lease, asked.number
         is_new = self._claims.get(id) is None
-        first = self.claim(asked, item_id, time_us)
+        first = self.claim(asked, position, time_us)
         if asked.most == 1 or isinstance(first, Failed) or first.item is None:
             return first
         if not is_new:
@@ -164,7 +164,7 @@ class ClaimOperations:
             items.append(self._item(held))
         return items
 
-    def resume(self, asked: ResumeClaim, item_id: int, time_us: int) -> ClaimState | Failed:
+    def resume(self, asked: ResumeClaim, position: int, time_us: int) -> ClaimState | Failed:
         """Grant again what ended with another lease; the answer is that to `claim`."""
         present = self._existing_reply(asked)
         if present is not None:
@@ -174,7 +174,7 @@ class ClaimOperations:
         if asked.former == asked.lease and self._claims.is_fourth:
             return invalid_failure("a claim is resumed under another lease than its former one")
         self._leases.end_for_resume(asked.former, asked.token, time_us)
-        held = self._claims.resume((asked.lease, asked.number), asked.token, item_id, time_us)
+        held = self._claims.resume((asked.lease, asked.number), asked.token, position, time_us)
         if held is None:
             return ClaimState(0, False)
         self._leases.note_claims(asked.lease, (asked.number,))

@@ -30,10 +30,10 @@ class StoredClaim(msgspec.Struct, array_like=True, gc=False):
     units: int
     capacity: int
     at_most_us: int
-    item_id: int  # the position among all claims of the group
+    position: int  # among all claims of the group
     token: int = 0  # 0: it waits
     since_us: int = 0  # the replicated time when it was granted, or began to wait
-    item: int = 0  # the place of the queue's item that it holds; 0: none
+    item: int = 0  # the id of the queue's item that it holds; 0: none
     most_deliveries: int = 0  # the limit for that item
     delays_us: tuple[int, ...] = ()  # after which that item is free again; see `TakeMany`
 

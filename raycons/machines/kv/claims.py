@@ -75,7 +75,7 @@ class ClaimTable:
         for key, stored in self._state.scan(_CURRENT, _CLAIM, _AFTER_CLAIMS):
             _, lease, number = _KEY.unpack(key)
             self._claims[lease, number] = decode(stored)
-        for id, held in sorted(self._claims.items(), key=lambda item: item[1].item_id):
+        for id, held in sorted(self._claims.items(), key=lambda item: item[1].position):
             name = self._names.setdefault(held.name, _ClaimQueue(held.capacity))
             if held.token:
                 self._take(id, held, name)
@@ -147,11 +147,11 @@ class ClaimTable:
         """Grant items that were just taken to claims like `first`, with the next numbers."""
         lease, number = first
         model = self._claims[first]
-        label, item_id = model.name, model.item_id
+        label, position = model.name, model.position
         at_most_us, limit, delays_us = model.at_most_us, model.most_deliveries, model.delays_us
         made = {
             (lease, number + step): StoredClaim(
-                label, 1, 0, at_most_us, item_id + step, token, time_us, item, limit, delays_us
+                label, 1, 0, at_most_us, position + step, token, time_us, item, limit, delays_us
             )
             for step, (token, item) in enumerate(zip(tokens, items, strict=True), 1)
         }
@@ -188,7 +188,7 @@ class ClaimTable:
             self._queues.undo_take(held.name, held.item, due_us)
             held.item = 0
 
-    def resume(self, id: ClaimId, token: int, item_id: int, time_us: int) -> StoredClaim | None:
+    def resume(self, id: ClaimId, token: int, position: int, time_us: int) -> StoredClaim | None:
         """Grant again what ended with its lease, unless somebody has claimed the same since."""
         former = self._expired_claims.take(token)
         if former is None:
@@ -199,7 +199,7 @@ class ClaimTable:
         if former.item and not self._queues.undo_requeue(former.name, former.item):
             return None
         self._names[former.name] = name
-        held = self._claims[id] = msgspec.structs.replace(former, item_id=item_id)
+        held = self._claims[id] = msgspec.structs.replace(former, position=position)
         self._granted(id, held, name, time_us)
         return held
 

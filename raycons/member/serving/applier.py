@@ -15,6 +15,7 @@ from functools import partial
 
 import msgspec
 
+from raycons.buggify import buggify
 from raycons.config import MemberSettings
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import NEVER, Entry, EntryId, EntryKind, Retimed
@@ -23,7 +24,6 @@ from raycons.machines.contract import Command, Machine
 from raycons.member.ports import EnginePorts
 from raycons.member.serving.requests import PendingRequests
 from raycons.member.storage.replica_storage import ReplicaStorage
-from raycons.provocation import buggify
 
 DEFER_S = 0.02  # a follower defers applying until its disk is idle, but not longer than this
 SLICE_ENTRIES = 500  # the most entries to apply in one turn; there is also a limit in bytes

@@ -33,7 +33,7 @@ from raycons.member.protocol import (
 )
 from raycons.transport.contract import ClientId
 
-SILENT_S = 5.0  # after this time without a report, the archiver itself is the trouble
+SILENT_S = 5.0  # after this time without a report, the archiver itself is the cause
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -56,7 +56,7 @@ class Archiving:
         self.link: Link | None = None  # None: the cluster has no archive
         self._ports = ports
         self._state = ArchiveState.SERVING
-        self._trouble = ""
+        self._blocked_reason = ""
         self._archived: Index = 0
         self._complete_at = 0.0  # the archive has all that was committed before
         self._reported_at = 0.0
@@ -73,7 +73,7 @@ class Archiving:
         """Another run begins. A member that serves goes on, as when its cluster gets an archive."""
         if link == self.link:
             return
-        self.link, self._trouble, self._archived = link, "", 0
+        self.link, self._blocked_reason, self._archived = link, "", 0
         self._complete_at = self._reported_at = now
         if self._state != ArchiveState.SERVING:
             self._state = ArchiveState.STARTING
@@ -121,18 +121,18 @@ class Archiving:
                 f"{self.link.max_lag_s:g} s behind, and it is {lag_s:.0f} s: {self._cause(now)}"
             )
         if self._state == ArchiveState.SUPERSEDED:
-            return self._trouble
+            return self._blocked_reason
         if self._state == ArchiveState.STOPPING:
             return "the cluster is being stopped, and writes its last entries to its archive"
         return (
             f"the cluster serves once it has made sure that it owns its archive {self.link.url}; "
-            + (self._trouble or "if no start is in progress, call raycons.start")
+            + (self._blocked_reason or "if no start is in progress, call raycons.start")
         )
 
     def _cause(self, now: float) -> str:
         if now - self._reported_at > SILENT_S:
             return f"the archiver has been silent for {now - self._reported_at:.0f} s"
-        return self._trouble
+        return self._blocked_reason
 
     # --- the archiver, and callers of `sync` ------------------------------------------------------
 
@@ -142,7 +142,7 @@ class Archiving:
                 self._reported(client, report, now)
                 self._answer(client, message.request, self.status(now))
             case AwaitArchived() if self._state == ArchiveState.SUPERSEDED:
-                self._ports.respond(client, ArchiveNews(self._trouble))
+                self._ports.respond(client, ArchiveNews(self._blocked_reason))
             case AwaitArchived(index):
                 self._syncs[client, message.request] = index
             case AwaitSync(beyond):
@@ -156,7 +156,7 @@ class Archiving:
         assert self.link is not None
         if report.token != self.link.token or self._state == ArchiveState.SUPERSEDED:
             return
-        self._trouble, self._reported_at = report.trouble, now
+        self._blocked_reason, self._reported_at = report.blocked_reason, now
         if report.state == ArchiveState.STARTING:
             return  # an archiver that has restarted, and cannot reach the bucket yet
         self._state = report.state
@@ -164,7 +164,7 @@ class Archiving:
         self._complete_at = max(self._complete_at, now - report.lag_s)
         if report.state == ArchiveState.SUPERSEDED:
             for client in self._clients - {archiver}:
-                self._ports.respond(client, ArchiveNews(report.trouble))
+                self._ports.respond(client, ArchiveNews(report.blocked_reason))
 
     def _answer_waiting(self) -> None:
         for key in [key for key, index in self._syncs.items() if index <= self._archived]:

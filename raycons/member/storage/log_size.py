@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections import deque
 from typing import NamedTuple
 
+from raycons.buggify import buggify
 from raycons.consensus.quorum import Index
-from raycons.provocation import buggify
 
 MARKS = 16  # recorded positions between an empty and a full log
 FAR_TOO_LONG = 4  # times the limit; a longer log is cut even if followers need it

@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
+from raycons.buggify import buggify
 from raycons.machines.contract import Table
 from raycons.member.storage.regions import (
     PREFIX_BYTES,
@@ -28,7 +29,6 @@ from raycons.member.storage.regions import (
     state_prefix,
 )
 from raycons.member.storage.state_view import SnapshotInstaller, StateDigest, StateView
-from raycons.provocation import buggify
 from raycons.store.contract import DELETE, PUT, Batch, DeletionHint, Operation, Space, Store
 
 __all__ = [

@@ -109,11 +109,11 @@ class _MachineProbe:
         self._oracle = oracle
         self._queue_checker = queue_checker
 
-    def on_command(self, item_id: str, command: Command, answer: bytes) -> None:
+    def on_command(self, origin: str, command: Command, answer: bytes) -> None:
         """See CommandObserver."""
         if self._queue_checker is not None:
             self._queue_checker.on_applied(command, self._machine.query)
         before = self._oracle.last
-        self._history.on_command(item_id, command, answer)
+        self._history.on_command(origin, command, answer)
         if self._oracle.last != before:  # this replica is the first to apply the command
             self._oracle.compare(self._machine.query)

@@ -416,9 +416,9 @@ class CoordinationOracle(Oracle):
 
     def changes(self, asked: GetChanges, up_to: int) -> list[Change]:
         """The changes that a watch must report after `asked.after`, up to a revision."""
-        item_id = itemgetter(0)
-        first = bisect_right(self._changes, asked.after, key=item_id)
-        last = bisect_right(self._changes, up_to, key=item_id)
+        revision = itemgetter(0)
+        first = bisect_right(self._changes, asked.after, key=revision)
+        last = bisect_right(self._changes, up_to, key=revision)
         found = sorted(self._changes[first:last], key=itemgetter(0, 1))
         return [
             Change(key, None, revision, 0, 0)

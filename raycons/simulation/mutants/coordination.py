@@ -141,7 +141,7 @@ def readers_pass_a_writer(patch: Patch) -> None:
 @mutant("the order of a queue survives a restart", worlds.contended_locks)
 def queue_reordered_in_a_restart(patch: Patch) -> None:
     """A replica that opens its store sorts the waiting claims by their ids."""
-    patch.edit(ClaimTable.load, "item[1].item_id", "item[0]")
+    patch.edit(ClaimTable.load, "item[1].position", "item[0]")
 
 
 @mutant("the write itself must check that the lock is still held", worlds.contended_locks)

@@ -1,4 +1,4 @@
-"""Buggify: unusual choices at the marked points of the product's code (`raycons.provocation`).
+"""Buggify: unusual choices at the marked points of the product's code (`raycons.buggify`).
 
 To bend a point is to replace the code's own choice there with a legal one that it makes rarely or
 never, like BUGGIFY in FoundationDB. A seed draws which points it bends, and how often; `counts`
@@ -13,6 +13,7 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from raycons.buggify import buggify_points
 from raycons.consensus.contract import Replica
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import ReplicaId, majority
@@ -24,7 +25,6 @@ from raycons.member.engine import Engine
 from raycons.member.serving.applier import Applier
 from raycons.member.storage.log_size import LogSize, LogTruncation
 from raycons.member.storage.state import WriteBehindState
-from raycons.provocation import buggify_points
 
 # The points, with the highest probability of a bend at each call.
 POINTS: dict[str, float] = {

@@ -25,6 +25,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from raycons.buggify import buggify
 from raycons.config import RaftSettings
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.contract import (
@@ -47,7 +48,6 @@ from raycons.consensus.paxos.multipaxos.eras import Era, era_of, joined
 from raycons.consensus.paxos.multipaxos.slots import Slots
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.replica_state import ReplicaState
-from raycons.provocation import buggify
 
 UNKNOWN_WINDOW = 128  # assumed by a joining member, which has no configuration yet
 OPEN_WINDOWS = 4  # a lagging acceptor accepts slots up to this many windows above its prefix

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from random import Random
 
+from raycons.buggify import buggify
 from raycons.config import RaftSettings
 from raycons.consensus.configuration import Duty
 from raycons.consensus.contract import (
@@ -39,7 +40,6 @@ from raycons.consensus.paxos.multipaxos.messages import (
 )
 from raycons.consensus.paxos.multipaxos.progress import Progress
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.provocation import buggify
 
 
 class Deciding(Leadership):

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
+from raycons.buggify import buggify
 from raycons.config import RaftSettings
 from raycons.consensus.configuration import Duty
 from raycons.consensus.contract import NEVER, Entry
@@ -19,7 +20,6 @@ from raycons.consensus.paxos.multipaxos.core import OPEN_WINDOWS, UNKNOWN_WINDOW
 from raycons.consensus.paxos.multipaxos.delegating import Delegating
 from raycons.consensus.paxos.multipaxos.messages import CatchUp, Chosen, Heartbeat
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.provocation import buggify
 
 
 class Learning(Delegating):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from raycons.buggify import buggify
 from raycons.consensus.contract import (
     ENTRY_OVERHEAD_BYTES,
     Entry,
@@ -16,7 +17,6 @@ from raycons.consensus.contract import (
     Proposal,
 )
 from raycons.consensus.quorum import Index
-from raycons.provocation import buggify
 
 
 class Slots:

@@ -15,7 +15,7 @@ from pathlib import Path
 from raycons.store.permissions import FILE
 
 
-class Presence:
+class RunLiveness:
     """Locks the file of the claim with this token, if it can."""
 
     def __init__(self, token: str) -> None:
