@@ -255,3 +255,23 @@ def test_the_planted_bugs_are_listed_as_their_code_describes_them() -> None:
 def test_every_campaign_has_found_its_planted_bug() -> None:
     missed = [row[0] for row in rows(read(BUGS), "mutant") if not re.fullmatch(r"(\d+)/\1", row[2])]
     assert not missed, f"{BUGS} says that the simulator finds each in every campaign"
+
+
+FEATURES = "actors archive backups batches databases etcd kv limiters locks queues steps"
+LAYERS = "api serialization cluster client member machines/kv"
+
+
+@pytest.mark.parametrize("package", [*FEATURES.split(), *LAYERS.split()])
+def test_the_head_of_a_folder_names_its_files(package: str) -> None:
+    for head in (ROOT / "raycons" / package).rglob("__init__.py"):
+        text = ast.get_docstring(ast.parse(head.read_text())) or ""
+        parts = [
+            *head.parent.glob("[!_]*.py"),
+            *(each.parent for each in head.parent.glob("*/__init__.py")),
+        ]
+        missing = [
+            each.stem
+            for each in parts
+            if not re.search(rf"(^|  ){each.stem}/? ", text, re.MULTILINE)
+        ]
+        assert not missing, f"name them in {head.relative_to(ROOT)}"
