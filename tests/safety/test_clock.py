@@ -63,21 +63,29 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
     Calls of durable actors are numbered by the time, which only has to rise for each caller. An
     actor compares them with its start, to know how long to wait for a missing one.
     Transactions over databases outlast all hosts, so their age is that of a date: they are deleted
-    after a week, and shown to people. The ticks of schedules are dates.
+    after a week, and shown to people. The ticks of schedules are dates. So are the time of an
+    archive, and the start of a unit, whose age another host shows or measures.
     """
     files = [file for file in sorted(PACKAGE.rglob("*.py")) if [*names_of_wall_clocks(file)]]
     allowed = (
-        "cli/transactions.py",
-        "queues/items.py",
-        "queues/rules.py",
+        "actors/handles.py",
+        "actors/runner.py",
+        "archive/running/process.py",
+        "archive/running/tasks.py",
         "backups/saving.py",
+        "batches/running/monitor.py",
+        "batches/running/scheduler.py",
+        "batches/running_units.py",
+        "bench/map_jobs.py",
+        "cli/transactions.py",
         "cluster/store_holders.py",
+        "dashboard/listings.py",
         "databases/other_clusters.py",
         "databases/records.py",
         "databases/registration.py",
         "member/clock.py",
-        "actors/handles.py",
-        "actors/runner.py",
+        "queues/items.py",
+        "queues/rules.py",
     )
     assert {str(file.relative_to(PACKAGE)) for file in files} == {*allowed}
 

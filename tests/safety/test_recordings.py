@@ -110,7 +110,7 @@ ALLOWED = re.compile(
 UNRECORDED = {
     "client": "one machine that plays the members",
     "archive": "the same, or clusters that lose their last writes with all their disks",
-    "bench/test_demo_story.py::Handle": "the same",
+    "bench/test_demo_run.py::Handle": "the same",
     "batches": "the same",
     "limiters/test_handles.py": "the same",
     "kv": "the same",
@@ -123,6 +123,11 @@ UNRECORDED = {
     "cluster/test_autoscaler.py::FIXED": "a program of a user's own",
     "cluster/test_ipv6.py::PROGRAM": "a program of a user's own",
     "cli/test_killed_programs.py::PROGRAM": "a program of a user's own",
+    "api/test_pytest_plugin.py": "programs of a user's own",
+    "system/test_macos.py::FORKS": "a program of a user's own",
+    "dashboard/on_ray/test_views.py::test_keys_come_in_pages_without_those_of_raycons": (
+        "the page reads ranges, which no history holds"
+    ),
     "test_promises.py": "programs of a user's own",
     "test_upgrade.py": "programs of a user's own",
     "api/test_frameworks.py": "programs of a user's own",
