@@ -79,6 +79,12 @@ CALLS: dict[str, Callable[[Cluster, Number], object]] = {
         c.queue("a").put_all([2, 3, 4], priority=n(1), after=n(0), expires=n(60))
     ),
     "Queue.items": lambda c, n: [each.value for each in c.queue("a").items(limit=n(2))],
+    "Queue.failed": lambda c, n: c.queue("a").failed(n(2), after=n(1)),
+    "Queue.aside": lambda c, n: c.queue("a").aside(n(2)),
+    "Queue.holders": lambda c, n: c.queue("a").holders(n(2)),
+    "Cluster.queue_stats": lambda c, n: [each.name for each in c.queue_stats(limit=n(1)).queues],
+    "Cluster.limit_stats": lambda c, n: [each.name for each in c.limit_stats(limit=n(0)).limits],
+    "Cluster.locks": lambda c, n: c.locks("election/", limit=n(2)),
     "Cluster.queue": lambda c, n: (
         c.queue("a", attempts=n(2), at_most=n(60), keep=n(60)).take().done()
     ),
@@ -92,7 +98,13 @@ CALLS: dict[str, Callable[[Cluster, Number], object]] = {
     "Queue.every": lambda c, n: c.queue("a").every(n(60), 1, priority=n(1), expires=n(60)),
 }
 # These need a Ray, and have tests of their own; or only raycons calls them.
-ELSEWHERE = {"Cluster.map", "Cluster.reduce_ticket", "Cluster.remade_ticket"}
+ELSEWHERE = {
+    "Batch.errors",
+    "Batch.running",
+    "Cluster.map",
+    "Cluster.reduce_ticket",
+    "Cluster.remade_ticket",
+}
 
 
 def results(n: Number) -> dict[str, str]:

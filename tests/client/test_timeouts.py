@@ -88,6 +88,7 @@ row(AsyncKv.get, lambda h: h.kv, Unavailable, "a")
 row(AsyncKv.get_entry, lambda h: h.kv, Unavailable, "a")
 row(AsyncKv.range, lambda h: h.kv, Unavailable)
 row(AsyncKv.scan, lambda h: h.kv, Unavailable)
+row(AsyncKv.ttls, lambda h: h.kv, Unavailable, ["a"])
 row(AsyncTxn.commit, lambda h: h.kv.txn().then(h.kv.op.put("a", b"")), OutcomeUnknown)
 
 row(AsyncLock.acquire, lambda h: h.cluster.lock("other"), False)
@@ -107,6 +108,8 @@ row(AsyncQueue.take, lambda h: h.queue, QueueEmpty)
 row(AsyncQueue.take_many, lambda h: h.queue, QueueEmpty, 2)
 row(AsyncQueue.work, lambda h: h.queue, 0, print)
 row(AsyncQueue.length, lambda h: h.queue, Unavailable)
+row(AsyncQueue.stats, lambda h: h.queue, Unavailable)
+row(AsyncQueue.holders, lambda h: h.queue, Unavailable)
 row(AsyncQueue.items, lambda h: h.queue, Unavailable)
 row(AsyncQueue.failed, lambda h: h.queue, Unavailable)
 row(AsyncQueue.retry, lambda h: h.queue, OutcomeUnknown)
@@ -129,12 +132,17 @@ row(AsyncItems.next, lambda h: h.items, WAITS)
 row(AsyncBatch.progress, lambda h: h.batch, Unavailable)
 row(AsyncBatch.watch, lambda h: h.batch, TimeoutError)
 row(AsyncBatch.failed, lambda h: h.batch, Unavailable)
+row(AsyncBatch.errors, lambda h: h.batch, Unavailable)
+row(AsyncBatch.running, lambda h: h.batch, Unavailable)
+row(AsyncBatch.durations, lambda h: h.batch, Unavailable)
 row(AsyncBatch.retry, lambda h: h.batch, OutcomeUnknown)
 row(AsyncBatch.cancel, lambda h: h.batch, OutcomeUnknown)
 row(AsyncBatch.delete, lambda h: h.batch, OutcomeUnknown)
 
 row(AsyncCluster.batches, lambda h: h.cluster, Unavailable)
 row(AsyncCluster.queues, lambda h: h.cluster, Unavailable)
+row(AsyncCluster.queue_stats, lambda h: h.cluster, Unavailable)
+row(AsyncCluster.limit_stats, lambda h: h.cluster, Unavailable)
 row(AsyncCluster.schedules, lambda h: h.cluster, Unavailable)
 row(AsyncCluster.locks, lambda h: h.cluster, Unavailable)
 row(AsyncCluster.members, lambda h: h.cluster, Unavailable)
@@ -145,7 +153,7 @@ row(AsyncCluster.fault, lambda h: h.cluster, Unavailable, 1, isolate=False)
 # These need a Ray, or their timeout is not that of the call itself; their own tests have them.
 ELSEWHERE = {
     *(AsyncCluster.add_member, AsyncCluster.remove_member, AsyncCluster.status),
-    *(AsyncCluster.map, AsyncCluster.batch),
+    *(AsyncCluster.map, AsyncCluster.batch, AsyncCluster.kill_member, AsyncCluster.sync),
 }
 
 

@@ -10,7 +10,7 @@ from tests.browser import Browser
 from tests.cli.sandbox import Sandbox
 from tests.dashboard.served import Served
 
-WATCHED_S = 48  # fills the charts
+WATCHED_S = 45  # fills the charts
 CHART = "figure:has(.moment)"  # the writes around a kill of the leader
 
 

@@ -30,6 +30,6 @@ def test_no_view_is_wider_than_its_window_and_the_keyboard_reaches_all(tmp_path:
             controls = browser.run(FOLLOW)
             browser.tab(len(controls))
             assert browser.run("return reached") == [[each, True] for each in controls], view
-            for width in (400, 900, 1280):
+            for width in (400, 960, 1200):
                 browser.show_as(width, "light")
                 assert browser.run(TOO_WIDE) == [], (view, width)

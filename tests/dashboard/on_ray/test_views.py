@@ -124,6 +124,7 @@ def test_a_page_has_a_limit(cluster: Cluster, limit: Any) -> None:
         cluster.queue_stats(limit=limit)
 
 
+@pytest.mark.long
 def test_read_only_with_tls(cluster: Cluster, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     cert, key = authority.issue("dashboard")
