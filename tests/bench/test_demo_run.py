@@ -73,6 +73,8 @@ def test_all_steps_are_done_and_recorded(tmp_path: Path, monkeypatch: pytest.Mon
         return Proof("a job went on after kill -9 of its program", True, "")
 
     monkeypatch.setattr(run, "check_job_resumes", went_on)
+    outlived = Proof("a job went on after its cluster was deleted", True, "")
+    monkeypatch.setattr(run, "check_job_outlives_cluster", lambda: outlived)
     monkeypatch.setattr(run, "aio", SimpleNamespace(start=start, stop=nothing))
     monkeypatch.setattr(run, "describe_environment", lambda: ENVIRONMENT)
     monkeypatch.setattr(run, "wait_until_healthy", nothing)
