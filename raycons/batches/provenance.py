@@ -185,6 +185,11 @@ class CodeVersionFence:
         self._version: CodeVersion | None = None  # None: it has loaded nothing
         self._revision = 0  # of the record
 
+    @property
+    def version(self) -> CodeVersion:
+        """That of the function which the worker has loaded."""
+        return self._version or _UNKNOWN
+
     async def function(self) -> tuple[str, bytes]:
         """See `BatchRecords.function`."""
         while True:

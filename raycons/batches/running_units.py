@@ -46,8 +46,11 @@ async def running_units(
 ) -> list[RunningUnit]:
     """The oldest `limit` units that run, the oldest first; `load` gets each pickled input."""
     statuses, throughput = await records.statuses(), await records.throughput()
-    if (await records.read_spec())[1].is_stopped:
+    _, spec = await records.read_spec()
+    if spec.is_stopped:
         return []
+    if spec.is_growing:  # new units run before they are selected
+        selection = selection.joined(await records.scheduled(await records.read_full_spec()))
     calls = sorted(
         (began_at, status.page * PAGE + offset, number)
         for number, status in statuses.items()

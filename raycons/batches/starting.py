@@ -73,7 +73,7 @@ class BatchStarter:
         `cluster` is its name in Ray; "": it runs without Ray.
         """
         code = int.from_bytes(blake2b(function, digest_size=7).digest())
-        self._wanted = replace(spec, is_keyed=key is not None, code=code)
+        self._wanted = replace(spec, is_keyed=key is not None, code=code, if_changed=if_changed)
         self._client = client
         self._cluster = cluster
         self._batches = BatchCatalog(client)

@@ -235,8 +235,8 @@ PLANTED_BUGS: dict[str, tuple[Any, str, str, Callable[[], None]]] = {
     ),
     "a death counts although the unit has saved": (
         AttemptHistory.blame,
-        "not death.has_saved",
-        "True",
+        "death.has_saved",
+        "False",
         lambda: test_a_death_after_a_new_checkpoint_does_not_count(BATCH),
     ),
     "the same checkpoint again counts as new": (

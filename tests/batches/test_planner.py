@@ -260,3 +260,11 @@ def test_a_failure_is_retried_although_another_unit_of_its_run_hangs() -> None:
     finish(planner, other, 0.1)
     planner.replan({0: 0b11}, RunOptions())
     assert [run.units for run in handed_out(planner)] == [0b01]
+
+
+def test_a_new_checkpoint_ends_a_row_of_losses() -> None:
+    planner = planned(1, slots=1)
+    for count in range(1, 30):
+        (run,) = handed_out(planner)
+        assert not run.given_up
+        planner.died(run, 0, WorkerDeath("preempted", DeathCause.LOST, count % 5 == 0), 0.0)

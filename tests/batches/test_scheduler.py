@@ -10,13 +10,15 @@ import msgspec
 import pytest
 
 from raycons.batches.core.blame import MIN_DEATHS
-from raycons.batches.core.planner import Run, RunReport
+from raycons.batches.core.planner import Run, RunPlanner, RunReport
+from raycons.batches.core.runs import RunOptions
 from raycons.batches.failures import clear_failures
 from raycons.batches.reading import AsCompletedReader, OrderedReader, ResultReader
 from raycons.batches.running import scheduler as module
 from raycons.batches.running.scheduler import BatchScheduler, UnattributedDeath, WorkerDied
 from raycons.batches.running.worker import BatchWorker
 from raycons.batches.storage.catalogue import BatchCatalog
+from raycons.batches.storage.plans import StoredPlans
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec, Deleted
 from raycons.client.blocking import BlockingClient
@@ -355,3 +357,18 @@ def test_a_unit_is_given_up_although_each_death_ends_the_scheduler(death: type[W
         client.run(scenario)
         failed = [n for n, each in enumerate(results(client, id)) if isinstance(each, UnitFailed)]
         assert failed == [7]
+
+
+def test_the_runs_of_another_job_are_not_lost() -> None:
+    async def scenario(client: AsyncClient) -> None:
+        plans, planner = StoredPlans(BatchRecords(client, id)), RunPlanner(RunOptions(), slots=1)
+        planner.replan({0: 1}, RunOptions())
+        run = planner.next_run(0.0)
+        await plans.store(planner, SQUARES)
+        assert (await plans.load(SQUARES))[0].runs == [run]
+        assert (await plans.load(msgspec.structs.replace(SQUARES, job="next")))[0].runs == []
+        assert await plans.load(msgspec.structs.replace(SQUARES, at_most_s=9.0)) == {}
+
+    with in_memory_client() as client:
+        id = create_batch(client, "squares", square, range(TOTAL))
+        client.run(scenario)

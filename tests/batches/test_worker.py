@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import msgspec
 import numpy as np
@@ -18,13 +20,16 @@ import raycons
 from raycons import aio
 from raycons.batches.core.bitmaps import range_bitmap
 from raycons.batches.core.planner import Run
+from raycons.batches.provenance import CodeVersion
 from raycons.batches.running.calls import frames_of_task, timeout_error
+from raycons.batches.running.checkpoints import Checkpoints
 from raycons.batches.running.worker import BatchWorker
 from raycons.batches.running_units import running_units
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.outcomes import describe_failure
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
 from raycons.serialization.pickles import loads
 from tests.batches.in_memory import create_batch, in_memory_client, results, run_all
@@ -81,6 +86,8 @@ def test_a_function_gets_lists_although_an_earlier_release_has_dropped_the_size(
     [
         (lambda numbers: [], "it returned 0 for 1"),
         (lambda numbers: [0, *numbers], "it returned 2 for 1"),
+        (lambda numbers: [numbers, numbers], "it returned 2 for 1"),  # a half would fit
+        (lambda numbers: (numbers, numbers), "it returned a tuple"),
         (lambda numbers: None, "it returned a NoneType"),
         (lambda numbers: "x" * len(numbers), "it returned a str"),
         (dict.fromkeys, "it returned a dict"),
@@ -253,3 +260,63 @@ def test_only_a_single_unit_has_a_current_unit(client: BlockingClient) -> None:
     assert "contradicts batch_size" in str(error)
     with pytest.raises(raycons.BadArgument, match=r"only in the function of a cluster\.map"):
         raycons.current_unit()
+
+
+@pytest.mark.parametrize("if_changed", ["keep", "redo", "raise"])
+def test_a_checkpoint_of_other_code_follows_if_changed(
+    client: BlockingClient, if_changed: str
+) -> None:
+    id, spec = create_batch(client, "a", abs, [0]), BatchSpec("a", 1, if_changed=if_changed)
+
+    async def story(it: Any) -> None:
+        old, new = (
+            Checkpoints(BatchRecords(it, id), Run(1, 0, 1, {}), spec, CodeVersion(source), set())
+            for source in ("old", "new")
+        )
+        await old.save(0, b"weights")
+        if if_changed == "raise":
+            with pytest.raises(raycons.GiveUp, match="other code has saved the checkpoint"):
+                await new.load(0)
+        else:
+            assert await new.load(0) == (b"weights" if if_changed == "keep" else None)
+        assert await old.load(0) == b"weights"
+
+    client.run(story)
+
+
+class WithSession:
+    def __init__(self) -> None:
+        self.loop = asyncio.get_running_loop()
+
+    async def __call__(self, number: int) -> bool:
+        return self.loop is asyncio.get_running_loop()
+
+
+def test_an_instance_can_be_made_on_the_loop_of_its_calls(client: BlockingClient) -> None:
+    assert mapped(client, WithSession, 3, concurrency=2) == [True] * 3
+
+
+async def blocks_for_a_while(number: int) -> int:
+    if number == 2:
+        time.sleep(1.0)  # noqa: ASYNC251
+    for _ in range(10 * (number != 2)):
+        await asyncio.sleep(0)
+    return number
+
+
+def test_coroutines_that_another_one_has_held_up_lose_no_attempt(client: BlockingClient) -> None:
+    id = create_batch(client, "a", blocks_for_a_while, range(3), concurrency=3, at_most_s=0.8)
+    with mock.patch("raycons.batches.running.time_limit.Watchdog.look"):  # it ends the process
+        BatchWorker(client, id).execute(Run(1, 0, 0b111, {}))
+    assert results(client, id) == [0, 1, 2]
+
+
+async def meets_in_a_thread(number: int) -> None:
+    await asyncio.to_thread(seen[0].wait)
+
+
+def test_threads_that_hang_leave_others_for_later_coroutines(client: BlockingClient) -> None:
+    seen.append(threading.Barrier(40, timeout=DEADLINE_S))  # more than asyncio has by default
+    id = create_batch(client, "a", meets_in_a_thread, range(40), concurrency=40)
+    BatchWorker(client, id).execute(Run(1, 0, range_bitmap(0, 40), {}))
+    assert results(client, id) == [None] * 40

@@ -12,7 +12,7 @@ from raycons.cli.output import Terminal
 
 def test_a_newline_in_a_name_is_escaped() -> None:
     file = io.StringIO()
-    waiting = BatchJson("one\ntwo", "waiting", 0, 0, 1, 0.0, None, "no GPU")
+    waiting = BatchJson("one\ntwo", "waiting", 0, 0, 1, 0.0, None, "no GPU", "")
     Terminal(file=file, width=200).print(_table([waiting]))
     ProgressBar(waiting.name, LogDisplay(file)).show(Progress(0, 0, 1))
     assert file.getvalue().count(r"one\ntwo") == file.getvalue().count("two") == 3

@@ -73,11 +73,14 @@ class AttemptHistory:
         if death.cause is DeathCause.OVERDUE:
             if self.count_try(offset) >= attempts:
                 self.given_up[offset] = OVERDUE
-        elif not death.has_saved:
-            if death.cause is DeathCause.LOST:
-                self._count_loss(offset, death)
-            else:
-                self._count_death(offset, death, max_deaths or max(attempts, MIN_DEATHS))
+        elif death.has_saved:  # so the earlier ends were no endless loop, either
+            self.losses.pop(offset, None)
+            self.shared_deaths.pop(offset, None)
+            self.alone &= ~(1 << offset)
+        elif death.cause is DeathCause.LOST:
+            self._count_loss(offset, death)
+        else:
+            self._count_death(offset, death, max_deaths or max(attempts, MIN_DEATHS))
 
     def _count_loss(self, offset: int, death: WorkerDeath) -> None:
         losses = _count(self.losses, offset)

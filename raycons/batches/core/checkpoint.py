@@ -17,7 +17,7 @@ class Checkpoint(msgspec.Struct, frozen=True, array_like=True):
 
     saved_by: bytes  # the number of the last run that has saved
     changed_by: bytes  # that of the last run that has saved another value than it found
-    redone: int  # see `BatchSpec`: a unit that is redone begins anew
+    version: bytes  # of the code that has saved it; see `provenance`
     value: bytes  # pickled
 
     def is_new_in(self, run_number: int) -> bool:
@@ -26,12 +26,12 @@ class Checkpoint(msgspec.Struct, frozen=True, array_like=True):
 
 
 def after_save(
-    before: Checkpoint | None, value: bytes, run_number: int, redone: int = 0
+    before: Checkpoint | None, value: bytes, run_number: int, version: bytes = b""
 ) -> Checkpoint | None:
     """The checkpoint after a run has saved this value; None: a later run has saved before."""
     number = to_bytes(run_number)
     if before is not None and from_bytes(before.saved_by) > run_number:
         return None
-    if before is not None and (before.value, before.redone) == (value, redone):
-        return Checkpoint(number, before.changed_by, redone, value)
-    return Checkpoint(number, number, redone, value)
+    if before is not None and before.value == value:
+        return Checkpoint(number, before.changed_by, version, value)
+    return Checkpoint(number, number, version, value)

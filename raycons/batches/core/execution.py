@@ -29,7 +29,7 @@ from raycons.batches.core.bitmaps import PAGE, bitmap_of, bitmap_ranges, offsets
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.durations import Durations
 from raycons.batches.core.planner import MAX_RUN_S, Run, RunReport
-from raycons.batches.core.runs import STATUS_S, RunningCall, RunOptions, RunStatus
+from raycons.batches.core.runs import STATUS_S, RunningCall, RunOptions, RunStatus, heartbeat_s
 
 STORE_EVERY_S = 0.5  # while calls go on
 # The next call waits for the store after so long: it may keep all other threads from running.
@@ -65,6 +65,7 @@ class Call:
     offsets: list[int]  # of its units in the page
     began_at: float
     runner: Any = None  # the worker's note of the thread or task that makes it
+    grace_until: float = 0.0  # others have held it up, so it may be overdue until then
 
 
 class RunExecution:
@@ -170,6 +171,16 @@ class RunExecution:
         else:
             self._raised.append(offset)
             self._end_if_careful(now)
+
+    def mismatched(self, call: Call, failure: UnitResult, now: float) -> None:
+        """A call has not returned one result for each unit, so each gets a call of its own.
+
+        Halves would not do: a result of a fixed length would fit one of them by chance.
+        """
+        if len(call.offsets) == 1:
+            self.raised(call, failure, now, is_final=True)
+        elif self._end(call, now):
+            self._halves += [[offset] for offset in reversed(call.offsets)]
 
     def postponed(self, call: Call, delay_s: float, now: float) -> None:
         """A call has raised RetryAfter."""
@@ -310,7 +321,7 @@ class RunExecution:
             return None
         status = self.status()
         is_heartbeat = options.at_most_s and (
-            age_s >= options.at_most_s / 4 or (self.has_waiting and not self._calls)
+            age_s >= heartbeat_s(options.at_most_s) or (self.has_waiting and not self._calls)
         )
         if status == last and not is_heartbeat:
             return None

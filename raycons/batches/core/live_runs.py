@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.planner import Run
-from raycons.batches.core.runs import STATUS_S, RunStatus
+from raycons.batches.core.runs import RunStatus, heartbeat_s
 
 LATE_S = 0.3  # for a status on its way
 SHORTEST_SILENCE_S = 2.5  # a busy host can cause a shorter one
@@ -56,7 +56,7 @@ class LiveRuns:
             return None
         live.revision, live.status, live.is_silent = revision, status, False
         is_timed = at_most_s and (status.calls or status.has_waiting)
-        silence_s = max(at_most_s + STATUS_S + LATE_S, SHORTEST_SILENCE_S)
+        silence_s = max(at_most_s + heartbeat_s(at_most_s) + LATE_S, SHORTEST_SILENCE_S)
         live.silent_at = now + silence_s if is_timed else None
         return live.run
 

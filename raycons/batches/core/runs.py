@@ -19,6 +19,11 @@ STATUS_S = 0.5  # between two statuses of a run, if it has news
 OVERDUE = "it exceeded at_most"  # as `Run.given_up`
 
 
+def heartbeat_s(at_most_s: float) -> float:
+    """The seconds between two statuses of a run with this time limit, if it has no news."""
+    return min(max(at_most_s / 4, STATUS_S), 5.0)
+
+
 class RunOptions(NamedTuple):
     """The options of a batch that planner and worker follow; see `BatchSpec`."""
 

@@ -24,18 +24,20 @@ def is_coroutine_function(function: Any) -> bool:
 def results_of(returned: Any, count: int) -> Sequence[Any]:
     """The results of a call with `count` inputs; raises GiveUp unless there is one for each.
 
-    >>> results_of((1, 2), 3)
+    >>> results_of([1, 2], 3)
     Traceback (most recent call last):
     raycons.errors.GiveUp: with batch_size, the function must return one result for each input, \
 in their order; it returned 2 for 3
     """
-    is_sequence = isinstance(returned, Sequence) and not isinstance(returned, str | bytes)
+    # A tuple is mostly `labels, scores`, which would pass for the results of two inputs.
+    is_sequence = isinstance(returned, Sequence) and not isinstance(returned, str | bytes | tuple)
     # A loop over a table gets its columns.
     is_array = bool(getattr(returned, "shape", ())) and not hasattr(returned, "columns")
     if not (is_sequence or is_array):
         raise GiveUp(
             "with batch_size, the function must return a list or an array with one result for "
-            f"each input; it returned a {type(returned).__name__}"
+            f"each input; it returned a {type(returned).__name__}. For several lists, return "
+            'list(zip(a, b)); for a table, its rows, as from to_dict("records")'
         )
     results = [*returned]
     if len(results) != count:

@@ -18,15 +18,16 @@ import msgspec
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.checkpoint import Checkpoint, after_save
 from raycons.batches.core.planner import Run
+from raycons.batches.provenance import CodeVersion
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.retrying import retry_until_served
-from raycons.errors import BadArgument, ValueTooLarge
+from raycons.errors import BadArgument, GiveUp, ValueTooLarge
 from raycons.serialization.pickles import dumps, loads
 
-HEAD_BYTES = 100  # of a stored checkpoint, besides its value
+HEAD_BYTES = 500  # of a stored checkpoint, besides its value
 
 
 async def _read(records: BatchRecords, unit: int) -> tuple[int, Checkpoint | None]:
@@ -43,22 +44,41 @@ async def has_saved(records: BatchRecords, run: Run, offset: int) -> bool:
 class Checkpoints:
     """The checkpoints of the units of one run."""
 
-    def __init__(self, records: BatchRecords, run: Run, spec: BatchSpec, present: set[int]) -> None:
-        """`present` are the units that had one when the run began."""
+    def __init__(
+        self,
+        records: BatchRecords,
+        run: Run,
+        spec: BatchSpec,
+        version: CodeVersion,
+        present: set[int],
+    ) -> None:
+        """The run has this `version` of the code; `present` are the units that had one at first."""
         self.records, self.run, self.spec = records, run, spec
         self.present = present
+        self._version = version
 
     async def load(self, unit: int) -> bytes | None:
-        """The pickled checkpoint of a unit; None: it has none."""
+        """The pickled checkpoint of a unit; None: it has none. Follows `if_changed`."""
         _, stored = await _read(self.records, unit)
-        return stored.value if stored and stored.redone == self.spec.redone else None
+        if stored is None:
+            return None
+        saved_by = msgspec.msgpack.decode(stored.version, type=CodeVersion)
+        if self.spec.if_changed == "keep" or saved_by.matches(self._version):
+            return stored.value
+        if self.spec.if_changed == "raise":
+            raise GiveUp(
+                'other code has saved the checkpoint of this unit: pass if_changed="redo" to begin '
+                'anew, or "keep" to go on from it, and then call retry()'
+            )
+        return None
 
     async def save(self, unit: int, value: bytes) -> None:
         """Store a checkpoint, unless a later run has stored one. Can be repeated."""
         self.present.add(unit)
+        version = msgspec.msgpack.encode(self._version)
         while True:
             revision, before = await _read(self.records, unit)
-            after = after_save(before, value, self.run.number, self.spec.redone)
+            after = after_save(before, value, self.run.number, version)
             if after is None:
                 return
             if await self.records.put_checkpoint(unit, msgspec.msgpack.encode(after), revision):
@@ -76,14 +96,12 @@ class _Attempt(NotPicklable):
 
     @property
     def number(self) -> int:
-        """The offset of its input in the list, from 0."""
-        if not self._checkpoints.spec.is_keyed:
-            return self._unit
-        return self._client.run(lambda _: retry_until_served(self._number))
+        """Its number in the batch, from 0, which never changes.
 
-    async def _number(self) -> int:
-        records = self._checkpoints.records
-        return (await records.selection(await records.read_full_spec())).position(self._unit)
+        It is the position of its input in the list. With `key=`, new and edited inputs get the
+        next numbers instead.
+        """
+        return self._unit
 
     @property
     def attempt(self) -> int:

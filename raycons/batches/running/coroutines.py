@@ -6,8 +6,12 @@ import asyncio
 import threading
 import weakref
 from collections.abc import Coroutine
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
+
+# For `asyncio.to_thread`, started on demand. Its usual handful would limit `concurrency`, and the
+# threads that cancelled calls leave behind would use them up.
+MAX_THREADS = 10_000
 
 
 class SharedEventLoop:
@@ -27,6 +31,7 @@ class SharedEventLoop:
         with self._changed:
             if self._loop is None:
                 self._loop = asyncio.new_event_loop()
+                self._loop.set_default_executor(ThreadPoolExecutor(MAX_THREADS))
                 weakref.finalize(self, self._loop.close)
             loop = self._loop
             ended = asyncio.run_coroutine_threadsafe(self._await(coroutine, outcome), loop)

@@ -41,10 +41,10 @@ class UserFunction(NamedTuple):
 class CallExecutors:
     """The threads and the event loop that the runs of one worker share."""
 
-    def __init__(self, concurrency: int) -> None:
+    def __init__(self, concurrency: int, loop: SharedEventLoop) -> None:
         self.concurrency = concurrency
         self.threads = ThreadPoolExecutor(concurrency, "raycons-unit")
-        self.loop = SharedEventLoop()
+        self.loop = loop
         self.coroutines = asyncio.Semaphore(concurrency)
 
 
@@ -150,7 +150,13 @@ class ConcurrentCalls:
 
     def _returned(self, call: Call, returned: Any) -> None:
         if self._function.takes_lists:
-            results = [*map(self._encoded, results_of(returned, len(call.offsets)))]
+            try:
+                rows = results_of(returned, len(call.offsets))
+            except GiveUp as error:
+                with self._monitor.lock:
+                    self._execution.mismatched(call, _failure(error), time.monotonic())
+                return
+            results = [*map(self._encoded, rows)]
         else:
             results = [self._encoded(returned)]
         with self._monitor.lock:
@@ -169,7 +175,11 @@ class ConcurrentCalls:
             now = time.monotonic()
             is_overdue = 0 < self._at_most_s <= now - call.began_at
             may_retry = is_overdue or isinstance(error, self._function.retry_on)
-            failure = UnitResult(inline_value(encode_failure(error)), failed=True)
+            failure = _failure(error)
             with self._monitor.lock:
                 is_final = isinstance(error, GiveUp) or not may_retry
                 self._execution.raised(call, failure, now, is_final=is_final)
+
+
+def _failure(error: BaseException) -> UnitResult:
+    return UnitResult(inline_value(encode_failure(error)), failed=True)

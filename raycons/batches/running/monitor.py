@@ -121,7 +121,7 @@ class Monitor:
             if report is not None:
                 if report.raised:
                     await self._check(True)
-                await self._report()
+                await self.report()
                 with self.lock:
                     if not self.outcome.done():
                         self.outcome.set_result(report)
@@ -130,7 +130,7 @@ class Monitor:
                 self._spawn(self.store())
             if left_s <= 0:
                 self._on_overdue(self)
-            await self._report()
+            await self.report()
             timer = self._loop.call_later(left_s if 0 < left_s < TICK_S else TICK_S, self._wake.set)
             await self._wake.wait()
             self._wake.clear()
@@ -138,7 +138,7 @@ class Monitor:
 
     async def _catch_up(self) -> None:
         await self.store()
-        await self._report()
+        await self.report()
 
     async def _store(self, change: StoreResults) -> bool:
         await self._check(change.bitmap.failed != self._page.bitmap.failed)
@@ -177,7 +177,8 @@ class Monitor:
             results[at] = UnitResult(self._long[first + at], results[at].failed)
         return record
 
-    async def _report(self) -> None:
+    async def report(self) -> None:
+        """Store the status, if it is time for one."""
         async with self._reporting:
             with self.lock:
                 status = self.execution.next_status(time.monotonic())

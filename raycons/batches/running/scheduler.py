@@ -23,7 +23,7 @@ from raycons.batches.core.runs import STATUS_S, RunStatus
 from raycons.batches.failures import clear_failures
 from raycons.batches.pauses import pause
 from raycons.batches.progress import RateMeter
-from raycons.batches.provenance import finish_code_change
+from raycons.batches.provenance import CodeVersion, Provenance, finish_code_change
 from raycons.batches.running.checkpoints import has_saved
 from raycons.batches.running.worker import InitFailed
 from raycons.batches.running_units import straggler_age_s
@@ -113,6 +113,7 @@ class BatchScheduler:
         self._has_planned = False  # then the stored runs are this scheduler's, which it has ended
         self._live = LiveRuns()
         self._failed: dict[int, int] = {}  # the number of failed units, by page
+        self._earlier_failures = 0  # those of them that are of other code
         self._selected: dict[int, int] = {}  # sets of units, by page
         self._wake = asyncio.Event()
         self._running: set[asyncio.Task[None]] = set()
@@ -187,6 +188,10 @@ class BatchScheduler:
         selection = await retry_until_served(partial(records.scheduled, spec))
         self.blocked_reason = ""
         self._selected = selection.pages
+        if spec.max_failed:
+            provenance = await retry_until_served(partial(Provenance.read, records))
+            count = partial(provenance.count_stale, CodeVersion.of(spec), selection)
+            self._earlier_failures = (await retry_until_served(count)).failures
         # Look again at the end: an older run may have reported a failure that was released since.
         while self._is_current(spec):
             pages = await retry_until_served(records.pages)
@@ -230,7 +235,7 @@ class BatchScheduler:
         while not planner.is_done:
             planner.slots = await self._executor.slots(spec)
             planner.has_single_calls = self._executor.has_single_calls
-            if 0 < spec.max_failed <= sum(self._failed.values()):
+            if 0 < spec.max_failed <= self._failures:
                 await self._pause_for_failures(spec)
             if not self._is_current(spec):
                 return
@@ -296,6 +301,8 @@ class BatchScheduler:
             await self._read_page(run.page)
         self._rate_meter.record(report.executed - report.raised.bit_count(), time.monotonic())
         planner.finished(run, report, time.monotonic())
+        if report.raised:  # the next run may be a long delay away
+            await self._plans.store(planner, spec)
 
     async def _end_run(self, planner: RunPlanner, run: Run, end: Exception | None) -> None:
         """A run has ended without a report, by this error of `Executor`; None: it was stopped."""
@@ -321,12 +328,17 @@ class BatchScheduler:
         self._count_failed(page, bitmap.failed)
         return bitmap.recorded
 
+    @property
+    def _failures(self) -> int:
+        """The units in which the present code has failed."""
+        return sum(self._failed.values()) - self._earlier_failures
+
     def _count_failed(self, page: int, failed: int) -> None:
         self._failed[page] = (failed & self._selected.get(page, 0)).bit_count()
 
     async def _pause_for_failures(self, spec: BatchSpec) -> None:
         reason = (
-            f"{sum(self._failed.values()):,} units have failed, and max_failed is "
+            f"{self._failures:,} units have failed, and max_failed is "
             f"{spec.max_failed:,}: failed() has the errors, and retry() goes on"
         )
         await retry_until_served(partial(pause, self._client, self._records.id, spec, reason))

@@ -9,15 +9,17 @@ import time
 import weakref
 from collections.abc import Awaitable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from raycons.batches.core.execution import Call, UnitResult
 from raycons.batches.running.calls import frames_of_task, frames_of_thread, timeout_error
-from raycons.batches.running.monitor import Monitor
+from raycons.batches.running.monitor import TICK_S, Monitor
 from raycons.batches.storage.outcomes import encode_failure
 from raycons.batches.storage.records import inline_value
 from raycons.system import processes
 
+LATE_S = 0.1  # a timer that fires later shows that something has held up all calls
 CANCEL_S = 0.5  # for a cancelled coroutine to end
 NEIGHBOURS_S = 0.25  # for the other calls of a process to end, or to be overdue as well
 EXIT_S = 30.0  # the schedulers of earlier releases end no worker
@@ -31,11 +33,18 @@ async def within(call: Call, coroutine: Awaitable[Any], at_most_s: float) -> Any
     assert task is not None
     call.runner, errors = task, []
 
-    def cancel() -> None:
-        errors.append(timeout_error(at_most_s, frames_of_task(task)))
-        task.cancel()
+    def cancel(*, may_wait: bool) -> None:
+        nonlocal timer
+        now = time.monotonic()
+        if may_wait and (late_s := now - deadline) > LATE_S:  # its reply may be there by now
+            call.grace_until = now + late_s + CANCEL_S
+            timer = loop.call_later(late_s, partial(cancel, may_wait=False))
+        else:
+            errors.append(timeout_error(at_most_s, frames_of_task(task)))
+            task.cancel()
 
-    timer = task.get_loop().call_later(call.began_at + at_most_s - time.monotonic(), cancel)
+    loop, deadline = task.get_loop(), call.began_at + at_most_s
+    timer = loop.call_later(deadline - time.monotonic(), partial(cancel, may_wait=True))
     try:
         return await coroutine
     except asyncio.CancelledError:
@@ -101,11 +110,16 @@ class Watchdog:
 
 def _is_stuck(call: Call, now: float, at_most_s: float) -> bool:
     """Whether only the end of the process stops an overdue call."""
+    late_s = now - call.began_at - at_most_s
     if not isinstance(call.runner, asyncio.Task):
-        return True
+        if late_s > TICK_S + LATE_S and not call.grace_until:  # some call has held the GIL
+            call.grace_until = now + NEIGHBOURS_S
+        return now >= call.grace_until
     # If another task blocks the loop, that one should get the blame: it is overdue soon.
-    is_held_up = asyncio.current_task(call.runner.get_loop()) not in (None, call.runner)
-    return now - call.began_at >= CANCEL_S + at_most_s * (2 if is_held_up else 1)
+    if asyncio.current_task(call.runner.get_loop()) not in (None, call.runner):
+        call.grace_until = now + CANCEL_S
+        return late_s >= CANCEL_S + at_most_s
+    return late_s >= CANCEL_S and now >= call.grace_until
 
 
 def _frames(call: Call) -> list[Any]:

@@ -31,6 +31,7 @@ from raycons.batches.core.runs import OVERDUE
 from raycons.batches.provenance import CodeChanged, CodeVersionFence
 from raycons.batches.running.calls import timeout_error
 from raycons.batches.running.checkpoints import Checkpoints
+from raycons.batches.running.coroutines import SharedEventLoop
 from raycons.batches.running.lanes import CallExecutors, ConcurrentCalls, UserFunction
 from raycons.batches.running.monitor import Monitor, retry_while_full
 from raycons.batches.running.time_limit import Watchdog
@@ -82,6 +83,7 @@ class BatchWorker:
         self._records = client.run(opened)
         self._loaded: _LoadedFunction | None = None
         self._loading = threading.Lock()
+        self._loop = SharedEventLoop()
         self._executors: CallExecutors | None = None
         self._watchdog = Watchdog()
 
@@ -121,7 +123,7 @@ class BatchWorker:
         try:
             references = _references_of(data)  # first: another Ray reuses the ids of objects
             code = load_function(data)
-            function = _instance_of(code) if is_callable_class(code) else code
+            function = _instance_of(code, self._loop) if is_callable_class(code) else code
             retry_on = load_retry_on(data)
             return _LoadedFunction(
                 UserFunction(function, takes_lists(data), retry_on, _is_fatal), fence, references
@@ -165,7 +167,7 @@ class BatchWorker:
         batch_size = (spec.batch_size or 1) if loaded.function.takes_lists else 0
         spec = replace(spec, batch_size=batch_size)
         if self._executors is None or self._executors.concurrency != spec.concurrency:
-            self._executors = CallExecutors(spec.concurrency)
+            self._executors = CallExecutors(spec.concurrency, self._loop)
         execution = RunExecution(
             run,
             page.bitmap,
@@ -173,10 +175,12 @@ class BatchWorker:
             now=time.monotonic(),
             record_bytes=records.record_bytes,
         )
-        checkpoints = Checkpoints(records, run, spec, saved)
+        checkpoints = Checkpoints(records, run, spec, loaded.fence.version, saved)
         check = partial(_check_before_storing, loaded.references)
         monitor = Monitor(execution, page, checkpoints, loaded.fence, check, self._watchdog.look)
         self._watchdog.monitors.add(monitor)
+        if spec.at_most_s:  # the scheduler times a run from its first status on
+            await monitor.report()
         monitor.start(began_at)
         return monitor, self._executors, dict(enumerate(inputs, offset))
 
@@ -196,10 +200,19 @@ class BatchWorker:
         return self._client.run(lambda _: retry_while_full(call))
 
 
-def _instance_of(kind: Callable[[], Any]) -> Any:
+def _instance_of(kind: Callable[[], Any], loop: SharedEventLoop) -> Any:
     """An instance of the user's class; raises InitFailed."""
-    try:
+
+    async def on_loop() -> Any:
         return kind()
+
+    try:
+        try:
+            return kind()  # first without the loop, on which it could not call `asyncio.run`
+        except RuntimeError as error:
+            if "no running event loop" not in str(error):  # as a session of aiohttp needs
+                raise
+        return loop.run(on_loop())
     except BaseException as error:  # the user's code may raise anything
         if _is_worker_exit(error):
             raise

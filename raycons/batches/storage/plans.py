@@ -29,6 +29,7 @@ class _StoredDeaths(msgspec.Struct, frozen=True, array_like=True):
     version: bytes
     history: bytes
     runs: list[tuple[bytes, bytes, bool, str]]  # see `Run`
+    job: str  # see `BatchSpec`
 
 
 class StoredPlans:
@@ -52,6 +53,7 @@ class StoredPlans:
                 runs = [
                     Run(from_bytes(number), page, from_bytes(units), {}, careful, given_up)
                     for number, units, careful, given_up in stored.runs
+                    if stored.job == spec.job  # a program that is started again explains their end
                 ]
                 found[page] = PagePlan(AttemptHistory.decode(stored.history), runs)
         return found
@@ -77,10 +79,13 @@ def _encode(plan: PagePlan, spec: BatchSpec) -> bytes | None:
     runs = [
         (to_bytes(run.number), to_bytes(run.units), run.careful, run.given_up) for run in plan.runs
     ]
-    return msgspec.msgpack.encode(_StoredDeaths(_version(spec), plan.history.encode(), runs))
+    return msgspec.msgpack.encode(
+        _StoredDeaths(_version(spec), plan.history.encode(), runs, spec.job)
+    )
 
 
 def _version(spec: BatchSpec) -> bytes:
     code = spec.source, spec.fingerprint
-    parts = *code, spec.options, spec.retried, spec.redone
+    options = spec.options, spec.batch_size, spec.concurrency, spec.at_most_s
+    parts = *code, *options, spec.retried, spec.redone
     return blake2b(msgspec.msgpack.encode(parts), digest_size=8).digest()

@@ -42,6 +42,7 @@ class BatchSpec(msgspec.Struct, frozen=True):
     ahead: tuple[int, int] = (0, 0)  # from, and before: units that run without being selected
     job: str = ""  # the Ray job of its units; see `jobs`
     is_detached: bool = True  # whether it runs while no program waits for it
+    if_changed: str = "keep"  # of the last `map`, for the checkpoints of other code
 
     def has_other_code(self, before: BatchSpec) -> bool:
         """Whether the function has changed since that spec."""

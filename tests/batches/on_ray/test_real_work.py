@@ -121,7 +121,7 @@ def test_a_death_after_a_new_checkpoint_costs_no_attempt(cluster: raycons.Cluste
     task: Any = ray.remote(max_retries=0)(train)
     options: Any = {"key": lambda settings: settings[0], "timeout": DEADLINE_S}
     assert list(cluster.map("sweep", task, [("a", 2)], **options)) == [(0, 1, 2)]
-    assert list(cluster.map("sweep", task, [("a", 0)], **options)) == [(0, 1, 0)]
+    assert list(cluster.map("sweep", task, [("a", 0)], **options)) == [(1, 1, 0)]
 
 
 def test_a_batch_in_which_everything_fails_pauses(cluster: raycons.Cluster, tmp_path: Path) -> None:
