@@ -86,7 +86,7 @@ def test_a_worker_dies_at_any_step(batch: Batch) -> None:
 
 
 @each_batch
-@pytest.mark.parametrize("orphans", [False, True])
+@pytest.mark.parametrize("orphans", [pytest.param(False, marks=pytest.mark.long), True])
 def test_the_coordinator_dies_at_any_step(batch: Batch, orphans: bool) -> None:
     def kill(world: World) -> None:
         world.replace(world.coordinators[0], orphans=orphans)

@@ -78,7 +78,7 @@ def test_a_unit_that_hangs_is_named_and_delays_no_other(cluster: raycons.Cluster
     eventually(lambda: start_time(unit.pid) is None)
 
 
-@pytest.mark.parametrize("concurrency", [1, 4])
+@pytest.mark.parametrize("concurrency", [pytest.param(1, marks=pytest.mark.long), 4])
 def test_an_overdue_call_ends_with_its_worker_and_its_children(
     cluster: raycons.Cluster, tmp_path: Path, concurrency: int
 ) -> None:
