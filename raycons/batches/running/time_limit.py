@@ -31,7 +31,9 @@ async def within(call: Call, coroutine: Awaitable[Any], at_most_s: float) -> Any
         return await coroutine
     task = asyncio.current_task()
     assert task is not None
-    call.runner, errors = task, []
+    call.runner = task
+    errors: list[TimeoutError] = []
+    timer: asyncio.TimerHandle
 
     def cancel(*, may_wait: bool) -> None:
         nonlocal timer
