@@ -16,6 +16,7 @@ import raycons
 from raycons.api.blocking import Cluster
 from raycons.member.engine import Engine
 from raycons.member.monitoring.metrics import TOTALS
+from raycons.member.serving.archiving import Archiving
 from raycons.member.spec import MemberState
 from raycons.transport.counters import NAMES
 from tests.cli.sandbox import Sandbox
@@ -75,7 +76,8 @@ def test_its_metrics_are_published() -> None:
         *(f"raycons_transport_{name}" for name in NAMES),
         *(
             f"raycons_{field}"
-            for field in re.findall(r'"(\w+)":', inspect.getsource(Engine.status))
+            for status in (Engine.status, Archiving.status)
+            for field in re.findall(r'"(\w+)":', inspect.getsource(status))
         ),
     }
     named = re.findall(r"`ray_(raycons_[a-z_]+)`", PAGE)
