@@ -135,11 +135,8 @@ class RayHosts:
                 f"members {old} of cluster {self._name!r} run an earlier release, which cannot be "
                 "archived: upgrade them first"
             )
-        self._cluster_spec, self._uuids, self.link = (
-            cluster_spec,
-            {cluster_spec.uuid},
-            newest_link(statuses),
-        )
+        self._cluster_spec, self._uuids = cluster_spec, {cluster_spec.uuid}
+        self.link = newest_link(statuses)
         return Disks(without_run(cluster_spec.uuid), self.link, is_whole=True)
 
     async def _lacking(self, *, is_patient: bool) -> Disks | None:

@@ -56,15 +56,15 @@ class Run:
 
     def __init__(self) -> None:
         self.tasks = Tasks()
-        self.liveness: RunLiveness | None = None
+        self.presence: RunLiveness | None = None
         self.source: ClusterSource | None = None
         self.writer: Writer | None = None
 
     async def close(self) -> None:
         """Stop all its work, without a word to the members or the bucket."""
         self.tasks.cancel()
-        if self.liveness is not None:
-            self.liveness.end()
+        if self.presence is not None:
+            self.presence.end()
         if self.source is not None:
             await self.source.client.close()
 
@@ -104,9 +104,7 @@ class ArchiverProcess:
     # --- start ------------------------------------------------------------------------------------
 
     async def start(self, request: StartRequest) -> str:
-        """Make the cluster serve, as the archive's owner; returns what it did, or "" for
-        nothing.
-        """
+        """Make the cluster serve, as the archive's owner; returns what it did, or ""."""
         async with self._turn:
             if self._is_rejoining:
                 await self._rejoin()
@@ -117,11 +115,8 @@ class ArchiverProcess:
             def claimed(claim: Claim) -> None:
                 if before is not None:
                     before.tasks.cancel()
-                self._run, self._is_rejoining, run.liveness = (
-                    None,
-                    False,
-                    RunLiveness(claim.token),
-                )
+                self._run, self._is_rejoining = None, False
+                run.presence = RunLiveness(claim.token)
 
             self._hosts = hosts = RayHosts(self._name, request, run.tasks, claimed)
             if before is not None and before.writer is not None:
@@ -207,7 +202,7 @@ class ArchiverProcess:
                     return
                 run = Run()
                 run.source = await open_source(actors.cluster_spec, run.tasks)
-                run.liveness, run.source.link, self._run = RunLiveness(link.token), link, run
+                run.presence, run.source.link, self._run = RunLiveness(link.token), link, run
                 run.source.keep_reporting(lambda: self._report(run))
             await self._rejoin_writer(self._run)
         except Superseded as error:
@@ -233,9 +228,8 @@ class ArchiverProcess:
 
         log.error("event=superseded cluster=%s", self._name)
         with contextlib.suppress(RayconsError, ray.exceptions.RayError):
-            if (
-                supervisor := await call_in_thread(actor_named, supervisor_name(self._name))
-            ) is not None:
+            supervisor = await call_in_thread(actor_named, supervisor_name(self._name))
+            if supervisor is not None:
                 await supervisor.halt.remote()
             await call_in_thread(kill_programs, self._name)
             return True
