@@ -118,8 +118,9 @@ class Cluster(Coordination, Limiters):
 
         They then survive the loss of all disks. Without an archive, this returns at once.
 
-        Raises ArchiveError after `timeout` seconds (None: no limit), with the cause; the writes
-        stay on the disks. Raises ClusterLost if the cluster has continued without those disks.
+        Raises ArchiveError after `timeout` seconds (None: when the lag exceeds `max_lag`), with the
+        cause; the writes stay on the disks. Raises ClusterLost if the cluster has continued without
+        those disks.
         """
         self._cluster.check_open()
         timeout_s = None if timeout is None else check_seconds("timeout", timeout)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
@@ -11,7 +10,7 @@ from raycons.archive.core.format import Claim
 from raycons.archive.core.reader import read_copy
 from raycons.archive.core.replay import in_pieces
 from raycons.archive.running.scratch import Scratch
-from raycons.archive.stores import open_bucket
+from raycons.archive.stores import reach_bucket
 from raycons.backups.file import BackupHeader, BackupWriter
 from raycons.cluster.hosts import encode_settings
 from raycons.errors import ArchiveError, BadArgument
@@ -26,7 +25,7 @@ async def write_backup(
 
     Raises ArchiveError; BadArgument unless the name differs from the original's.
     """
-    bucket = await asyncio.to_thread(open_bucket, url)
+    bucket = await reach_bucket(url)
     claim = (await read_claims(bucket)).living
     nothing = ArchiveError(f"there is no archive at {url}, or its cluster was destroyed")
     if claim is None:

@@ -22,8 +22,13 @@ from raycons.client.shell import AsyncClient
 from raycons.cluster.hosts import inspect_hosts, on_every_node
 from raycons.cluster.lifecycle import data_roots, has_method
 from raycons.cluster.markers import read_marker
-from raycons.cluster.member_actors import CALLS, PAUSE_S, find_member_actors
-from raycons.cluster.naming import running_members
+from raycons.cluster.member_actors import (
+    CALLS,
+    PAUSE_S,
+    MemberActors,
+    cluster_spec_of,
+    find_cluster,
+)
 from raycons.cluster.runtime.connecting import is_head_lost, unwrap_ray_error
 from raycons.cluster.settings import ClusterSettings
 from raycons.errors import ArchiveError, ClusterError, MembersMissing, Unavailable, Unsupported
@@ -34,6 +39,7 @@ from raycons.member.runtime.lookup import (
     ray_connection_id,
     started_ray_here,
 )
+from raycons.member.runtime.rediscovery import REST_S
 from raycons.member.serving.archiving import Link
 from raycons.store import directory
 from raycons.store.host import make_directory
@@ -42,6 +48,7 @@ T = TypeVar("T")
 
 LOOK_S = 0.2  # between two looks at the progress of a start
 INSPECT_S = 5.0
+STATUS_S = 1.0
 FINISH_S = 30.0  # for the last entries at an orderly end
 MARGIN_S = 10.0  # for an archiver that applies that limit itself
 
@@ -145,7 +152,9 @@ async def finish(name: str, timeout_s: float) -> str:
     _started.pop(name, None)
     archiver = await call_in_thread(actor_named, archiver_name(name))
     if archiver is None:
-        return ""
+        statuses = await _statuses(name) if timeout_s else []
+        is_serving = any(said.get("archive_state") == "serving" for said in statuses)
+        return "it had no archiver" if is_serving else ""
     try:
         finishing = _called(name, lambda: archiver.finish.remote(timeout_s))
         return str(await asyncio.wait_for(finishing, timeout_s + MARGIN_S))
@@ -190,14 +199,11 @@ def local_link(name: str, path: str | None) -> Link | None:
 
 async def stored_link(name: str, path: str | None) -> Link | None:
     """The newest link beside the stores on all hosts, of a cluster that is to be destroyed."""
-    if await call_in_thread(running_members, name):
-        if await call_in_thread(actor_named, archiver_name(name)) is None:
-            return None
-        with contextlib.suppress(MembersMissing):  # those in memory have no files
-            if (actors := await find_member_actors(name)) is not None:
-                statuses = (await actors.statuses()).values()
-                if link := _newest([msgspec.json.encode(it.get("archive")) for it in statuses]):
-                    return link
+    statuses = await _statuses(name)  # members in memory have no files
+    if link := _newest([msgspec.json.encode(said.get("archive")) for said in statuses]):
+        return link
+    if statuses and await call_in_thread(actor_named, archiver_name(name)) is None:
+        return None
     stores = [
         store.path
         for place in ({path} if path is not None else await data_roots(name))
@@ -206,6 +212,18 @@ async def stored_link(name: str, path: str | None) -> Link | None:
     ]
     answers = await on_every_node(_link_reader(), (stores,)) if stores else {}
     return _newest([stored for answer in answers.values() for stored in answer or ()])
+
+
+async def _statuses(name: str) -> list[dict[str, Any]]:
+    """What the members say that serve, and answer soon."""
+    with contextlib.suppress(MembersMissing):
+        found = await find_cluster(name, REST_S)
+        if found:
+            actors = MemberActors(cluster_spec_of(name, next(iter(found.values())).introduction))
+            actors.add(found)
+            statuses = await actors.statuses(STATUS_S)
+            return [said for said in statuses.values() if said["state"] == "serving"]
+    return []
 
 
 def _link_reader() -> Callable[[list[str], str], list[bytes]]:

@@ -9,12 +9,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import math
 
 from raycons.client.shell import AsyncClient
 from raycons.errors import ArchiveError, Unavailable, Unreachable
 from raycons.member.clock import boottime
 from raycons.member.protocol import AwaitArchived, ReadLog
+
+log = logging.getLogger(__name__)
 
 ASK_S = 5.0  # between two attempts, because a request or its answer may be lost
 PAUSE_S = 0.1
@@ -30,12 +33,12 @@ async def archived(client: AsyncClient, timeout_s: float | None = None) -> None:
 async def sync(client: AsyncClient, timeout_s: float | None = None) -> None:
     """Return once the archive, if there is one, has all that is committed now.
 
-    Raises ArchiveError after `timeout_s` (None: no limit); ClusterLost if another cluster has
-    continued from the archive.
+    Raises ArchiveError after `timeout_s` (None: once the archive is so far behind that writes stop,
+    too); ClusterLost if another cluster has continued from the archive.
     """
     deadline = math.inf if timeout_s is None else boottime() + timeout_s
     index: int | None = None
-    cause = ""
+    cause, is_logged = "", False
     while (left_s := min(ASK_S, deadline - boottime())) > 0:
         try:
             if index is None:
@@ -51,13 +54,28 @@ async def sync(client: AsyncClient, timeout_s: float | None = None) -> None:
             raise
         except Unavailable as error:
             cause = str(error) if index is None else ""
-    raise ArchiveError.timed_out(
-        f"the archive did not confirm the latest writes within {timeout_s:g} s: "
-        f"{cause or await _cause(client)}; they are on the members' disks, and follow when they can"
-    )
+            if timeout_s is None and index is not None:
+                trouble, is_too_late = await _trouble(client)
+                if is_too_late:
+                    raise _late_error("before the cluster stopped writing", trouble) from None
+                if not is_logged:
+                    log.warning("raycons waits for the cluster's archive: %s", trouble)
+                    is_logged = True
+    raise _late_error(f"within {timeout_s:g} s", cause or (await _trouble(client))[0])
 
 
-async def _cause(client: AsyncClient) -> str:
+async def _trouble(client: AsyncClient) -> tuple[str, bool]:
+    """Why the archive is behind, and whether that is further than the cluster allows."""
     with contextlib.suppress(Unavailable):
-        return (await client.inspect(timeout_s=CAUSE_S)).get("archive_trouble") or "it is slow"
-    return "no member answers"
+        said = await client.inspect(timeout_s=CAUSE_S)
+        link = said.get("archive")
+        is_too_late = bool(link and said["archive_lag_s"] > link["max_lag_s"])
+        return said.get("archive_trouble") or "it is slow", is_too_late
+    return "no member answers", False
+
+
+def _late_error(when: str, cause: str) -> ArchiveError:
+    return ArchiveError.timed_out(
+        f"the archive did not confirm the latest writes {when}: {cause}; they are on the members' "
+        "disks, and follow when they can"
+    )

@@ -7,6 +7,7 @@ and a second run on the same disks.
 from __future__ import annotations
 
 import asyncio
+import json
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -14,8 +15,10 @@ from pathlib import Path
 import pytest
 
 from raycons.archive.copying import write_backup
+from raycons.archive.core.format import Heartbeat, claim_name, encode_json, heartbeat_name
+from raycons.archive.running.destruction import destroy_archive
 from raycons.backups.file import BackupReader
-from raycons.errors import ArchiveCorrupt, BadArgument, StoreFormatMismatch
+from raycons.errors import ArchiveCorrupt, ArchiveHeld, BadArgument, StoreFormatMismatch
 from raycons.machines.kv.keys import PAIR
 from raycons.machines.kv.records import HEADER_BYTES
 from raycons.member.storage.state_view import decode_chunk
@@ -87,3 +90,21 @@ def test_a_newer_format_asks_for_a_newer_raycons(archive: Path) -> None:
 def test_a_copy_needs_a_name_of_its_own(archive: Path) -> None:
     with pytest.raises(BadArgument, match="needs another name"):
         records_of(archive, "sample")
+
+
+def test_the_loss_of_the_last_segment_is_noticed_if_a_heartbeat_names_it(archive: Path) -> None:
+    last = max(archive.glob("000002/log-*"))
+    heartbeat = Heartbeat(0.0, ended=True, archived=int(last.name.rpartition("-")[2]))
+    (archive / heartbeat_name(2)).write_bytes(encode_json(heartbeat))
+    records_of(archive)
+    last.unlink()
+    with pytest.raises(ArchiveCorrupt, match="segments after entry 42 are missing"):
+        records_of(archive)
+
+
+def test_the_disks_of_a_run_do_not_destroy_its_archive_until_it_has_ended(archive: Path) -> None:
+    token = json.loads((archive / claim_name(2)).read_bytes())["token"]
+    (archive / heartbeat_name(2)).write_bytes(encode_json(Heartbeat(0.0)))  # these are clones
+    with pytest.raises(ArchiveHeld):
+        asyncio.run(destroy_archive("sample", str(archive), token, 0.0))
+    assert records_of(archive)

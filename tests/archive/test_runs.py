@@ -8,11 +8,14 @@ import msgspec
 import pytest
 
 from raycons.archive.core.claims import SILENCE_S
-from raycons.archive.core.format import claim_name
+from raycons.archive.core.format import Heartbeat, claim_name, heartbeat_name
+from raycons.errors import ArchiveError
 from raycons.machines.kv.coordination import RenewLeases
 from raycons.machines.sessions.commands import Execute, KeepAlive
+from raycons.member.storage.layout import EMPTY
 from raycons.simulation.archive.auditor import Auditor
 from raycons.simulation.archive.bucket import Objects, SimulatedBucket
+from raycons.simulation.archive.disks import SimulatedDisks
 from raycons.simulation.archive.sites import Site
 from raycons.simulation.campaign import simulate
 from raycons.simulation.world import World
@@ -96,3 +99,38 @@ def test_a_store_that_ignores_the_condition_of_a_write_is_refused() -> None:
     sites.objects.create = lambda name, content: sites.objects.put(name, content) or True
     sites.seconds_to_start(sites.first)
     assert sites.first.claim is None and "cannot hold an archive" in sites.said()
+
+
+def test_the_last_heartbeat_names_the_last_entry() -> None:
+    sites = Sites()
+    sites.seconds_to_start(sites.first)
+    sites.run(3)
+    sites.first.stop(destroys=False)
+    sites.run(3)
+    heartbeat = msgspec.json.decode(sites.objects.contents[heartbeat_name(1)], type=Heartbeat)
+    assert heartbeat.complete and heartbeat.archived == sites.first.disks.applied
+
+
+def test_a_cluster_whose_first_snapshot_fails_is_not_linked_to_the_archive() -> None:
+    async def refuse(name: str, content: bytes) -> None:
+        raise ArchiveError("the bucket is full")
+
+    sites = Sites()
+    sites.first.disks = disks = SimulatedDisks(sites.world, "uuid", 0, EMPTY, ())
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sites.first.bucket, "put", refuse)
+        sites.seconds_to_start(sites.first)
+    assert "the bucket is full" in sites.said() and disks.link is None
+    sites.seconds_to_start(sites.first)
+    assert sites.events["resumed"] == 1 and disks.link is not None
+
+
+def test_snapshots_go_on_if_the_bucket_refuses_deletions() -> None:
+    async def refuse(names: object) -> None:
+        raise ArchiveError("objects are locked")
+
+    sites = Sites()
+    sites.first.bucket.delete = refuse
+    sites.seconds_to_start(sites.first)
+    sites.run(30)
+    assert sum("snapshot" in name for name in sites.objects.contents) > 2

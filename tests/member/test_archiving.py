@@ -150,3 +150,10 @@ def test_the_archiver_reads_nothing_from_a_leader_without_a_quorum() -> None:
     world.cut = {(leader, id) for id in world.nodes}
     world.submit(leader, b"never committed")
     assert tail(world, leader, 0) is None
+
+
+def test_a_new_member_takes_the_lag_from_its_first_report() -> None:
+    member = Member()
+    member.archiving.keep(LINK, 700.0)
+    member.report(now=701.0)
+    assert "701 s" in member.refusal(WRITE, 701.0)

@@ -50,6 +50,7 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
     hostname: str
     made_at: float  # seconds since 1970
     destroyed: bool = False  # a tombstone: the cluster has ended, and this run writes nothing
+    moved_to: str = ""  # the cluster goes on at this address, and this run writes nothing
 
 
 class Heartbeat(msgspec.Struct, frozen=True):
@@ -58,6 +59,7 @@ class Heartbeat(msgspec.Struct, frozen=True):
     made_at: float  # makes each one differ from the last
     ended: bool = False  # the next run need not wait for silence
     complete: bool = False  # nor for disks: the archive has all that they have
+    archived: Index = 0  # shows if the last segments are missing
 
 
 class Position(msgspec.Struct, frozen=True, array_like=True):

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from msgspec.structs import replace
+
 from raycons.archive.core import format
 from raycons.archive.core.chain import Chain, newest_chain
-from raycons.archive.core.claims import read_claims
+from raycons.archive.core.claims import read_claims, read_heartbeat
 from raycons.archive.core.contract import Bucket, Listed
 from raycons.archive.core.format import Claim, Content, Dated, Part, Segment, Snapshot, Stored
 from raycons.consensus.contract import Entry
@@ -34,8 +36,16 @@ async def find_chain(bucket: Bucket, claim: Claim) -> Chain | None:
     claims = await read_claims(bucket)  # before the objects: a run begins after its first one
     if claims.living is None or claims.living.since != claim.since:
         raise ArchiveError(f"the cluster in the archive {bucket.url} was destroyed just now")
+    heartbeat = await read_heartbeat(bucket, replace(claim, run=claims.begun))
     objects = format.objects_of_runs(await bucket.list())
-    return newest_chain(objects, claim.since, claims.begun, bucket.url)
+    chain = newest_chain(objects, claim.since, claims.begun, bucket.url)
+    if chain and chain.newest.run == claims.begun and chain.newest.last < heartbeat.archived:
+        raise format.damaged(
+            bucket.url,
+            f"the segments after entry {chain.newest.last} are missing, as "
+            f"{format.heartbeat_name(claims.begun)} shows (deleting that accepts their loss)",
+        )
+    return chain
 
 
 async def read_last(bucket: Bucket, claim: Claim, chain: Chain) -> Dated:

@@ -14,6 +14,7 @@ hand out the revisions and tokens of the first again.
 from __future__ import annotations
 
 import enum
+from functools import partial
 from typing import NamedTuple, Protocol
 
 from msgspec.structs import replace
@@ -21,6 +22,7 @@ from msgspec.structs import replace
 from raycons.archive.core import format
 from raycons.archive.core.chain import Chain
 from raycons.archive.core.claims import (
+    ATTEMPTS,
     Claims,
     Superseded,
     check_claim,
@@ -98,7 +100,7 @@ class Hosts(Protocol):
     async def found(self, claim: Claim, *, is_loaded: bool) -> Members:
         """Create members for the run of `claim`: with the state in the sink, or empty."""
 
-    def is_dead(self, owner: Claim, disks: Disks | None) -> bool:
+    def is_dead(self, owner: Claim) -> bool:
         """Whether this host knows that the run of `owner` has ended, and so need not wait."""
 
     def waits(self, owner: Claim) -> None:
@@ -156,14 +158,24 @@ async def _begin(bucket: Bucket, writer: Writer, disks: Disks | None, hosts: Hos
     await check_claim(bucket, claim)  # so the chain is of earlier runs, and nothing is in vain
     if disks is not None and disks.is_whole:
         members = await hosts.resumed()
-        last = NOTHING if chain is None else (await read_last(bucket, claim, chain)).last
+        if chain is None or not (await read_claims(bucket)).begun:
+            # No run has confirmed anything. The members may be serving, and must not wait for this
+            # archive unless it has their state.
+            await writer.begin(*members, None, NOTHING, partial(hosts.keep, claim))
+            return Started(writer, Origin.RESUMED)
+        last = (await read_last(bucket, claim, chain)).last
         tail = await members.source.tail(last.index, 1)
-        if chain is None or _includes(disks, tail, chain, last):
+        if _includes(disks, tail, chain, last):
             await hosts.keep(claim)
             # A log that begins after the archive's end may be of a start from the archive that was
             # interrupted, and has skipped numbers which the archive does not show yet.
             await writer.begin(*members, chain if tail.compacted <= last.index else None, last)
             return Started(writer, Origin.RESUMED)
+        if disks.link is not None and disks.link.url != bucket.url:
+            raise ArchiveError(  # the runs of two archives cannot be compared
+                f"the disks of cluster {claim.cluster!r} belong to the archive {disks.link.url}, "
+                f"and lack something that {bucket.url} has: move them away to continue from that"
+            )
     as_of = 0.0
     if chain is not None:
         as_of = (await read_chain(bucket, claim, chain, hosts.sink(), hosts.reads)).made_at
@@ -193,7 +205,7 @@ async def _acquire(
         claims = await read_claims(bucket)
         _refuse_another(bucket.url, claims, request, disks)
         owner = claims.living
-        if owner is not None and not hosts.is_dead(owner, disks):
+        if owner is not None and not hosts.is_dead(owner):
             await wait_for_turn(bucket, owner, runtime, request.deadline, hosts.waits)
         # A claim repeats the identity of the one before, even if that run never had data: it may
         # begin at any moment until this claim is written.
@@ -225,6 +237,8 @@ def _refuse_another(url: str, claims: Claims, request: Request, disks: Disks | N
             f"the archive {url} belongs to cluster {owner.cluster!r}, not {name!r}: give each "
             f"cluster an address of its own; `raycons restore {url} --name {name}` makes a copy"
         )
+    if owner is not None and owner.moved_to and not request.moved:
+        raise ArchiveError(f"the archive {url} has moved to {owner.moved_to}: use that address")
     if owner is not None and owner.url != url and not request.moved:
         raise ArchiveError(
             f"the archive {url} was written at {owner.url}. If it has moved, and no cluster will "
@@ -276,6 +290,22 @@ async def rejoin_run(
         writer.abandon()
         raise
     return writer
+
+
+async def mark_moved(former: Bucket, present: Claim, runtime: Runtime) -> None:
+    """Add a claim at the cluster's former address, which names the present one.
+
+    Otherwise a start there would make a second cluster with the same identity. Raises ArchiveError.
+    """
+    for _ in range(ATTEMPTS):
+        owner = (await read_claims(former)).living
+        if owner is None or owner.uuid != present.uuid or owner.moved_to:
+            return
+        marker = replace(owner, run=owner.run + 1, token=f"{runtime.random():016x}")
+        marker = replace(marker, hostname=present.hostname, made_at=present.made_at)
+        if await write_claim(former, replace(marker, moved_to=present.url)):
+            return
+    raise ArchiveError(f"other clusters keep claiming {former.url}")
 
 
 async def destroy(bucket: Bucket, owner: Claim, hostname: str, runtime: Runtime) -> bool:

@@ -100,12 +100,18 @@ class Writer:
         return ArchiveReport(self.claim.token, state, self.archived.index, lag_s, blocked_reason)
 
     async def begin(
-        self, source: Source, settings: str, chain: Chain | None, last: Position
+        self,
+        source: Source,
+        settings: str,
+        chain: Chain | None,
+        last: Position,
+        link: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         """Archive the state of `source`, and then follow its log. Raises RayconsError.
 
         If the log of `source` includes a `chain`, which ends with `last`, the run continues that.
-        Otherwise it begins with a snapshot. `settings` are the cluster's, in JSON.
+        Otherwise it begins with a snapshot. `settings` are the cluster's, in JSON. `link` is
+        called after the run's first object, and before the run counts as begun.
         """
         self._source, self._settings, run = source, settings, self.claim.run
         began = self._runtime.now()
@@ -121,6 +127,8 @@ class Writer:
                 await self._put(name, format.encode(Resumption(**self._dated(name, last))))
             else:  # an earlier archiver may have been behind for long; the members know
                 began = -math.inf
+        if link is not None:
+            await link()
         await self._put(format.begun_name(run), b"")
         await self._check()
         self.archived, self.complete_at, self.is_serving = last, began, True
@@ -128,6 +136,7 @@ class Writer:
         source.progressed()
         self._runtime.spawn(self._repeat("log", self._follow_log))
         self._runtime.spawn(self._repeat("snapshot", self._keep_small))
+        self._runtime.spawn(self._repeat("deletion", self._delete_obsolete))
 
     def close(self) -> None:
         """Let the next reports stop the members' service, and archive the rest without a pause."""
@@ -235,10 +244,6 @@ class Writer:
 
     async def _keep_small(self) -> None:
         """Replace the chain by a snapshot if that is due."""
-        if self._covered is not None:
-            objects = format.objects_of_runs(await self._bucket.list())
-            await self._bucket.delete(obsolete(objects, self.claim.run, self._covered))
-            self._covered = None
         await self._runtime.sleep(RETRY_S)
         if self._needs_snapshot() and not self._is_over:
             began, log_bytes = self._runtime.now(), self._log_bytes
@@ -249,6 +254,15 @@ class Writer:
             self._lacks_entries, self._covered = False, last.index
             self._advance(last)
             self._source.progressed()
+
+    async def _delete_obsolete(self) -> None:
+        """Delete what the last snapshot covers. If the bucket refuses that, snapshots go on."""
+        if (covered := self._covered) is not None:
+            objects = format.objects_of_runs(await self._bucket.list())
+            await self._bucket.delete(obsolete(objects, self.claim.run, covered))
+            if self._covered == covered:
+                self._covered = None
+        await self._runtime.sleep(RETRY_S)
 
     def _needs_snapshot(self) -> bool:
         # A store is compressed, so only the change of its size shows how the state has shrunk.
@@ -305,7 +319,8 @@ class Writer:
             await self._write_heartbeat(ended=False)
 
     async def _write_heartbeat(self, *, ended: bool) -> None:
-        content = format.encode_json(Heartbeat(self._runtime.date(), ended, self._is_flushed))
+        heartbeat = Heartbeat(self._runtime.date(), ended, self._is_flushed, self.archived.index)
+        content = format.encode_json(heartbeat)
         await self._bucket.put(format.heartbeat_name(self.claim.run), content)
         self._written_at = self._runtime.now()
 

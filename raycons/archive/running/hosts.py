@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import platform
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -80,6 +79,7 @@ class RayHosts:
         self.source: ClusterSource | None = None
         self.link: Link | None = None  # the newest on the disks; later that of this run
         self.own_token = ""  # of a run that this process had before
+        self.former_urls: set[str] = set()  # of an archive that has moved
         self._name = name
         self._request = request
         self._tasks = tasks
@@ -184,6 +184,7 @@ class RayHosts:
     async def resumed(self) -> Members:
         """See Hosts."""
         assert self._cluster_spec is not None
+        self.progress = Progress("writes the archive", total_bytes=0)
         self.source = await open_source(self._cluster_spec, self._tasks)
         return Members(self.source, encode_settings(self._cluster_spec.settings).decode())
 
@@ -193,7 +194,6 @@ class RayHosts:
         actors, link = self.source.actors, self._next_link(claim)
         ids = [id for id, said in (await actors.statuses()).items() if _is_serving(said)]
         await asyncio.gather(*(actors.keep_link(id, link) for id in ids))
-        self.progress = Progress("writes the archive", total_bytes=0)
 
     async def set_aside(self) -> None:
         """See Hosts."""
@@ -239,7 +239,6 @@ class RayHosts:
         founding = request.supervisor.found.remote(settings, request.timeout_s, uuid, seed)
         self._cluster_spec = await _answer(founding)
         await self.close()
-        self.progress = Progress("writes the archive", total_bytes=0)
         return await self.resumed()
 
     async def next_piece(self) -> tuple[bytes, bool]:
@@ -265,15 +264,10 @@ class RayHosts:
 
     # --- the owner --------------------------------------------------------------------------------
 
-    def is_dead(self, owner: Claim, disks: Disks | None) -> bool:
+    def is_dead(self, owner: Claim) -> bool:
         """See Hosts. The owner's disks alone show too little: they may be a copy of its volumes."""
         self._owner = owner
-        is_on_its_disks = self.link is not None and self.link.token == owner.token
-        return (
-            owner.token == self.own_token
-            or (is_on_its_disks and owner.hostname == platform.node())
-            or liveness.has_died_here(owner.token)
-        )
+        return owner.token == self.own_token or liveness.has_died_here(owner.token)
 
     def waits(self, owner: Claim) -> None:
         """See Hosts."""
@@ -282,6 +276,7 @@ class RayHosts:
     def claimed(self, claim: Claim) -> None:
         """See Hosts."""
         self.progress = Progress()
+        self.former_urls = {each.url for each in (self._owner, self.link) if each} - {claim.url}
         if self._owner is not None:
             liveness.forget(self._owner.token)
         self._on_claim(claim)

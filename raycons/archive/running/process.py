@@ -24,6 +24,7 @@ from raycons.archive.core.takeover import (
     Origin,
     Request,
     Started,
+    mark_moved,
     rejoin_run,
     start_run,
 )
@@ -34,7 +35,7 @@ from raycons.archive.running.liveness import RunLiveness
 from raycons.archive.running.members import ClusterSource
 from raycons.archive.running.messages import Progress, StartRequest
 from raycons.archive.running.tasks import Tasks
-from raycons.archive.stores import open_bucket
+from raycons.archive.stores import reach_bucket
 from raycons.autostart import kill_programs
 from raycons.client.syncing import sync
 from raycons.cluster.hosts import encode_settings
@@ -59,6 +60,11 @@ class Run:
         self.presence: RunLiveness | None = None
         self.source: ClusterSource | None = None
         self.writer: Writer | None = None
+
+    @property
+    def url(self) -> str:
+        """The address of its archive."""
+        return self.source.link.url if self.source and self.source.link else ""
 
     async def close(self) -> None:
         """Stop all its work, without a word to the members or the bucket."""
@@ -113,10 +119,12 @@ class ArchiverProcess:
             before, run = self._run, Run()
 
             def claimed(claim: Claim) -> None:
+                run.presence = RunLiveness(claim.token)
+                if before is not None and before.url != claim.url:
+                    return  # the cluster keeps its old archive until the new one has everything
                 if before is not None:
                     before.tasks.cancel()
                 self._run, self._is_rejoining = None, False
-                run.presence = RunLiveness(claim.token)
 
             self._hosts = hosts = RayHosts(self._name, request, run.tasks, claimed)
             if before is not None and before.writer is not None:
@@ -130,7 +138,8 @@ class ArchiverProcess:
                     if each is not None and each is not self._run:
                         await each.close()
         log.info("event=run-began cluster=%s origin=%s", self._name, started.origin)
-        return _in_words(started, request.archive.url)
+        remarks = [await _close_former(url, started, run.tasks) for url in hosts.former_urls]
+        return _in_words(started, request.archive.url) + "".join(remarks)
 
     async def _keeps_running(self, request: StartRequest) -> bool:
         """Whether the present run serves. This asks no bucket, which may be away."""
@@ -149,14 +158,14 @@ class ArchiverProcess:
 
     async def _start(self, request: StartRequest, hosts: RayHosts, run: Run) -> Started:
         archive, deadline = request.archive, boottime() + request.timeout_s
-        bucket = await asyncio.to_thread(open_bucket, archive.url)
+        bucket = await reach_bucket(archive.url)
         wanted = Request(self._name, platform.node(), new_uuid(), deadline, archive.moved)
         started = await start_run(bucket, wanted, hosts, run.tasks)
         assert hosts.source is not None
         run.writer, hosts.source.link = started.writer, hosts.link
         await hosts.source.report_once(started.writer.report)
         hosts.source.keep_reporting(started.writer.report)
-        self._run = run
+        self._run, self._is_rejoining = run, False
         return started
 
     # --- while it runs ----------------------------------------------------------------------------
@@ -212,7 +221,7 @@ class ArchiverProcess:
 
     async def _rejoin_writer(self, run: Run) -> None:
         assert run.source is not None and run.source.link is not None
-        bucket = await asyncio.to_thread(open_bucket, run.source.link.url)
+        bucket = await reach_bucket(run.source.link.url)
         members = Members(
             run.source, encode_settings(run.source.actors.cluster_spec.settings).decode()
         )
@@ -239,11 +248,16 @@ class ArchiverProcess:
 
     async def sync(self, timeout_s: float) -> str:
         """Wait until all that is committed is archived; returns why it is not, or ""."""
+        deadline = boottime() + timeout_s
+        while self._is_rejoining:
+            if boottime() >= deadline:
+                return self._blocked_reason or "no leader answers"
+            await asyncio.sleep(LOOK_S / 4)
         try:
             if self._run is not None and self._run.source is not None:
                 if (report := self._report(self._run)).state == ArchiveState.SUPERSEDED:
                     return report.blocked_reason
-                await sync(self._run.source.client, timeout_s)
+                await sync(self._run.source.client, max(LOOK_S, deadline - boottime()))
         except RayconsError as error:
             return str(error)
         return ""
@@ -298,6 +312,15 @@ class BlockedGauge:
         if cause:
             self._gauge.set(1, {"cluster": self._cluster, "cause": cause})
         self._cause = cause
+
+
+async def _close_former(url: str, started: Started, tasks: Tasks) -> str:
+    """Keep the cluster from continuing at its former address; returns a remark if that fails."""
+    try:
+        await mark_moved(await reach_bucket(url), started.writer.claim, tasks)
+    except RayconsError as error:
+        return f"; start nothing at its former address, which could not be closed: {error}"
+    return ""
 
 
 def _in_words(started: Started, url: str) -> str:

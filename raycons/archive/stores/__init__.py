@@ -7,10 +7,21 @@ prefetch    reads the next objects while one is in use
 
 from __future__ import annotations
 
+import asyncio
+
 from raycons.archive.core.contract import Bucket
 from raycons.archive.settings import is_in_cloud
-from raycons.archive.stores.folder import Folder
+from raycons.archive.stores.folder import REQUEST_S, Folder
 from raycons.errors import ArchiveError
+
+
+async def reach_bucket(url: str) -> Bucket:
+    """As `open_bucket`, in a thread, which a dead mount may hold for ever."""
+    try:
+        return await asyncio.wait_for(asyncio.to_thread(open_bucket, url), REQUEST_S)
+    except TimeoutError:
+        late = f"the archive {url} cannot be opened: nothing has answered for {REQUEST_S:.0f} s"
+        raise ArchiveError.timed_out(late) from None
 
 
 def open_bucket(url: str) -> Bucket:

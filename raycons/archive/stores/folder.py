@@ -192,4 +192,4 @@ def _mount_points() -> list[Path]:
     except OSError:
         return []
     listed = (fields[1] for fields in lines if len(fields) > 2 and fields[0][0] != "#")
-    return [Path(each.replace("\\040", " ")).resolve() for each in listed if each[0] == "/"]
+    return [Path(each.replace("\\040", " ")) for each in listed if each[0] == "/"]

@@ -12,6 +12,7 @@ about once a second how far the archive is. The member then
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 import msgspec
@@ -59,6 +60,7 @@ class Archiving:
         self._blocked_reason = ""
         self._archived: Index = 0
         self._complete_at = 0.0  # the archive has all that was committed before
+        self._knows_lag = False  # False: `_complete_at` is only when the member got its link
         self._reported_at = 0.0
         self._clients: set[ClientId] = set()
         self._syncs: dict[tuple[ClientId, int], Index] = {}  # by client and request
@@ -71,9 +73,10 @@ class Archiving:
 
     def keep(self, link: Link, now: float) -> None:
         """Another run begins. A member that serves goes on, as when its cluster gets an archive."""
-        if link == self.link:
-            return
-        self.link, self._blocked_reason, self._archived = link, "", 0
+        before, self.link = self.link, link
+        if before is not None and before.token == link.token:
+            return  # at most the bound on the lag is new
+        self._blocked_reason, self._archived, self._knows_lag = "", 0, False
         self._complete_at = self._reported_at = now
         if self._state != ArchiveState.SERVING:
             self._state = ArchiveState.STARTING
@@ -161,7 +164,9 @@ class Archiving:
             return  # an archiver that has restarted, and cannot reach the bucket yet
         self._state = report.state
         self._archived = max(self._archived, report.archived)
-        self._complete_at = max(self._complete_at, now - report.lag_s)
+        if math.isfinite(report.lag_s):  # a restarted archiver does not know it at first
+            earliest = self._complete_at if self._knows_lag else -math.inf
+            self._complete_at, self._knows_lag = max(earliest, now - report.lag_s), True
         if report.state == ArchiveState.SUPERSEDED:
             for client in self._clients - {archiver}:
                 self._ports.respond(client, ArchiveNews(report.blocked_reason))

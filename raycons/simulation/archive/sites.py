@@ -328,7 +328,7 @@ class Site:
         await Pause(self.random.uniform(0.0, 2.0))
         return await self.resumed()
 
-    def is_dead(self, owner: Claim, disks: Disks | None) -> bool:
+    def is_dead(self, owner: Claim) -> bool:
         """See Hosts."""
         return self.is_impatient
 

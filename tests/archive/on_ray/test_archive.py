@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import pickle
 import shutil
-import threading
 from pathlib import Path
 from typing import Any
 
@@ -89,12 +88,15 @@ def test_an_archive_that_is_away_stops_writes_later_and_a_successor_stops_all_fo
     cluster.sync()  # without an archive, at once
     cluster_factory.start(archive=raycons.ArchiveSettings(str(archive), max_lag=5))
     assert "resumed from its disks" in said(capsys)
-    steps: list[str] = []
-    step = threading.Thread(target=lambda: steps.append(cluster.once("mail", lambda: "sent")))
+    runs: list[str] = []
+
+    def step() -> str:
+        return cluster.once("mail", lambda: runs.append("ran") or "sent")
+
     with away(archive):
         kv.put("meanwhile", b"1")
-        step.start()
-        eventually(lambda: cluster.status().archive.lag_s > 5, within_s=20, what="a long lag")
+        with pytest.raises(raycons.ArchiveError, match="before the cluster stopped writing"):
+            step()
         with pytest.raises(
             raycons.ArchiveError, match=r"did not confirm.*(No such file|is missing)"
         ) as raised:
@@ -103,9 +105,9 @@ def test_an_archive_that_is_away_stops_writes_later_and_a_successor_stops_all_fo
         assert str(archive) in cluster.status().archive.trouble
         with pytest.raises(raycons.Unavailable, match="accepts no writes while its archive"):
             kv.put("refused", b"1", timeout=0.3)
-        assert (kv.get("meanwhile"), steps) == (b"1", [])
-    step.join(30)
-    assert steps == ["sent"]
+        assert kv.get("meanwhile") == b"1"
+    cluster.sync()
+    assert (step(), runs) == ("sent", ["ran"])
 
     kv.put("after", b"1")
     claim_as_another(archive, 2)
@@ -241,11 +243,12 @@ def test_no_mistake_starts_an_empty_cluster(cluster_factory: ClusterFactory, arc
         file.write_bytes(whole[:-9] + b"?" + whole[-8:])
         refused(f"{file.name} does not match its checksum")
         file.write_bytes(whole)
-    moved = archive.rename(archive.with_name("moved"))
+    moved = shutil.copytree(archive, archive.with_name("moved"))
     refused("moved=True", moved)
     cluster = cluster_factory.start(archive=raycons.ArchiveSettings(str(moved), moved=True))
     assert cluster.kv().get("a") == b"1"
     lose_everything(cluster_factory)
+    refused(f"has moved to {moved}")
     raycons.stop(cluster_factory.name, destroy=True, archive=moved)
     again = cluster_factory.start(archive=moved, replicas=1)
     assert again.uuid != cluster.uuid and again.kv().get("a") is None
