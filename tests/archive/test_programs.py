@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import shlex
 import shutil
@@ -11,6 +12,8 @@ import sys
 
 import pytest
 
+from raycons.archive.copying import write_backup
+from raycons.backups.file import read_header
 from tests.archive.minio import MinIO
 from tests.cli.sandbox import Sandbox
 from tests.docs.pages import read
@@ -40,24 +43,23 @@ def run(sandbox: Sandbox, program: str) -> subprocess.CompletedProcess[str]:
 def test_a_program_that_sigterm_ends_with_its_ray_loses_nothing(
     sandbox: Sandbox, minio: MinIO, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sandbox.environment |= minio.environment | {"RAYCONS_ARCHIVE": minio.use(monkeypatch)}
-    for count, did in ((1, "was created"), (2, "continued from the archive s3://")):
-        with subprocess.Popen(
-            [sys.executable, "-c", WRITE_AND_WAIT],
-            env=sandbox.environment,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        ) as program:
-            try:
-                printed = program.stdout.readline()
-                program.send_signal(signal.SIGTERM)  # before the next segment is due
-                said = program.communicate(timeout=60)[1]
-            finally:
-                program.kill()
-        assert printed == f"{count}\n", said
-        assert did in said and "waits" not in said and "lacks" not in said
-        lose_disks(sandbox)
+    url, backup = minio.use(monkeypatch), sandbox.root / "backup"
+    with subprocess.Popen(
+        [sys.executable, "-c", WRITE_AND_WAIT],
+        env=sandbox.environment | minio.environment | {"RAYCONS_ARCHIVE": url},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as program:
+        try:
+            printed = program.stdout.readline()
+            program.send_signal(signal.SIGTERM)  # before the next segment is due
+            said = program.communicate(timeout=60)[1]
+        finally:
+            program.kill()
+    assert printed == "1\n" and "was created" in said and "lacks" not in said, said
+    asyncio.run(write_backup(url, backup, "copy", lambda done, total: None))
+    assert read_header(backup).revision == 1
 
 
 @pytest.mark.long
