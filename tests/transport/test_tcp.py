@@ -318,7 +318,7 @@ def test_a_client_that_does_not_read_is_disconnected(play: Play) -> None:
                 member.respond(id, 0, (1, b"x" * 50_000))
                 await asyncio.sleep(0)
         assert member.counters["rejected_slow"] == 1
-        assert not member.reaches(id)
+        assert not member.is_connected(id)
 
     play(scenario)
 
@@ -469,7 +469,7 @@ def test_a_client_lets_go_and_follows_a_new_address(play: Play) -> None:
         client.send(2, (1, b"gone"))
         assert len(await told_one.until_named("client_received")) == 1
         await transport_factory.eventually(
-            lambda: not any(two.reaches(id) for (id,) in told_two.named("client_connected"))
+            lambda: not any(two.is_connected(id) for (id,) in told_two.named("client_connected"))
         )
         assert (2,) not in told.named("lost")
 
@@ -559,10 +559,10 @@ def test_a_gate_may_be_shut_one_way_and_for_clients_alone(play: Play, gate: Netw
         await transport_factory.eventually(lambda: one.counters["dropped_gate"] == 1)
         client.send(1, (1, b"clients may"))
         [(id, _, _)] = await told_one.until_named("client_received")
-        assert one.reaches(id)
+        assert one.is_connected(id)
         gate.heal()
         gate.isolate(set(), clients=True)
-        assert not one.reaches(id)
+        assert not one.is_connected(id)
         client.send(1, (1, b"clients may not"))
         await transport_factory.eventually(lambda: one.counters["dropped_gate"] == 2)
         two.send(1, 0, (1, b"peers may"))
