@@ -79,7 +79,9 @@ def _compare_job(
 
     def table() -> Table:
         caption = "working: from the first unit on; ratio: this time by that of cluster.map"
-        table = Table(title=f"{job}: {report.units:,} units, {rounds} rounds", caption=caption)
+        table = Table(
+            title=f"job: {job}, units: {report.units:,}, rounds: {rounds}", caption=caption
+        )
         for column in ("", "whole, s", "working, s", "whole ratio", "working ratio"):
             table.add_column(column, justify="right" if column else "left")
         for each in msgspec.to_builtins(report.contenders):
