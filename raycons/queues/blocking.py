@@ -308,7 +308,7 @@ class Queue(Generic[V]):
     ) -> int:
         worker, calls = (
             QueueWorker(self._builder, timeout, concurrency, batch_size),
-            Calls(function),
+            Calls(function, self._builder.at_most_s),
         )
         sigterm = SigtermStop(worker.stop, worker.abort)
         leaving = self._client.prepare_release(lambda _, error: worker.leave(error))

@@ -23,11 +23,17 @@ Pending = concurrent.futures.Future[Outcome]
 CLEAN_UP_S = 5.0  # for the coroutines that are cancelled when the work ends
 
 
+class AtMostExceeded(TimeoutError):
+    """A coroutine was cancelled, because its items were no longer this worker's."""
+
+
 class Calls:
     """The calls of one function. Threads and the loop start when a call needs them."""
 
-    def __init__(self, function: Callable[[Any], Any]) -> None:
+    def __init__(self, function: Callable[[Any], Any], at_most_s: float) -> None:
+        """A coroutine is cancelled after `at_most_s`; 0: never."""
         self._function = function
+        self._at_most_s = at_most_s
         self._is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
         self._context = contextvars.copy_context()
         self._jobs: SimpleQueue[tuple[Pending, Any] | None] = SimpleQueue()
@@ -59,7 +65,7 @@ class Calls:
     async def on_this_loop(self, argument: Any) -> Any:
         """As `in_thread`, and await a coroutine on the present event loop."""
         result = await self.in_thread(argument)
-        return await result if inspect.isawaitable(result) else result
+        return await self.within_limit(result) if inspect.isawaitable(result) else result
 
     async def on_another_loop(self, argument: Any) -> Any:
         """As `in_thread`, and await a coroutine where it cannot block the present event loop."""
@@ -67,6 +73,16 @@ class Calls:
         if not inspect.isawaitable(result):
             return result
         return _unpacked(await asyncio.wrap_future(self._on_own_loop(result)))
+
+    async def within_limit(self, awaitable: Awaitable[Any]) -> Any:
+        """Its result; raises AtMostExceeded when its items have gone to another worker."""
+        try:
+            async with asyncio.timeout(self._at_most_s or None) as limit:
+                return await awaitable
+        except TimeoutError as error:
+            if not limit.expired():
+                raise
+            raise AtMostExceeded(f"it took longer than at_most={self._at_most_s:g} s") from error
 
     def close(self) -> None:
         """End each thread after its call, and cancel the coroutines."""
@@ -87,7 +103,7 @@ class Calls:
 
     def _on_own_loop(self, awaitable: Awaitable[Any]) -> Pending:
         self._loop = self._loop or _Loop()
-        return self._context.run(self._loop.begin, awaitable)
+        return self._context.run(self._loop.begin, self.within_limit(awaitable))
 
 
 class _Loop(threading.Thread):

@@ -6,7 +6,9 @@ finishes the items of its last call and gets those of the next, and `call` runs 
 Rules of this file
 - A bad item fails alone, and the loop goes on: a batch whose call raises is halved.
 - A worker that stops, or that has the wrong codec, costs no item an attempt.
-- An item fails for the death of its worker only if it ran alone (`QueueWorker.admits`).
+- After a death, an item's last attempt runs alone (`QueueWorker.admits`). A first death still fails
+  the neighbours that are in their last attempt: running all last attempts alone would serialize
+  the work on a flaky service.
 - Only one idle slot waits at the cluster, and the timeout counts only while no call runs.
 """
 
@@ -29,7 +31,7 @@ from raycons.machines.kv.queues.messages import GetItemState, ItemState, ItemSta
 from raycons.numeric import whole_number
 from raycons.queues import listings
 from raycons.queues.builder import QueueOperationBuilder, checked_count, checked_timeout, error_text
-from raycons.queues.calls import Calls
+from raycons.queues.calls import AtMostExceeded, Calls
 from raycons.queues.claims import DECLINED, DONE, ItemDisposition
 from raycons.queues.items import (
     AsyncItem,
@@ -90,12 +92,14 @@ class QueueWorker(Generic[V]):
 
     async def run(self, client: AsyncClient, function: Callable[[Any], Any]) -> int:
         """See `AsyncQueue.work`."""
-        sigterm, calls = SigtermStop(self.stop, self.abort), Calls(function)
+        sigterm, calls = SigtermStop(self.stop, self.abort), Calls(function, self.builder.at_most_s)
         first = self.slots[0]
 
         async def call_here(argument: Any) -> Any:
             result = sigterm.call(function, argument)
-            return await first.abortable.run(result) if inspect.isawaitable(result) else result
+            if not inspect.isawaitable(result):
+                return result
+            return await first.abortable.run(calls.within_limit(result))
 
         try:
             sigterm.listen()
@@ -197,6 +201,7 @@ class WorkerSlot(Generic[V]):
         self._worker = worker
         self._argument: Any = None
         self._outcome: list[Any] | Exception | None = None  # a result for each item of the call
+        self._is_mismatch = False  # whether the outcome is the error for another number of results
 
     async def run(self, client: AsyncClient, call: Call) -> None:
         """The loop, on an event loop."""
@@ -246,7 +251,9 @@ class WorkerSlot(Generic[V]):
 
     def _returned(self, result: Any) -> None:
         count = len(self.batches[-1])
+        self._is_mismatch = True
         self._outcome = _results(result, count) if self._worker.is_batched else [result]
+        self._is_mismatch = False
 
     async def _decode(self, client: AsyncClient) -> bool:
         """Make the argument of the next call; items that the codec cannot decode return."""
@@ -276,13 +283,18 @@ class WorkerSlot(Generic[V]):
         return not worker.is_stopping
 
     async def _fail(self, error: Exception) -> None:
-        items = self.batches[-1]
+        items, is_mismatch, self._is_mismatch = self.batches[-1], self._is_mismatch, False
         if isinstance(error, errors.RetryAfter):
             await _give_back(items, failure_outcome(error))
             self.batches.pop()
+        elif isinstance(error, AtMostExceeded):  # for all items that the slot holds
+            self._report(items[0], error)
+            await self.leave(error)
         elif len(items) == 1:
             await self._fail_alone(items[0], error)
             self.batches.pop()
+        elif is_mismatch:  # a result of a fixed length would fit some half by chance
+            self.batches[-1:] = [[item] for item in reversed(items)]
         else:
             half = len(items) // 2
             self.batches[-1:] = items[half:], items[:half]
@@ -359,10 +371,13 @@ def _results(returned: Any, count: int) -> list[Any]:
         return [None] * count
     is_sequence = isinstance(returned, Sequence) or getattr(returned, "ndim", 0) > 0
     # A loop over a table of pandas yields the names of its columns.
-    if not is_sequence or isinstance(returned, str | bytes) or hasattr(returned, "columns"):
+    # A tuple is mostly `labels, scores`, which would pass for the results of two items.
+    if not is_sequence or isinstance(returned, str | bytes | tuple) or hasattr(returned, "columns"):
         problem = f"a {type(returned).__name__}"
     elif len(returned) != count:
         problem = f"{len(returned)} results for {count} items"
+    elif hasattr(returned, "untyped_storage"):  # the pickle of a row would contain the whole tensor
+        return [row.clone() for row in returned]
     else:
         return [*returned]
     raise errors.BadArgument(

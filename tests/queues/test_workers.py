@@ -239,7 +239,13 @@ def test_a_batch_that_raises_is_halved_until_the_bad_item_is_alone(program: Prog
 
 @pytest.mark.parametrize(
     ("returned", "problem"),
-    [([], "0 results for 1 items"), ("a", "a str"), ({0: 1}, "a dict"), (7, "a int")],
+    [
+        ([], "0 results for 1 items"),
+        ("a", "a str"),
+        ({0: 1}, "a dict"),
+        (7, "a int"),
+        ((1,), "a tuple"),
+    ],
 )
 def test_a_batch_needs_a_result_for_each_item(
     program: Program, returned: Any, problem: str
@@ -248,6 +254,38 @@ def test_a_batch_needs_a_result_for_each_item(
     queue.put_all(range(2))
     assert queue.work(lambda _: returned, batch_size=2, timeout=0) == 0
     assert [f"returned {problem};" in each.error for each in queue.failed()] == [True, True]
+
+
+def test_a_result_of_a_fixed_length_fits_no_half_of_a_batch(program: Program) -> None:
+    queue = program.queue(attempts=1)
+    queue.put_all(range(8))
+    assert queue.work(lambda _: ["labels", "scores"], batch_size=8, timeout=0) == 0
+
+
+def test_each_row_of_a_tensor_is_stored_without_the_others(program: Program) -> None:
+    class Tensor(list[Any]):
+        untyped_storage = None
+
+        def clone(self) -> str:
+            return "a copy"
+
+    queue = program.queue()
+    ticket = queue.put(1)
+    queue.work(lambda _: Tensor([Tensor()]), batch_size=2, timeout=0)
+    assert ticket.result() == "a copy"
+
+
+@pytest.mark.parametrize("options", [{}, {"concurrency": 2}, {"batch_size": 4}])
+def test_at_most_cancels_coroutines_that_hang(program: Program, options: dict[str, int]) -> None:
+    queue, calls = program.queue(attempts=1, at_most=0.05), []
+
+    async def function(value: Any) -> None:
+        calls.append(value)
+        await asyncio.Future()
+
+    queue.put_all(range(4))
+    assert queue.work(function, timeout=0, **options) == 0
+    assert len(calls) == 4 // options.get("batch_size", 1)
 
 
 def test_values_and_results_that_the_codec_refuses_leave_their_batch(program: Program) -> None:
