@@ -137,6 +137,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
         ordered, errors, has_bar, timeout_s = self._reader
         reading = (OrderedReader if ordered else AsCompletedReader)(self._records, self._spec)
         bar = ProgressBar(self.name, find_display() if has_bar else None)
+        reading.on_spec = self._waiter.follow
         return Results(reading, self._records, errors, bar, self.progress, timeout_s, self._waiter)
 
     async def progress(self, *, timeout: float | None = None) -> Progress:
@@ -286,7 +287,9 @@ class ProgressPoller:
         """The next progress; raises BadArgument if the batch will not come to its end."""
         async with time_limit(self._timeout_s, self._since, "its end", self._batch._waiter):
             if self._liveness is None:
-                self._liveness = LivenessCheck(self._batch._records, await self._batch._selection())
+                self._liveness = LivenessCheck(
+                    self._batch._records, await self._batch._selection(), self._batch._waiter.follow
+                )
             else:
                 self._liveness.selection = await retry_until_leader(self._batch._selection)
                 await retry_until_leader(self._liveness.check)

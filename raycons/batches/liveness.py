@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Awaitable, Callable
 
 from raycons.batches.pauses import paused_error
 from raycons.batches.progress import progress_of
@@ -14,11 +15,17 @@ from raycons.formatting import printable
 
 log = logging.getLogger(__name__)
 
+OnSpec = Callable[[BatchSpec], Awaitable[None]]
+
 
 class LivenessCheck:
     """Checks whether the results of some inputs can still come."""
 
-    def __init__(self, records: BatchRecords, selection: UnitSelection) -> None:
+    def __init__(
+        self, records: BatchRecords, selection: UnitSelection, on_spec: OnSpec | None = None
+    ) -> None:
+        """`on_spec` gets the present spec at each check."""
+        self._on_spec = on_spec
         self._records = records
         self.selection = selection  # which grows while the batch is open
         self._known = b""  # a selection that has all inputs without a result
@@ -34,6 +41,8 @@ class LivenessCheck:
             await self._check_spec(spec)
         if spec.is_stopped and (spec.is_open or await self._missing()):
             await check_not_stopped(self._records, spec)
+        if self._on_spec is not None:
+            await self._on_spec(spec)
         progress = await progress_of(self._records, self.selection, is_reading=spec.is_open)
         blocked_reason = progress.trouble
         if blocked_reason and blocked_reason != self._blocked_reason:

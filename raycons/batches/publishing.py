@@ -114,6 +114,16 @@ class Publisher:
             is_stored = await provenance.replace(sealed, redo=redo)
             await _drop_unused(records, before, sealed, is_stored=is_stored)
 
+    async def check_before_keys(self, records: BatchRecords) -> None:
+        """Raise BadArgument if `seal` would refuse a batch without keys: they cannot be removed."""
+        if self._if_changed == "raise":
+            provenance = await Provenance.read(records)
+            everything = UnitSelection([(0, provenance.description.total)])
+            stale = await provenance.count_stale(CodeVersion.of(self._wanted), everything)
+            if any(stale) and not provenance.description.is_keyed:
+                self.stale = stale
+                raise self._has_stale()
+
     async def _begin(self, records: BatchRecords, matcher: InputMatcher) -> None:
         """Try to give an existing batch this function, before the end of the inputs."""
         provenance = await Provenance.read(records)

@@ -15,7 +15,7 @@ from functools import cached_property
 
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.execution import ResultRecord, UnitResult
-from raycons.batches.liveness import LivenessCheck
+from raycons.batches.liveness import LivenessCheck, OnSpec
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
@@ -28,9 +28,11 @@ ResultList = list[tuple[int, UnitResult]]  # by unit
 class _PendingResults:
     """The results of the inputs, each of which is taken once."""
 
-    def __init__(self, records: BatchRecords, selection: UnitSelection) -> None:
+    def __init__(
+        self, records: BatchRecords, selection: UnitSelection, on_spec: OnSpec | None
+    ) -> None:
         self.units = selection.units
-        self.liveness = LivenessCheck(records, selection)
+        self.liveness = LivenessCheck(records, selection, on_spec)
         self.count_left = selection.total
         self._left = {**selection.pages}
 
@@ -70,6 +72,8 @@ class _PendingResults:
 class ResultReader(ABC):
     """Reads all results of a batch, each once."""
 
+    on_spec: OnSpec | None = None  # see `LivenessCheck`
+
     def __init__(self, records: BatchRecords, spec: BatchSpec) -> None:
         self._records = records
         self._spec = spec
@@ -82,7 +86,7 @@ class ResultReader(ABC):
         """
         if self._wanted is None:
             selection = await self._records.selection(self._spec)
-            self._wanted = _PendingResults(self._records, selection)
+            self._wanted = _PendingResults(self._records, selection, self.on_spec)
         while not (results := await self._next(self._wanted)) and self._spec.is_open:
             await self._follow_inputs(self._wanted)
         return results

@@ -262,6 +262,7 @@ class BatchStarter:
             records = BatchRecords(self._client, found[0])
             with suppress(BatchDeleted):
                 if self._key is not None:
+                    await self._publisher.check_before_keys(records)
                     await add_keys(records, self._key)
                 matcher = InputMatcher(
                     records,

@@ -44,6 +44,11 @@ class Waiter:
                 await start_job_coordinator(self._cluster, self._spec.job)
         await self._begin()
 
+    async def follow(self, spec: BatchSpec) -> None:
+        """The program still waits. Another one may have given the batch `detached=False` since."""
+        self._spec = spec
+        await self.begin()
+
     def interrupted(self) -> None:
         """A wait was interrupted, or cancelled."""
         exit_notice.set_interrupted(self._id, is_interrupted=True)

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from raycons.batches.handle import AsyncBatch, ResultOptions
 from raycons.batches.progress import NO_WAITER
 from raycons.batches.running import dispatcher as module
 from raycons.batches.running.dispatcher import Dispatcher
@@ -90,6 +91,25 @@ def test_a_later_program_takes_a_batch_only_if_that_interrupts_no_unit() -> None
         assert await job_after(job="ray/2") == "ray/1"
         assert await job_after(job="ray/3", source="mended") == "ray/3"
         assert await job_after(job="next ray/3", source="mended") == "next ray/3"
+
+    with in_memory_client() as client:
+        client.run(scenario)
+
+
+def test_a_program_that_waited_before_the_batch_was_tied_counts(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("raycons.batches.storage.records.CHECK_S", 0.01)
+
+    async def scenario(client: AsyncClient) -> None:
+        batch: AsyncBatch[int] = AsyncBatch(client, "", *await start(client, "a"), ResultOptions())
+        waiting = asyncio.ensure_future(anext(aiter(batch)))
+        await start(client, "a", is_detached=False)
+        specs, task = dispatching(client, "", list)
+        await until(lambda: specs and not specs["a"].paused)
+        waiting.cancel()
+        await until(lambda: specs["a"].paused)
+        task.cancel()
 
     with in_memory_client() as client:
         client.run(scenario)

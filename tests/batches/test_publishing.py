@@ -293,6 +293,16 @@ def test_a_batch_can_be_given_keys_and_keeps_its_results(is_open: bool) -> None:
     assert sorted(ran) == [*range(1200), 5000]
 
 
+def test_a_map_that_is_refused_for_its_code_adds_no_keys() -> None:
+    async def story(scene: Scene) -> None:
+        await scene.map([1])
+        with pytest.raises(BadArgument, match="other code has computed 1 result"):
+            await scene.map([1], key=abs, source="new", if_changed="raise")
+        assert await scene.map([1]) == [-1]
+
+    play(story)
+
+
 def test_the_next_program_finishes_the_keys_of_one_that_died(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
