@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import ray
@@ -220,14 +221,15 @@ def test_a_batch_that_is_asked_for_gets_a_coordinator(cluster: Cluster, tmp_path
     batch.forget()
 
 
-def test_the_inputs_of_a_killed_program_are_deleted(cluster: Cluster) -> None:
+def test_the_inputs_of_a_program_killed_before_any_unit_are_deleted(cluster: Cluster) -> None:
     @ray.remote(num_cpus=0, max_retries=0)
     def program(cluster: Cluster) -> None:
         def inputs() -> Iterator[int]:
             yield from range(10_000)
             os._exit(1)
 
-        cluster.map("killed", abs, inputs())
+        with mock.patch("raycons.batches.handle.FIRST_OF_ITERATOR_S", 3600.0):
+            cluster.map("killed", abs, inputs())
 
     def keys() -> set[bytes]:
         return {entry.key for entry in cluster.kv().scan(DATA) if b"/in/" in entry.key}
