@@ -8,6 +8,7 @@ The second stage begins with the first page. After a kill, both go on where they
 
 import re
 import sys
+from collections.abc import Iterator
 from urllib.request import urlopen
 
 from models import Embedder
@@ -21,10 +22,14 @@ def parse(url: str) -> tuple[str, str]:
         return url, " ".join(re.sub(r"<[^>]*>", " ", page.read().decode(errors="replace")).split())
 
 
+def without_errors(results: raycons.Batch) -> Iterator:
+    """Leave out the pages that could not be fetched."""
+    return (each for each in results if not isinstance(each, Exception))
+
+
 cluster, urls = raycons.start("examples"), sys.argv[1:]
-pages = cluster.map(
-    "parse", parse, urls, key=str, concurrency=10, parallel=1, at_most=30, attempts=3
-)
-vectors = cluster.map("index", Embedder, pages, key=lambda page: page[0], batch_size=32)
-for url, vector in zip(urls, vectors, strict=True):
+options = {"concurrency": 10, "parallel": 1, "at_most": 30, "attempts": 3, "errors": "return"}
+pages = cluster.map("parse", parse, urls, key=str, **options)
+vectors = cluster.map("index", Embedder, without_errors(pages), key=lambda p: p[0], batch_size=32)
+for (url, _), vector in zip(without_errors(pages), vectors, strict=True):
     print(url, vector[:2].round(2))

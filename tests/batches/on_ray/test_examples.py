@@ -69,7 +69,7 @@ class Site(BaseHTTPRequestHandler):
     asked: Counter[str] = Counter()  # noqa: RUF012
 
     def do_GET(self) -> None:
-        self._answer(200, f"<p>{self.path[1:]}</p>")
+        self._answer(404 if self.path == "/dead" else 200, f"<p>{self.path[1:]}</p>")
 
     def do_POST(self) -> None:
         prompt = self.rfile.read(int(self.headers["Content-Length"])).decode()
@@ -133,5 +133,5 @@ def test_a_sweep_finds_the_best_rate(run: Run) -> None:
 
 
 def test_pages_are_parsed_and_embedded(run: Run, site: str) -> None:
-    printed = run("parse_and_embed.py", f"{site}/ab", f"{site}/b")
+    printed = run("parse_and_embed.py", f"{site}/ab", f"{site}/dead", f"{site}/b")
     assert printed == [f"{site}/ab [0.5 0.5]", f"{site}/b [0. 1.]"]
