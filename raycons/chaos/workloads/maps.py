@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
+from raycons.batches.running.checkpoints import current_unit
 from raycons.chaos.proofs import Proof
 from raycons.chaos.workloads.contract import FINISH_S, PAUSE_S, Handle, Stopped
 from raycons.errors import RayconsError
@@ -65,10 +66,11 @@ class MapWorkload:
         reading: list[Result] = []
         self._readings.setdefault(name, []).append(reading)
         # It takes no CPU from the user's work, and the faults may kill any number of workers.
-        task: Any = ray.remote(num_cpus=0, max_retries=-1)(_unit)
+        function, options = KINDS[[*self._readings].index(name) % len(KINDS)]
+        task: Any = ray.remote(num_cpus=0, max_retries=-1)(function)
         with suppress(RayconsError, TimeoutError):
             batch = await self._handle().map(
-                name, task, _inputs(input_s), parallel=2, bar=False, timeout=RESULT_S
+                name, task, _inputs(input_s), parallel=2, bar=False, timeout=RESULT_S, **options
             )
             async for result in batch:
                 reading.append(result)  # noqa: PERF401  an error may end the loop
@@ -85,6 +87,25 @@ async def _inputs(input_s: float) -> AsyncIterator[int]:
 def _unit(number: int) -> Result:
     time.sleep(UNIT_S)
     return number, secrets.token_hex(8)
+
+
+def _saving_unit(number: int) -> Result:
+    unit = current_unit()
+    token = unit.checkpoint or secrets.token_hex(8)
+    unit.save(token)
+    return _unit(number)[0], token
+
+
+def _list_of_units(numbers: list[int]) -> list[Result]:
+    return [*map(_unit, numbers)]
+
+
+# The maps take these functions and options in turns. A save fails or hangs without the cluster.
+KINDS: tuple[tuple[Callable[..., Any], dict[str, Any]], ...] = (
+    (_saving_unit, {"concurrency": 4, "at_most": 5.0, "attempts": 0}),
+    (_list_of_units, {"batch_size": 4}),
+    (_unit, {}),
+)
 
 
 def one_result_each(readings: Mapping[str, Sequence[Sequence[Result]]]) -> Proof:
