@@ -36,7 +36,7 @@ export RAY_USAGE_STATS_ENABLED := 0
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo test test-full newest-ray lower-bounds kubernetes benchmark notebooks docs
-.PHONY: pictures check format clean
+.PHONY: check format clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -123,9 +123,6 @@ benchmark: $(STAMP) ## time the pieces, save the figures, compare them with the 
 
 notebooks: setup ## execute the notebooks in place, and leave out where they ran
 	$(BIN)/python -m tests.notebooks.refresh
-
-pictures: setup ## make the pictures of the README anew, from two runs of the demo
-	$(BIN)/python -m tests.dashboard.pictures docs/images
 
 docs: $(STAMP) ## the manual and the API reference as one site with search, in build/docs
 	@$(PINNED) '.[dev-docs]'
