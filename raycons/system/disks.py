@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import re
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -72,9 +74,8 @@ def _mounts(proc: Path) -> list[Mount]:
         return [Mount(Path(it.mountpoint), it.fstype) for it in psutil.disk_partitions(all=True)]
     rows = (line.split(" ") for line in _lines(proc / "mounts"))
     # A space in a path is written as \040.
-    return [
-        Mount(Path(row[1].encode().decode("unicode_escape")), row[2]) for row in rows if row[2:]
-    ]
+    unescape = partial(re.sub, r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)))
+    return [Mount(Path(unescape(row[1])), row[2]) for row in rows if row[2:]]
 
 
 def kinds_without_device(proc: Path = PROC) -> set[str]:
@@ -90,6 +91,6 @@ def boot_id() -> str:
 
 def _lines(file: Path) -> list[str]:
     try:
-        return file.read_text(errors="replace").splitlines() if LINUX else []
+        return os.fsdecode(file.read_bytes()).splitlines() if LINUX else []
     except OSError:
         return []

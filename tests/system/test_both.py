@@ -149,6 +149,11 @@ def test_a_plain_sync_stands_in_only_where_the_full_one_is_not_offered(
     assert plain == [99] * synced
 
 
+def test_a_mount_point_may_have_any_letters(tmp_path: Path) -> None:
+    (tmp_path / "mounts").write_text("a / ext4 rw\nb /mnt/größe\\0401 nfs rw\n")
+    assert disks.mount_of(Path("/mnt/größe 1/ml"), tmp_path) == (Path("/mnt/größe 1"), "nfs")
+
+
 def test_no_other_module_uses_what_a_mac_lacks_or_does_otherwise() -> None:
     special = re.compile(
         r"[\"']/proc|sys\.platform|CDLL|\bos\.(f(data)?sync|pidfd|posix_f|sched_[gs]et)"
