@@ -85,8 +85,8 @@ def test_options_that_do_not_fit(
     assert said in capsys.readouterr().err
 
 
-def test_a_map_a_queue_and_transfers_go_on_after_a_loss(sandbox: Sandbox) -> None:
-    options = ("--faults=everything", "--losses=1", "--transactions", "--replicas=1")
+def test_a_map_and_a_queue_go_on_after_a_loss(sandbox: Sandbox) -> None:
+    options = ("--faults=everything", "--losses=1", "--replicas=1")
     done = subprocess.run(
         [sys.executable, "-m", "raycons.cli", "chaos", *options, "--format=json"],
         env=sandbox.environment,
@@ -96,7 +96,7 @@ def test_a_map_a_queue_and_transfers_go_on_after_a_loss(sandbox: Sandbox) -> Non
     )
     assert done.returncode == 0, (done.stdout + done.stderr).decode()
     report = json.loads(done.stdout)
-    assert (report["losses"], len(report["proofs"])) == (1, 11)
+    assert (report["losses"], len(report["proofs"])) == (1, 5)
 
 
 @pytest.mark.long

@@ -184,7 +184,7 @@ def test_a_cluster_resumes_though_a_power_loss_emptied_all_its_settings(
         (cluster_factory.store(id) / "settings.json").write_bytes(b"")
     with pytest.raises(errors.ClusterExists, match="replicas is 3, asked for 1"):
         cluster_factory.start(replicas=1)
-    with pytest.warns(UserWarning, match="lost.* raft=, member= have their defaults now"):
+    with pytest.warns(UserWarning, match="lost.* raft=, member=, hosts= have their defaults now"):
         resumed = cluster_factory.start(replicas=3, reads="lease", transport="tcp")
     assert resumed.uuid == cluster.uuid
     assert len(resumed.kv().range(prefix="key/")) == 20
