@@ -37,6 +37,7 @@ from raycons.batches.running.coordinator import (
     start_coordinator,
 )
 from raycons.batches.running.jobs import this_job
+from raycons.batches.running.ray_options import without_credentials
 from raycons.batches.running_units import RunningUnit, running_units
 from raycons.batches.starting import BatchStarter
 from raycons.batches.storage.catalogue import BatchCatalog
@@ -336,6 +337,10 @@ async def begin_storing_inputs(
         raise BadArgument(f"detached is {detached!r}; give True or False")
     limit = InputLimit(inputs, max_inputs)
     await start_coordinator(client, cluster)  # which deletes them if this program dies meanwhile
+    if (environment := without_credentials(wanted.environment)) != wanted.environment:
+        await client.inspect(0)  # an answer shows whether there is an archive
+        if client.has_archive:
+            wanted = msgspec.structs.replace(wanted, environment=environment)
     wanted = msgspec.structs.replace(wanted, job=this_job(), is_detached=bool(detached))
     starting = BatchStarter(client, wanted, code, key, if_changed, limit=limit, cluster=cluster)
     await starting.begin()

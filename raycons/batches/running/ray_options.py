@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import pickle
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -24,6 +25,10 @@ _UPLOADED = ("working_dir", "py_modules", "py_executable")
 _INSTALLERS = frozenset({"pip", "uv", "conda"})  # an environment has only one of them
 _INHERITED_VARIABLE = "RAYCONS_INHERITED"
 _OF_ONE_JOB = ("__RAY", PROGRAM_VARIABLE, _INHERITED_VARIABLE)  # how such variables begin
+_CREDENTIAL = re.compile(
+    "(AWS|AZURE|GOOGLE)_.*(KEY|SECRET|TOKEN|CREDENTIAL|ACCOUNT$|CONNECTION_STR)"
+)
+_WITHHELD = "withheld"  # beside the fields of a runtime environment
 # Ray reads it in the process that submits a task. The coordinator has to hear of each such death.
 OOM_RETRIES_VARIABLE = "RAY_task_oom_retries"
 
@@ -39,6 +44,22 @@ def job_environment() -> bytes:
     present["env_vars"] = {k: v for k, v in variables.items() if not k.startswith(_OF_ONE_JOB)}
     kept = {part: present[part] for part in (*_PERSISTENT_FIELDS, *_UPLOADED) if present.get(part)}
     return json.dumps(kept, sort_keys=True).encode() if kept else b""
+
+
+def without_credentials(environment: bytes) -> bytes:
+    """A `job_environment` for a cluster with an archive, which must not get the keys of its bucket.
+
+    Only their names stay, so that workers keep the values which the coordinator has inherited.
+
+    >>> without_credentials(b'{"env_vars": {"A": "1", "AWS_SECRET_ACCESS_KEY": "s"}}')
+    b'{"env_vars": {"A": "1"}, "withheld": ["AWS_SECRET_ACCESS_KEY"]}'
+    """
+    job = json.loads(environment or b"{}")
+    variables = job.get("env_vars", {})
+    if not (withheld := sorted(filter(_CREDENTIAL.match, variables))):
+        return environment
+    kept = {name: value for name, value in variables.items() if name not in withheld}
+    return json.dumps(job | {"env_vars": kept, _WITHHELD: withheld}, sort_keys=True).encode()
 
 
 def drop_inherited_variables() -> None:
@@ -59,13 +80,14 @@ class RayOptions:
         """The options for the next task or actor."""
         options: dict[str, Any] = pickle.loads(spec.options) if spec.options else {}
         job = json.loads(spec.environment or b"{}")
+        unwanted = self._inherited - {*job.pop(_WITHHELD, ())}
         if self._without_files == spec.environment:
             job = {part: job[part] for part in _PERSISTENT_FIELDS if part in job}
         wanted = nest_runtime_env(job, options.get("runtime_env") or {})
         variables = {OOM_RETRIES_VARIABLE: "-1"} | (wanted.get("env_vars") or {})  # Ray's default
         ours = {
             PROGRAM_VARIABLE: spec.program,
-            _INHERITED_VARIABLE: json.dumps(sorted(self._inherited - variables.keys())),
+            _INHERITED_VARIABLE: json.dumps(sorted(unwanted - variables.keys())),
         }
         options["runtime_env"] = merge_runtime_envs(
             worker_runtime_env() or {}, wanted | {"env_vars": variables | ours}

@@ -6,7 +6,7 @@ import json
 import pickle
 from typing import Any
 
-from raycons.batches.running.ray_options import RayOptions
+from raycons.batches.running.ray_options import RayOptions, without_credentials
 from raycons.batches.storage.spec import BatchSpec
 
 JOB = {"pip": ["torch"], "env_vars": {"A": "1"}, "working_dir": "gcs://files.zip"}
@@ -36,3 +36,14 @@ def test_a_batch_goes_on_without_the_files_of_a_job_that_has_ended() -> None:
     assert options.version(described(JOB)) != before
     next_job = JOB | {"working_dir": "gcs://other.zip"}
     assert environment(options, next_job) == next_job | both
+
+
+def test_workers_inherit_the_credentials_that_an_archive_must_not_get() -> None:
+    secrets = ["AWS_SECRET_ACCESS_KEY", "AZURE_STORAGE_ACCOUNT_KEY", "GOOGLE_SERVICE_ACCOUNT"]
+    variables = {"AWS_REGION": "here", **dict.fromkeys(secrets, "hush")}
+    job = json.dumps({"env_vars": variables}).encode()
+    stored = without_credentials(job)
+    assert b"hush" not in stored and b"here" in stored
+    made = RayOptions(inherited=job).of(BatchSpec("a", 1, environment=stored))["runtime_env"]
+    assert made.keys() <= {"env_vars", "py_modules", "pip"}
+    assert made["env_vars"]["RAYCONS_INHERITED"] == "[]"  # a worker drops none of them
