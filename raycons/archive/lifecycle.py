@@ -17,7 +17,7 @@ import msgspec
 from raycons.archive.progress import ProgressDisplay
 from raycons.archive.running.actor import archiver_name, run_archiver
 from raycons.archive.running.messages import StartRequest
-from raycons.archive.settings import address, is_archive
+from raycons.archive.settings import address, check_outlives_ray, is_archive
 from raycons.client.shell import AsyncClient
 from raycons.cluster.hosts import inspect_hosts, on_every_node
 from raycons.cluster.lifecycle import data_roots, has_method
@@ -60,6 +60,9 @@ async def start(name: str, request: StartRequest) -> None:
     """Create, resume or continue the cluster, and say which on stderr; see `core.takeover`."""
     import ray
 
+    node: Any = ray._private.worker._global_node  # None with Ray Client
+    if node is not None:
+        check_outlives_ray(request.archive.url, node.get_session_dir_path())
     archiver = await call_in_thread(run_archiver, name)
     try:
         if not await _called(name, lambda: has_method(request.supervisor, "found")):

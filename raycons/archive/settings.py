@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 import msgspec
@@ -107,6 +108,15 @@ def archive_to_destroy(archive: object, *, destroy: bool) -> str | None:
     if not destroy:
         raise BadArgument("archive= names an archive to destroy: add destroy=True, or leave it out")
     return address(archive.url if isinstance(archive, ArchiveSettings) else archive)
+
+
+def check_outlives_ray(url: str, session: str) -> None:
+    """Raise BadArgument for a folder in the directory of Ray's session, such as a job's own."""
+    if not is_in_cloud(url) and Path(url).is_relative_to(os.path.realpath(session)):
+        raise BadArgument(
+            f"the archive {url} would be deleted with this Ray, like the working directory of a "
+            "job: name a bucket, or the absolute path of a shared folder"
+        )
 
 
 def is_in_cloud(url: str) -> bool:

@@ -9,7 +9,7 @@ import pytest
 
 import raycons
 from raycons import ArchiveSettings
-from raycons.archive.settings import check_archive
+from raycons.archive.settings import check_archive, check_outlives_ray
 
 
 def test_the_variable_counts_unless_the_argument_is_given(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -38,3 +38,10 @@ def test_credentials_in_the_address_are_refused_and_not_repeated() -> None:
 def test_only_a_log_can_be_archived() -> None:
     with pytest.raises(raycons.Unsupported, match="caspaxos has none"):
         raycons.start("ml", archive="/a", protocol="caspaxos")
+
+
+def test_a_folder_in_the_working_directory_of_a_job_is_refused(tmp_path: Path) -> None:
+    for url in ("s3://bucket/ml", str(tmp_path / "session-2")):
+        check_outlives_ray(url, str(tmp_path / "session"))
+    with pytest.raises(raycons.BadArgument, match="would be deleted with this Ray"):
+        check_outlives_ray(str(tmp_path.resolve() / "session/job/ml"), str(tmp_path / "session"))

@@ -142,6 +142,9 @@ async def start_run(bucket: Bucket, request: Request, hosts: Hosts, runtime: Run
     hosts.claimed(claim)
     writer = Writer(bucket, claim, runtime, request.sizes)
     try:
+        if disks is not None and not disks.is_whole:  # hosts may have returned during the wait
+            again = await hosts.resume(Fallback.AT_ONCE)
+            disks = again if again is not None and again.uuid == disks.uuid else disks
         return await _begin(bucket, writer, disks, hosts)
     except ArchiveCorrupt:
         await writer.end()

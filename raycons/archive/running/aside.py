@@ -4,12 +4,16 @@ at.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from collections.abc import Sequence
 from pathlib import Path
 
+import msgspec
+
 from raycons.cluster.hosts import HostReport, on_every_node
 from raycons.cluster.markers import read_marker, remove_marker
+from raycons.member.serving.archiving import Link
 from raycons.member.spec import run_in, without_run
 from raycons.store import directory
 
@@ -27,7 +31,26 @@ async def set_aside_older(name: str, path: str | None, hosts: Sequence[HostRepor
     uuids = uuids_on(hosts)
     is_held = any(store.holder for host in hosts for store in host.stores)
     if len(uuids) > 1 and len({*map(without_run, uuids)}) == 1 and not is_held:
-        await set_aside(name, path, uuids - {max(uuids, key=run_in)})
+        # A link's serial also rises when disks resume or archives move; a uuid's number does not.
+        found = await on_every_node(_serials_here, ({s.path for h in hosts for s in h.stores},))
+        serials = [(uuid, run_in(uuid)) for uuid in uuids]
+        serials += [
+            (store.uuid, (found.get(host.node) or {}).get(store.path, 0))
+            for host in hosts
+            for store in host.stores
+            if store.uuid
+        ]
+        newest, _ = max(serials, key=lambda each: (each[1], run_in(each[0])))
+        await set_aside(name, path, uuids - {newest})
+
+
+def _serials_here(stores: set[str], node: str) -> dict[str, int]:
+    serials = {}
+    for store in stores:
+        with contextlib.suppress(OSError, msgspec.MsgspecError):
+            stored = Path(store, directory.LINK).read_bytes()
+            serials[store] = msgspec.json.decode(stored, type=Link).serial
+    return serials
 
 
 async def set_aside(name: str, path: str | None, uuids: set[str]) -> None:

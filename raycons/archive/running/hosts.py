@@ -33,7 +33,7 @@ from raycons.cluster.member_actors import (
 from raycons.cluster.naming import running_members
 from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.cluster.settings import settings_for_restore
-from raycons.cluster.status import newest_configuration, tolerated_in
+from raycons.cluster.status import leader_status, newest_configuration, tolerated_in
 from raycons.cluster.supervision.initial_state import InitialState
 from raycons.errors import (
     ClusterError,
@@ -128,6 +128,9 @@ class RayHosts:
         actors = MemberActors(cluster_spec)
         await actors.refresh()
         statuses = await actors.statuses()
+        if leader_status(statuses) is None or not any(map(_is_serving, statuses.values())):
+            # Without their link, these disks would look like those of an earlier run.
+            raise MembersMissing(f"the members of cluster {self._name!r} do not answer")
         if old := [
             id for id, said in statuses.items() if _is_serving(said) and "archive" not in said
         ]:
@@ -142,6 +145,8 @@ class RayHosts:
     async def _lacking(self, *, is_patient: bool) -> Disks | None:
         """The disks, if they can have no leader; None while they may still get one."""
         hosts = await self._look()
+        if any(host.silent for host in hosts):
+            return None  # Ray counts it as alive, and it may have a disk
         try:
             actors = await find_member_actors(self._name)
         except MembersMissing:
