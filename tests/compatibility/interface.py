@@ -35,7 +35,7 @@ DOCUMENTS = ("README.md", "cluster.yaml", "docs/*.md", "examples/*", "notebooks/
 # Handles have attributes of these types for the package's own use.
 INTERNAL = (
     "raycons.client.holding:Claimed",
-    "raycons.client.not_picklable:HandleOrigin",
+    "raycons.client.not_picklable:Origin",
     "raycons.client.presence:Holder",
     "raycons.client.shell:AsyncClient",
     "raycons.client.together:ItemStep",
