@@ -14,7 +14,9 @@
 #SBATCH --open-mode=append
 set -eu
 
-export RAYCONS_ARCHIVE="${RAYCONS_ARCHIVE:-$SLURM_SUBMIT_DIR/$SLURM_JOB_NAME.archive}"
+name="$SLURM_JOB_NAME"
+case "$name" in *.sh) name="$SLURM_JOB_ID" ;; esac  # without --job-name, all jobs are named alike
+export RAYCONS_ARCHIVE="${RAYCONS_ARCHIVE:-$SLURM_SUBMIT_DIR/$name.archive}"
 
 # The replicas need each node's own disk: the home directory is usually on the network.
 export RAY_TMPDIR="${SLURM_TMPDIR:-/tmp}/ray-$SLURM_JOB_ID-${SLURM_RESTART_COUNT:-0}"
@@ -36,11 +38,22 @@ fi
 "$@" &
 program=$!
 
-# SIGTERM ends the program in order, so the archive has all that it has done.
+# A cluster that is stopped gives up its archive, so the next start need not wait for its silence.
+stop() {
+    python -c 'import raycons
+for each in raycons.clusters():
+    if each.state == "running":
+        raycons.stop(each.name)'
+}
 again() {
     kill -TERM "$program" 2> /dev/null || true
     wait "$program" || true
+    stop || true
     scontrol requeue "$SLURM_JOB_ID"
+    exit 1
 }
 trap again USR1
-wait "$program"
+code=0
+wait "$program" || code=$?
+stop
+exit "$code"

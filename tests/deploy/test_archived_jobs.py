@@ -13,8 +13,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 import pytest
+from obstore.store import S3Store
 
-from raycons.bench.archive.minio import minio_server
+from raycons.bench.archive.minio import BUCKET, S3Server, minio_server
 from raycons.bench.suite.peers.processes import free_ports
 from tests.cli.sandbox import Sandbox
 from tests.cli.user_programs import kill_session
@@ -35,6 +36,7 @@ folder = Path(os.environ["HOME"])
 def unit(number):
     while number >= {FIRST} and not (folder / "second").exists():
         time.sleep(0.1)
+    assert "SLURM_JOB_ID" in os.environ or os.environ["AWS_SECRET_ACCESS_KEY"]
     return uuid.uuid4().hex  # a second call would give another result
 
 cluster, results = raycons.start("ml", timeout=200), []
@@ -79,6 +81,16 @@ def wait_for(file: Path, process: subprocess.Popen[bytes], log: Path) -> None:
     assert file.exists(), log.read_text()
 
 
+def objects(server: S3Server) -> list[bytes]:
+    """All that is in the bucket."""
+    options = {"client_options": {"allow_http": True}, "region": "us-east-1"}
+    keys = {"access_key_id": server.key, "secret_access_key": server.secret}
+    store = S3Store(BUCKET, endpoint=server.endpoint, **options, **keys)
+    found = [bytes(store.get(each["path"]).bytes()) for each in store.list().collect()]
+    assert any(b"AWS_REGION" in each for each in found)  # so the search would find a secret
+    return found
+
+
 def check_that_it_went_on(root: Path, log: Path) -> None:
     first, results = (json.loads((root / name).read_text()) for name in ("first", "all"))
     assert (len(results), results[:FIRST]) == (UNITS, first)
@@ -107,6 +119,7 @@ def test_ray_job_submit_with_a_bucket(sandbox: Sandbox) -> None:
                     wait_for(root / goal, job, log)
                     assert goal == "first" or job.wait(WITHIN_S) == 0, log.read_text()
             shutil.rmtree(disks)
+            assert not any(server.secret.encode() in each for each in objects(server))
             (root / "second").touch()
     check_that_it_went_on(root, log)
 
@@ -126,6 +139,8 @@ def test_the_script_for_slurm_queues_itself_again_and_goes_on(sandbox: Sandbox) 
     ours |= {"SLURM_TMPDIR": str(root), "SLURMD_NODENAME": "n1", "RAY_USAGE_STATS_ENABLED": "0"}
     ours["PATH"] = f"{root / 'bin'}:{ours['PATH']}"
     for count, goal in enumerate(("first", "all")):
+        (root / f"t{count}").mkdir()  # as on another head, which cannot see that the first has died
+        ours["TMPDIR"] = str(root / f"t{count}")
         ours |= {"SLURM_RESTART_COUNT": str(count), "RAY_PORT": str(free_ports(1)[0])}
         with running(["bash", str(SLURM), sys.executable, "job.py"], ours, log) as script:
             wait_for(root / goal, script, log)
@@ -135,6 +150,7 @@ def test_the_script_for_slurm_queues_itself_again_and_goes_on(sandbox: Sandbox) 
         shutil.rmtree(root / f"ray-7-{count}")
         (root / "second").touch()
     check_that_it_went_on(root, log)
+    assert "waits for its run" not in log.read_text()
     assert (root / "scontrol").read_text() == "requeue 7\n"
     assert (root / "srun").read_text().startswith("--nodes=2 --ntasks=2 --exclude=n1 ray start")
 
