@@ -120,7 +120,6 @@ def test_what_cannot_be_read_in_the_end_is_a_proof_that_fails(
 
     cluster_factory.start(storage="memory").close()
     monkeypatch.setattr(run, "_run_checks", nobody_answers)
-    monkeypatch.setattr(run, "_workloads", lambda *_: [])
     report = unleashed(cluster_factory, ChaosPlan(0.0, ("transfer",)))
     assert not report.verdict
     failed = [proof for proof in report.proofs if not proof.holds]
