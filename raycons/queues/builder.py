@@ -11,6 +11,7 @@ from raycons.client.settings import ClientSettings
 from raycons.errors import BadArgument
 from raycons.formatting import brief, shortened
 from raycons.locks.handles import checked_at_most, label_of
+from raycons.machines.kv.claim_records import Sharing
 from raycons.machines.kv.queues.messages import (
     MAX_DELAYS,
     MAX_ERROR_LENGTH,
@@ -63,6 +64,7 @@ class QueueOperationBuilder(Generic[V]):
         self.codec = codec
         self.cluster = cluster
         self.keep_us = microseconds("keep", keep, "for which results are kept")
+        self.sharing = Sharing.NOTHING  # `work` sets it in its copy; see `ItemClaim.of`
         self._settings = settings
 
     def options(self) -> dict[str, Any]:
@@ -125,6 +127,7 @@ class QueueOperationBuilder(Generic[V]):
             at_most_s=self.at_most_s,
             attempts=self.attempts,
             delays_us=self.delays_us,
+            sharing=self.sharing,
         )
 
     def encode_value(self, value: V) -> bytes:

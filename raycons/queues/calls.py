@@ -21,23 +21,34 @@ Outcome = tuple[Any, BaseException | None]
 Pending = concurrent.futures.Future[Outcome]
 
 CLEAN_UP_S = 5.0  # for the coroutines that are cancelled when the work ends
+MAX_HUNG = 1000  # threads with a call that has exceeded `at_most`
+# For `asyncio.to_thread`, started on demand. Its usual handful would limit `concurrency`.
+MAX_THREADS = 10_000
 
 
 class AtMostExceeded(TimeoutError):
-    """A coroutine was cancelled, because its items were no longer this worker's."""
+    """A call was cancelled or left behind, because its items were no longer this worker's."""
+
+
+class TooManyHungCalls(AtMostExceeded):
+    """It ends the work, since only the end of the process frees their threads."""
 
 
 class Calls:
     """The calls of one function. Threads and the loop start when a call needs them."""
 
     def __init__(self, function: Callable[[Any], Any], at_most_s: float) -> None:
-        """A coroutine is cancelled after `at_most_s`; 0: never."""
+        """After `at_most_s`, a coroutine is cancelled, and a thread is left behind; 0: never."""
         self._function = function
         self._at_most_s = at_most_s
         self._is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
         self._context = contextvars.copy_context()
         self._jobs: SimpleQueue[tuple[Pending, Any] | None] = SimpleQueue()
-        self._threads = self._running = 0
+        self._threads = 0
+        self._running: set[Pending] = (
+            set()
+        )  # the calls in threads, with those that were left behind
+        self._awaited = 0  # the others
         self._loop: _Loop | None = None
 
     def here(self, argument: Any) -> Any:
@@ -52,15 +63,25 @@ class Calls:
         if self._is_async:
             return self._function(argument)
         pending = Pending()
-        self._running += 1
-        if self._running > self._threads:
+        self._running.add(pending)
+        pending.add_done_callback(self._running.discard)
+        if len(self._running) > self._threads:
             self._threads += 1
             threading.Thread(target=self._serve, name="queue-work", daemon=True).start()
         self._jobs.put((pending, argument))
+        self._awaited += 1
         try:
-            return _unpacked(await asyncio.wrap_future(pending))
+            outcome = await self.within_limit(asyncio.wrap_future(pending))
+        except AtMostExceeded as error:
+            if len(self._running) - self._awaited < MAX_HUNG:
+                raise
+            raise TooManyHungCalls(
+                f"{MAX_HUNG:,} calls have exceeded at_most={self._at_most_s:g} s and still hang in"
+                " their threads: give the function's requests a timeout, and start the worker again"
+            ) from error
         finally:
-            self._running -= 1
+            self._awaited -= 1
+        return _unpacked(outcome)
 
     async def on_this_loop(self, argument: Any) -> Any:
         """As `in_thread`, and await a coroutine on the present event loop."""
@@ -112,6 +133,7 @@ class _Loop(threading.Thread):
     def __init__(self) -> None:
         super().__init__(name="queue-work", daemon=True)
         self._loop = asyncio.new_event_loop()
+        self._loop.set_default_executor(concurrent.futures.ThreadPoolExecutor(MAX_THREADS))
         self._closing = asyncio.Event()
         self.start()
 

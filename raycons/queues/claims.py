@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, Self
 from msgspec.structs import replace
 
 from raycons.client.claims.claim_session import ClaimHandle, ClaimRelease
+from raycons.machines.kv.claim_records import Sharing
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.coordination import CancelTake, ClaimState, Item, Release, Take
 from raycons.machines.kv.format3 import TakeAnother
@@ -23,6 +24,7 @@ from raycons.machines.kv.queues.messages import (
     Postpone,
     RejectItems,
     TakeMany,
+    TakeShared,
 )
 
 
@@ -70,11 +72,19 @@ class ItemClaim(ClaimHandle):
         at_most_s: float = 0.0,
         attempts: int = 0,
         delays_us: tuple[int, ...] = (),
+        sharing: Sharing = Sharing.NOTHING,
     ) -> Self:
-        """A claim on the next item, and on up to `most` - 1 beside it; see `TakeMany`."""
+        """A claim on the next item, and on up to `most` - 1 beside it; see `TakeMany`.
+
+        `sharing` is PROCESS if the program makes several calls at a time, and CALL if it makes one
+        call with all these items; see `TakeShared`.
+        """
         take = 0, 0, label, waits, round(at_most_s * 1e6), attempts
-        is_plain = most == 1 and not delays_us
-        claim = cls(Take(*take) if is_plain else TakeMany(*take, most, delays_us), waits, at_most_s)
+        if sharing:
+            request: Take = TakeShared(*take, most, delays_us, sharing is Sharing.PROCESS)
+        else:
+            request = TakeMany(*take, most, delays_us) if most > 1 or delays_us else Take(*take)
+        claim = cls(request, waits, at_most_s)
         claim.count = most
         return claim
 

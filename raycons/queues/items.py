@@ -447,6 +447,11 @@ def stored_result(
     )
 
 
+def is_suspect(item: AsyncItem[V]) -> bool:
+    """Whether its workers have died so often that it has to run alone; see `TakeShared`."""
+    return item._claim.item.is_suspect
+
+
 def is_from(item: object, builder: QueueOperationBuilder[V]) -> bool:
     """Whether this is an item of the builder's queue."""
     return isinstance(item, AsyncItem) and item._source.builder.label == builder.label

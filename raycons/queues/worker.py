@@ -6,9 +6,8 @@ finishes the items of its last call and gets those of the next, and `call` runs 
 Rules of this file
 - A bad item fails alone, and the loop goes on: a batch whose call raises is halved.
 - A worker that stops, or that has the wrong codec, costs no item an attempt.
-- After a death, an item's last attempt runs alone (`QueueWorker.admits`). A first death still fails
-  the neighbours that are in their last attempt: running all last attempts alone would serialize
-  the work on a flaky service.
+- A death costs an item an attempt only if it ran alone (`TakeShared`, `QueueWorker.admits`). The
+  exception is `attempts=1`, which promises that no item comes twice.
 - Only one idle slot waits at the cluster, and the timeout counts only while no call runs.
 """
 
@@ -26,12 +25,13 @@ from raycons import errors
 from raycons.client.claims.acquiring import REPLY_TIMEOUT_S
 from raycons.client.shell import AsyncClient
 from raycons.formatting import brief
-from raycons.machines.kv.claims import LOST
-from raycons.machines.kv.queues.messages import GetItemState, ItemState, ItemStatus
+from raycons.machines.kv.claim_records import Sharing
+from raycons.machines.kv.claims import OVERDUE
+from raycons.machines.kv.queues.messages import ItemState
 from raycons.numeric import whole_number
 from raycons.queues import listings
 from raycons.queues.builder import QueueOperationBuilder, checked_count, checked_timeout, error_text
-from raycons.queues.calls import AtMostExceeded, Calls
+from raycons.queues.calls import AtMostExceeded, Calls, TooManyHungCalls
 from raycons.queues.claims import DECLINED, DONE, ItemDisposition
 from raycons.queues.items import (
     AsyncItem,
@@ -39,6 +39,7 @@ from raycons.queues.items import (
     ItemSource,
     failure_outcome,
     finish,
+    is_suspect,
     stored_result,
     take,
 )
@@ -84,6 +85,8 @@ class QueueWorker(Generic[V]):
         self.has_decoded = False
         self._undecoded = cast("QueueOperationBuilder[bytes]", copy.copy(builder))
         self._undecoded.codec = plain()
+        if builder.attempts != 1 and (count > 1 or self.most > 1):
+            self._undecoded.sharing = Sharing.PROCESS if count > 1 else Sharing.CALL
         self._timeout = checked_timeout(timeout)
         self._busy: set[WorkerSlot[V]] = set()
         self._turn = asyncio.Lock()  # of the idle slot that waits at the cluster
@@ -158,25 +161,17 @@ class QueueWorker(Generic[V]):
                 except (Aborted, errors.LockLost):
                     continue
                 else:
-                    if await self.admits(client, slot.batches[0], is_alone=is_alone):
+                    if self.admits(slot.batches[0], is_alone=is_alone):
                         self._busy.add(slot)
                     else:
                         await slot.leave(None)
 
-    async def admits(self, client: AsyncClient, items: Items, *, is_alone: bool) -> bool:
+    def admits(self, items: Items, *, is_alone: bool) -> bool:
         """Whether a call for these items may begin; `is_alone`: whether it would be the only one.
 
-        An item that kills its worker costs each item beside it an attempt, too. So after a death,
-        the last attempt of an item runs alone.
+        A suspect runs alone, so that another death shows whether it is the cause.
         """
-        is_suspect = False
-        if len(self.slots) > 1 and items[0].deliveries == self.builder.attempts > 1:
-            with suppress(errors.NotApplied, errors.Unsupported):
-                tracked: ItemStatus = await client.ask(
-                    GetItemState(self.builder.label, items[0].id), None
-                )
-                is_suspect = tracked.error == LOST
-        self.is_serial = is_suspect or (self.is_serial and not is_alone)
+        self.is_serial = is_suspect(items[0]) or (self.is_serial and not is_alone)
         return is_alone or not self.is_serial
 
     def _rest(self, slot: WorkerSlot[V]) -> None:
@@ -189,7 +184,14 @@ class QueueWorker(Generic[V]):
         if self.is_serial and not is_alone:
             await asyncio.Event().wait()  # until `_rest` interrupts
         timeout = self._timeout if is_alone else None
-        return await take(ItemSource(client, self._undecoded), self.most, True, timeout, None)
+        source = ItemSource(client, self._undecoded)
+        try:
+            return await take(source, self.most, True, timeout, None)
+        except errors.Unsupported:  # by a member of an earlier release, for which each death counts
+            if not self._undecoded.sharing:
+                raise
+            self._undecoded.sharing = Sharing.NOTHING
+            return await take(source, self.most, True, timeout, None)
 
 
 class WorkerSlot(Generic[V]):
@@ -232,7 +234,7 @@ class WorkerSlot(Generic[V]):
         if isinstance(outcome, Exception):
             await self._fail(outcome)
         elif outcome is not None:
-            await self._complete(client, outcome)
+            await self._complete(outcome)
         while not self._worker.is_stopping:
             if not self.batches:
                 await self._worker.fill(client, self)
@@ -287,9 +289,14 @@ class WorkerSlot(Generic[V]):
         if isinstance(error, errors.RetryAfter):
             await _give_back(items, failure_outcome(error))
             self.batches.pop()
-        elif isinstance(error, AtMostExceeded):  # for all items that the slot holds
+        elif isinstance(error, AtMostExceeded):
             self._report(items[0], error)
-            await self.leave(error)
+            # The limit is that of all items of the slot; they return as if the cluster was first.
+            held = [item for batch in self.batches for item in batch if not item.finished]
+            await _give_back(held, failure_outcome(OVERDUE))
+            self.batches.clear()
+            if isinstance(error, TooManyHungCalls):
+                raise error
         elif len(items) == 1:
             await self._fail_alone(items[0], error)
             self.batches.pop()
@@ -303,7 +310,7 @@ class WorkerSlot(Generic[V]):
         self._report(item, error)
         await _give_back([item], failure_outcome(error))
 
-    async def _complete(self, client: AsyncClient, results: list[Any]) -> None:
+    async def _complete(self, results: list[Any]) -> None:
         """Finish the items of the call; if they are the last, take the next in the same request."""
         worker, items, encoded = self._worker, [], []
         for item, result in zip(self.batches[-1], results, strict=True):
@@ -324,7 +331,7 @@ class WorkerSlot(Generic[V]):
         except (errors.LockLost, errors.OutcomeUnknown) as error:
             self._report(items[0], error)
         self.batches[-1:] = [following[:]] if following else []
-        if following and not await worker.admits(client, following, is_alone=False):
+        if following and not worker.admits(following, is_alone=False):
             await self.leave(None)
 
     async def _has_wrong_codec(self, client: AsyncClient) -> bool:
@@ -366,7 +373,7 @@ async def _give_back(items: Items, end: ItemDisposition) -> None:
 
 
 def _results(returned: Any, count: int) -> list[Any]:
-    """A result for each item of a batch; raises BadArgument."""
+    """A result for each item of a batch; raises GiveUp, since the work may be done."""
     if returned is None:
         return [None] * count
     is_sequence = isinstance(returned, Sequence) or getattr(returned, "ndim", 0) > 0
@@ -380,7 +387,7 @@ def _results(returned: Any, count: int) -> list[Any]:
         return [row.clone() for row in returned]
     else:
         return [*returned]
-    raise errors.BadArgument(
+    raise errors.GiveUp(
         f"the function returned {problem}; with batch_size, return a list or an array with a result"
         " for each item, or None"
     )

@@ -47,6 +47,7 @@ from raycons.machines.kv.queues.messages import (
     RetryOrDiscard,
     SetSchedule,
     TakeMany,
+    TakeShared,
     Tick,
     Unschedule,
 )
@@ -286,7 +287,7 @@ def test_format_4_keeps_the_key_of_a_discarded_item_and_frees_items_that_fail_to
     assert work.length() == (2, 0, 0)
 
 
-@pytest.mark.parametrize(("version", "fields"), [(2, 3), (3, 3), (4, 4), (5, 5)])
+@pytest.mark.parametrize(("version", "fields"), [(2, 3), (3, 3), (4, 4), (5, 6)])
 def test_an_answer_has_the_fields_of_its_format_and_ends_at_its_size(
     work: Work, version: int, fields: int
 ) -> None:
@@ -320,6 +321,24 @@ def test_chosen_items_are_retried_or_discarded_but_never_a_taken_one(work: Work)
 
 
 # --- many items -----------------------------------------------------------------------------------
+
+
+def test_three_returns_of_an_item_with_others_are_excused_unless_they_are_undone(
+    work: Work,
+) -> None:
+    work.put(b"a")
+    seen = []
+    for death in range(5):
+        lease = work.lease(HOUR_US)
+        taken = work.do(TakeShared(lease, 1, JOBS, False, 0, 2, is_concurrent=True), version=5)
+        seen.append((taken.item.deliveries, taken.item.is_suspect))
+        work.do(RevokeLease(lease), version=5)
+        if death in (2, 3):
+            former, lease = lease, work.lease(HOUR_US)
+            resumed = work.do(ResumeClaim(lease, 1, former, taken.token), version=5)
+            assert resumed.item == taken.item
+            work.do(RevokeLease(lease), version=5)
+    assert (seen, work.length()) == ([(0, False)] * 3 + [(0, True), (1, True)], (0, 0, 1))
 
 
 def test_a_repeated_request_for_many_items_gets_the_same_ones(work: Work) -> None:

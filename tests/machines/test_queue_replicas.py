@@ -41,6 +41,7 @@ from raycons.machines.kv.queues.messages import (
     RetryOrDiscard,
     SetPaused,
     TakeMany,
+    TakeShared,
 )
 
 from .dict_state import rows
@@ -70,6 +71,7 @@ class Programs:
         put = Enqueue(NAME, *pick([((b"a",), (key,)), ((b"b",) * pick([1, 4]), ())]), terms)
         limits = pick([0, 0, 30]), pick([0, 1, 2]), pick([1, 3]), pick([(), (4, 20)])
         take = TakeMany(lease, number, NAME, waits, *limits)
+        shared = TakeShared(lease, number, NAME, waits, *limits, pick([True, False]))
         finish = FinishItems(
             owner, (old, old + 1)[: pick([1, 2])], pick([*Disposition]), error="why"
         )
@@ -91,7 +93,7 @@ class Programs:
             TakeAnother(owner, number, NAME, old),
             ResumeClaim(lease, number, *pick(self.tokens[-4:])),
         ]
-        often = [put, take, take, finish, finish, settle, together, FireTimers()]
+        often = [put, take, shared, finish, finish, settle, together, FireTimers()]
         return pick([*often, *often, *rare, *old_ones, *others])
 
     def note(self, operation: Any, result: Any) -> None:

@@ -8,6 +8,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 import numpy
@@ -250,9 +251,10 @@ def test_a_batch_that_raises_is_halved_until_the_bad_item_is_alone(program: Prog
 def test_a_batch_needs_a_result_for_each_item(
     program: Program, returned: Any, problem: str
 ) -> None:
-    queue = program.queue(attempts=1)
+    queue = program.queue()
     queue.put_all(range(2))
     assert queue.work(lambda _: returned, batch_size=2, timeout=0) == 0
+    assert program.left() == [("aside", 1)] * 2, "the work is not repeated in each attempt"
     assert [f"returned {problem};" in each.error for each in queue.failed()] == [True, True]
 
 
@@ -347,26 +349,103 @@ async def test_a_slow_call_delays_no_other(office: Office) -> None:  # noqa: F81
     assert await queue.work(function, concurrency=2, timeout=0) == 20
 
 
+async def work_until_killed(office: Office, function: Any, **options: int) -> bool:  # noqa: F811
+    """A worker whose lease ends if `function` returns "kill"; returns whether it did."""
+    killed = asyncio.Event()
+
+    async def call(value: Any) -> None:
+        if await function(value) == "kill":
+            for lease in [*office.key_value._leases._leases]:
+                office.end_lease(lease)
+            killed.set()
+            working.cancel()
+            await asyncio.Future()
+
+    working = asyncio.create_task(office.queue(attempts=2).work(call, timeout=0, **options))
+    await asyncio.wait([working])
+    return killed.is_set()
+
+
+@pytest.mark.parametrize("options", [{"concurrency": 4}, {"batch_size": 4}])
 @in_an_office
-async def test_after_a_death_the_last_attempt_of_an_item_runs_alone(
+async def test_an_item_that_kills_its_workers_costs_no_other_an_attempt(
+    office: Office,  # noqa: F811
+    options: dict[str, int],
+) -> None:
+    queue, running, company = office.queue(attempts=2), set(), []
+    await queue.put_all(range(4))
+    await (await queue.take_many(4)).give_back("so that all are in their last attempt")
+    await queue.put_all(range(4, 12))
+    killer = 4 if "batch_size" in options else 0
+
+    async def function(given: Any) -> str:
+        values = {*given} if isinstance(given, list) else {given}
+        running.update(values)
+        try:
+            await turns()
+            if killer in values:
+                company.append(len(running))
+                return "kill"
+            await turns()
+            return "done"
+        finally:
+            running.difference_update(values)
+
+    while await work_until_killed(office, function, **options):
+        pass
+    assert company == ([4, 1, 1] if killer else [4, 4, 4, 1])
+    assert [(each.value, each.deliveries) for each in await queue.items()] == [(killer, 2)]
+
+
+@in_an_office
+async def test_an_item_that_hangs_costs_the_others_of_its_list_no_attempt(
     office: Office,  # noqa: F811
 ) -> None:
-    await office.queue().put_all(range(6))
-    for _ in range(3):
-        item = await office.queue(attempts=2).take()
-    for lease in [*office.key_value._leases._leases]:
-        office.end_lease(lease)
-    running, company = set(), {}
+    queue, calls, returns = office.queue(attempts=2, at_most=0.05), [], []
+
+    async def function(values: list[int]) -> None:
+        calls.append(values)
+        returns.append([each.deliveries for each in await queue.items()])
+        if 2 in values:
+            await asyncio.Future()
+
+    await queue.put_all(range(3))
+    assert await queue.work(function, batch_size=4, timeout=0) == 2
+    assert (calls, returns[1]) == ([[0, 1, 2], [0], [1], [2], [2]], [0, 0, 0])
+
+
+@pytest.mark.parametrize("max_hung", [3, 1000])
+def test_a_plain_function_that_hangs_is_left_behind_in_its_thread(
+    program: Program, monkeypatch: pytest.MonkeyPatch, max_hung: int
+) -> None:
+    monkeypatch.setattr("raycons.queues.calls.MAX_HUNG", max_hung)
+    queue, ended = program.queue(attempts=1, at_most=0.3), threading.Event()
+    queue.put_all([*[True] * 4, False])
+    work = partial(queue.work, lambda hangs: hangs and ended.wait(PATIENCE_S), concurrency=2)
+    try:
+        if max_hung == 3:
+            with pytest.raises(TimeoutError, match="3 calls have exceeded at_most"):
+                work(timeout=0)
+        else:
+            assert (work(timeout=0), program.left()) == (1, [("aside", 1)] * 4)
+    finally:
+        ended.set()
+
+
+def test_coroutines_have_as_many_threads_as_they_ask_for(program: Program) -> None:
+    queue, all_run = program.queue(attempts=1), threading.Barrier(40)
 
     async def function(value: int) -> None:
-        running.add(value)
-        await turns()
-        company[value] = len(running)
-        running.remove(value)
+        await asyncio.to_thread(all_run.wait, PATIENCE_S)
 
-    assert await office.queue(attempts=2).work(function, concurrency=3, timeout=0) == 6
-    assert [company[value] for value in range(item.value + 1)] == [1, 1, 1]
-    assert max(company.values()) == 3
+    queue.put_all(range(40))
+    assert queue.work(function, concurrency=40, timeout=0) == 40
+
+
+def test_with_an_earlier_release_calls_run_side_by_side(program: Program) -> None:
+    program.office.version = 4
+    program.queue().put_all(range(9))
+    assert program.queue().work(lambda _: None, concurrency=2, batch_size=2, timeout=0) == 9
 
 
 @pytest.mark.parametrize(("kind", "counted"), [(SystemExit, 1), (KeyboardInterrupt, 0)])

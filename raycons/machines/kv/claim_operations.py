@@ -7,7 +7,7 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from raycons.machines.kv.claim_records import StoredClaim
+from raycons.machines.kv.claim_records import Sharing, StoredClaim
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import Failed, FailureCode
 from raycons.machines.kv.coordination import (
@@ -40,6 +40,7 @@ from raycons.machines.kv.queues.messages import (
     Postpone,
     RejectItems,
     TakeMany,
+    TakeShared,
 )
 from raycons.machines.kv.queues.producers import too_many_failure
 from raycons.machines.kv.queues.table import QueueTable
@@ -86,6 +87,8 @@ class ClaimOperations:
             held = StoredClaim(asked.name, 1, 0, asked.at_most_us, position)
             held.most_deliveries = asked.most_deliveries
             held.delays_us = asked.delays_us if isinstance(asked, TakeMany) else ()
+            if isinstance(asked, TakeShared) and asked.is_concurrent:
+                held.sharing = Sharing.PROCESS
         else:
             held = StoredClaim(asked.name, asked.units, asked.capacity, asked.at_most_us, position)
         return self._create(asked, held, time_us)
@@ -111,8 +114,8 @@ class ClaimOperations:
         free = self._queues.first_free(name, time_us)
         if (
             free is None
-            or free[1].deliveries
-            or self._queues.claimed_item(name, first.item).deliveries
+            or free[1].has_returned
+            or self._queues.claimed_item(name, first.item).has_returned
         ):
             return ClaimState(0, False)
         self._claims.set_max_deliveries((asked.lease, asked.beside), 0)
@@ -130,7 +133,7 @@ class ClaimOperations:
             return first
         if not is_new:
             beside = self._additional_items(asked, first.token)
-        elif first.item.deliveries:
+        elif self._queues.claimed_item(asked.name, first.item.item_id).has_returned:
             return first
         else:
             beside = self._take_fresh(asked, first.item, time_us)
@@ -147,6 +150,8 @@ class ClaimOperations:
             # Items that fail together come again one by one, unless they have only one attempt.
             if asked.most_deliveries != 1 or self._versions.command_format < 5:
                 self._claims.set_max_deliveries((lease, asked.number), 0)
+            if isinstance(asked, TakeShared):
+                self._claims.share_call((lease, asked.number))
             self._leases.note_claims(lease, range(start, start + len(taken)))
             tokens = range(self._versions.revision + 1, self._versions.revision + 1 + len(taken))
             self._versions.revision = tokens[-1]
@@ -332,7 +337,8 @@ class ClaimOperations:
 
     def _item(self, held: StoredClaim) -> Item:
         item = self._queues.claimed_item(held.name, held.item)
-        return Item(held.item, item.deliveries, item.value, item.tick_us, item.keep_us > 0)
+        flags = item.keep_us > 0, item.is_suspect
+        return Item(held.item, item.deliveries, item.value, item.tick_us, *flags)
 
 
 def _validate_take_many(asked: TakeMany) -> Failed | None:

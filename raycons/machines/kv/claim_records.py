@@ -8,6 +8,8 @@ has claimed the same name, or the same item of a queue, since (`format3.ResumeCl
 
 from __future__ import annotations
 
+import enum
+
 import msgspec
 from msgspec.structs import astuple
 from sortedcontainers import SortedDict
@@ -23,6 +25,14 @@ _MAX_EXPIRED = 4096  # the newest claims are kept. Part of the log's format
 _encode = msgspec.msgpack.Encoder().encode
 
 
+class Sharing(enum.IntEnum):
+    """What an item has in common with others, which may cause its return; see `TakeShared`."""
+
+    NOTHING = 0
+    PROCESS = 1
+    CALL = 2  # and therefore the time limit, too
+
+
 class StoredClaim(msgspec.Struct, array_like=True, gc=False):
     """A claim in its stored form."""
 
@@ -36,10 +46,11 @@ class StoredClaim(msgspec.Struct, array_like=True, gc=False):
     item: int = 0  # the id of the queue's item that it holds; 0: none
     most_deliveries: int = 0  # the limit for that item
     delays_us: tuple[int, ...] = ()  # after which that item is free again; see `TakeMany`
+    sharing: Sharing = Sharing.NOTHING
 
     def encode(self) -> bytes:
-        """Its record, which ends before `delays_us` if there are none, as in formats 2 and 3."""
-        return _encode(self if self.delays_us else astuple(self)[:-1])
+        """Its record, which ends as in earlier formats if the later fields have their defaults."""
+        return _encode(self if self.sharing else astuple(self)[: -1 if self.delays_us else -2])
 
 
 class ExpiredClaims:

@@ -24,7 +24,7 @@ import msgspec
 
 from raycons.machines.contract import State, Table
 from raycons.machines.kv.attachments import NEVER_US
-from raycons.machines.kv.claim_records import ExpiredClaims, StoredClaim
+from raycons.machines.kv.claim_records import ExpiredClaims, Sharing, StoredClaim
 from raycons.machines.kv.queues.table import QueueTable
 
 ClaimId = tuple[int, int]  # the lease, and the claim's number in it
@@ -147,11 +147,11 @@ class ClaimTable:
         """Grant items that were just taken to claims like `first`, with the next numbers."""
         lease, number = first
         model = self._claims[first]
-        label, position = model.name, model.position
-        at_most_us, limit, delays_us = model.at_most_us, model.most_deliveries, model.delays_us
+        label, position, at_most_us = model.name, model.position, model.at_most_us
+        terms = model.most_deliveries, model.delays_us, model.sharing
         made = {
             (lease, number + step): StoredClaim(
-                label, 1, 0, at_most_us, position + step, token, time_us, item, limit, delays_us
+                label, 1, 0, at_most_us, position + step, token, time_us, item, *terms
             )
             for step, (token, item) in enumerate(zip(tokens, items, strict=True), 1)
         }
@@ -179,6 +179,11 @@ class ClaimTable:
             held.most_deliveries = most_deliveries
             self._save(id, held)
 
+    def share_call(self, id: ClaimId) -> None:
+        """The program will work on the item of this claim in one call with others."""
+        self._claims[id].sharing = Sharing.CALL
+        self._save(id, self._claims[id])
+
     def decline(self, id: ClaimId, due_us: int = 0) -> None:
         """Undo the take of a claim's item (`QueueTable.undo_take`); the caller then ends the
         claim.
@@ -196,7 +201,9 @@ class ClaimTable:
         name = self._names.get(former.name, _ClaimQueue(former.capacity))
         if name.capacity and name.taken + former.units > name.capacity:
             return None
-        if former.item and not self._queues.undo_requeue(former.name, former.item):
+        if former.item and not self._queues.undo_requeue(
+            former.name, former.item, was_excused=_is_excused(former, LOST)
+        ):
             return None
         self._names[former.name] = name
         held = self._claims[id] = msgspec.structs.replace(former, position=position)
@@ -233,7 +240,7 @@ class ClaimTable:
                 if held.item and results is not None:
                     self._queues.complete(held.name, held.item, results.get(id), time_us)
                 elif held.item:
-                    self._queues.requeue(held, error, time_us)
+                    self._queues.requeue(held, error, time_us, is_excused=_is_excused(held, error))
             else:
                 del name.waiting[id]
         for label, name in touched.items():
@@ -262,6 +269,8 @@ class ClaimTable:
                 if item is None:
                     return
                 held.item = item
+                if held.sharing and self._queues.claimed_item(held.name, item).is_suspect:
+                    held.sharing = Sharing.NOTHING
             elif name.taken + held.units > name.capacity:
                 return
             del name.waiting[id]
@@ -283,3 +292,10 @@ class ClaimTable:
 
     def _save(self, id: ClaimId, held: StoredClaim) -> None:
         self._state.put(_CURRENT, _KEY.pack(_CLAIM, *id), held.encode())
+
+
+def _is_excused(held: StoredClaim, error: str) -> bool:
+    """Whether another item may be the reason why that of this claim returns with this error."""
+    if error == OVERDUE:
+        return held.sharing is Sharing.CALL
+    return error == LOST and held.sharing is not Sharing.NOTHING

@@ -288,6 +288,7 @@ class Item(ItemV4, frozen=True):
     """An item of a queue; clients read the earlier forms as this one."""
 
     keeps_result: bool = True
+    is_suspect: bool = False  # see `queues.messages.TakeShared`
 
 
 class ClaimState(_Wire, tag=12, frozen=True):

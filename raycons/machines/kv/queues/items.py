@@ -17,7 +17,7 @@ from collections.abc import Iterable
 import msgspec
 from msgspec.structs import astuple
 
-from raycons.machines.kv.queues.messages import ItemState
+from raycons.machines.kv.queues.messages import MAX_EXCUSED, ItemState
 
 PLAIN = b"\x08"
 DEAD_LETTER = b"\x09"
@@ -43,10 +43,21 @@ class StoredItem(msgspec.Struct, array_like=True, gc=False):
     error: str = ""  # of its last attempt
     tick_us: int = 0  # the tick of a schedule that has put it
     free_us: int = 0  # when it was put, became due or was retried; 0: before format 5
+    excused: int = 0  # its returns that are not among the `deliveries`; see `TakeShared`
+
+    @property
+    def has_returned(self) -> bool:
+        """Whether it was taken before; it is then taken without others."""
+        return bool(self.deliveries or self.excused)
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether no further return is excused."""
+        return self.excused >= MAX_EXCUSED
 
     def encode(self) -> bytes:
         """Its record."""
-        if self.free_us:
+        if self.free_us or self.excused:
             return _encode(self)
         if (
             self.priority
@@ -56,7 +67,7 @@ class StoredItem(msgspec.Struct, array_like=True, gc=False):
             or self.error
             or self.tick_us
         ):
-            return _encode(astuple(self)[:-1])
+            return _encode(astuple(self)[:-2])
         if self.key:
             return _encode((self.deliveries, self.value, self.key))
         return _encode((self.deliveries, self.value))

@@ -26,6 +26,7 @@ MAX_ITEMS = 1000
 MAX_PRIORITY = 2**31 - 1  # and its negative is the lowest
 MAX_DELAYS = 100
 MAX_ERROR_LENGTH = 2000  # characters; the rest is cut off
+MAX_EXCUSED = 3  # returns of an item that count as no attempt; see `TakeShared`
 MAX_US = 10**17  # of any time: 3,000 years
 
 
@@ -95,6 +96,17 @@ class TakeMany(Take, tag=72, frozen=True):
 
     most: int = 1  # items in all
     delays_us: tuple[int, ...] = ()
+
+
+class TakeShared(TakeMany, tag=89, frozen=True):
+    """A `TakeMany` of a program that works on several items at a time, any of which may kill it.
+
+    If the lease ends, or a time limit that items have together, their return is *excused*: it
+    counts as no attempt. After MAX_EXCUSED such returns an item is a suspect (`Item.is_suspect`).
+    The program must work on it alone, and each return counts.
+    """
+
+    is_concurrent: bool = False  # whether the program also holds the items of other operations
 
 
 class FinishItems(_Wire, tag=73, frozen=True):
@@ -227,6 +239,7 @@ ScheduleOperation = (
 QueueOperation = (
     QueueStep
     | TakeMany
+    | TakeShared
     | RejectItems
     | Postpone
     | SetPaused

@@ -261,7 +261,7 @@ class QueueTable:
         taken: list[tuple[int, StoredItem]] = []
         while len(taken) < most and room_bytes > 0:
             first = self._first_free(queue, time_us)
-            if first is None or first[1].deliveries:
+            if first is None or first[1].has_returned:
                 break
             queue.order.remove_first()
             item_id, item = first
@@ -307,14 +307,18 @@ class QueueTable:
         item.due_us = due_us
         self._insert(queue, item_id, item)
 
-    def requeue(self, held: StoredClaim, error: str, time_us: int) -> None:
+    def requeue(self, held: StoredClaim, error: str, time_us: int, *, is_excused: bool) -> None:
         """Free the item of a claim, now or after a delay, or make it a dead letter."""
         queue, item_id = self._queues[held.name], held.item
         item = queue.taken[item_id]
         self._undo_insert(queue, item_id, item)
         queue.released_us = time_us
-        item.deliveries += 1
         item.error = error
+        if is_excused:
+            item.excused += 1
+            self._insert(queue, item_id, item)
+            return
+        item.deliveries += 1
         if held.most_deliveries and item.deliveries >= held.most_deliveries:
             self._state.put(_CURRENT, stored_key(DEAD_LETTER, queue.name, item_id), item.encode())
             queue.sizes.aside += 1
@@ -325,14 +329,17 @@ class QueueTable:
         item.due_us = time_us + delay_us if delay_us else 0
         self._insert(queue, item_id, item)
 
-    def undo_requeue(self, name: bytes, item_id: int) -> bool:
+    def undo_requeue(self, name: bytes, item_id: int, *, was_excused: bool) -> bool:
         """Undo `requeue`, unless the item has left its queue; returns whether it did."""
         item = self._remove(
             name, item_id, (ItemState.FREE, ItemState.DELAYED, ItemState.DEAD_LETTER)
         )
         if item is None:
             return False
-        item.deliveries = max(0, item.deliveries - 1)  # `retry` may have reset it
+        if was_excused:
+            item.excused -= 1
+        else:
+            item.deliveries = max(0, item.deliveries - 1)  # `retry` may have reset it
         item.due_us = 0
         queue = self._queues[name]
         self._insert(queue, item_id, item)
@@ -346,7 +353,7 @@ class QueueTable:
         """Free an item that was dead-lettered, and reset its deliveries; returns whether it was."""
         item = self._remove(name, item_id, (ItemState.DEAD_LETTER,))
         if item is not None:
-            item.deliveries, item.free_us = 0, self._free_us
+            item.deliveries, item.excused, item.free_us = 0, 0, self._free_us
             self._insert(self._queues[name], item_id, item)
         return item is not None
 
