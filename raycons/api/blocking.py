@@ -43,10 +43,9 @@ from raycons.cluster.status import ClusterStatus  # noqa: F401 - see `forward`
 from raycons.cluster.task_clients import task_connections
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
-from raycons.errors import Closed, RayconsError
+from raycons.errors import Closed
 from raycons.etcd.settings import EtcdSettings
 from raycons.forks import forked, refuse_fork, without_ray
-from raycons.formatting import DISPLAY_S, html_table
 from raycons.kv.blocking import Kv
 from raycons.limiters.handles import Limiters
 from raycons.limiters.stats import LimitPage  # noqa: F401 - see `forward`
@@ -152,15 +151,7 @@ class Cluster(Coordination, Limiters):
 
     def _repr_html_(self) -> str | None:
         """Its members for a notebook, which shows the `repr` if the cluster does not answer."""
-        try:
-            status = self.status(timeout=DISPLAY_S)
-        except RayconsError:
-            return None
-        return html_table(
-            f"cluster {self.name!r}: {status.protocol}, term {status.term}",
-            ("member", "state", "role", "host", "committed", "lag"),
-            [(m.id, m.state, m.role, m.hostname, m.commit, m.lag) for m in status.replicas],
-        )
+        return self._wait(AsyncCluster._html_table)
 
     def __repr__(self) -> str:
         return f"Cluster({self.name!r}, uuid={self.uuid!r})"

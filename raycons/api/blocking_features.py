@@ -136,8 +136,10 @@ class Coordination:
     def queues(self, *, timeout: float | None = None) -> list[Length]:
         return self._client.run(lambda client: lengths(client, timeout=timeout))
 
-    def schedules(self, *, timeout: float | None = None) -> list[Schedule]:
-        return self._client.run(lambda client: schedules(client, timeout))
+    def schedules(
+        self, *, skip: int = 0, limit: int = 0, timeout: float | None = None
+    ) -> list[Schedule]:
+        return self._client.run(lambda client: schedules(client, timeout, skip, limit))
 
     @property
     def once(self) -> Once:

@@ -179,10 +179,18 @@ class AsyncCoordination:
         self.check_open()
         return await lengths(self.client, timeout=timeout)
 
-    async def schedules(self, *, timeout: float | None = None) -> list[Schedule]:
-        """The schedules of all queues, by queue and name."""
+    async def schedules(
+        self, *, skip: int = 0, limit: int = 0, timeout: float | None = None
+    ) -> list[Schedule]:
+        """The schedules of all queues, by queue and name.
+
+        Args:
+            skip: leave out the first so many.
+            limit: only so many, up to 200; 0: all.
+            timeout: the seconds to wait for the cluster.
+        """
         self.check_open()
-        return await schedules(self.client, timeout)
+        return await schedules(self.client, timeout, skip, limit)
 
     @property
     def once(self) -> AsyncOnce:

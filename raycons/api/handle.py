@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
 from raycons.api.features import AsyncCoordination
 from raycons.api.references import ClusterReference, HandleUnpickler, unpickler_for
+from raycons.client.notebooks import display_later
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.client.syncing import sync
@@ -39,9 +40,17 @@ from raycons.cluster.status import (
     summarize,
 )
 from raycons.consensus.configuration import Configuration, Duty, Peer
-from raycons.errors import BadArgument, Closed, NoSuchMember, OutcomeUnknown, Unavailable
+from raycons.errors import (
+    BadArgument,
+    Closed,
+    NoSuchMember,
+    OutcomeUnknown,
+    RayconsError,
+    Unavailable,
+)
 from raycons.etcd.hosting.gateway_config import gateway_urls
 from raycons.forks import refuse_fork
+from raycons.formatting import DISPLAY_S, html_table
 from raycons.kv.handle import AsyncKv
 from raycons.limiters.handles import AsyncLimiters
 from raycons.limiters.stats import LimitPage, limit_page
@@ -509,6 +518,21 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         traceback: TracebackType | None,
     ) -> None:
         await self.close()
+
+    def _ipython_display_(self) -> None:
+        display_later(self, self._html_table)
+
+    async def _html_table(self) -> str | None:
+        """The table for a notebook; None: the cluster does not answer."""
+        try:
+            status = await self.status(timeout=DISPLAY_S)
+        except RayconsError:
+            return None
+        return html_table(
+            f"cluster {self.name!r}: {status.protocol}, term {status.term}",
+            ("member", "state", "role", "host", "committed", "lag"),
+            [(m.id, m.state, m.role, m.hostname, m.commit, m.lag) for m in status.replicas],
+        )
 
     def __repr__(self) -> str:
         return f"AsyncCluster({self.name!r}, uuid={self.uuid!r})"

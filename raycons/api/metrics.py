@@ -98,6 +98,7 @@ class MetricsService(Service):
         self._series = BoundedSeries()
         self._gauges: dict[Gauge, Any] = {}
         self._ended: dict[str, tuple[float, Progress]] = {}  # by id, with when it was read
+        self._selections: dict[str, object] = {}  # by id; held for `shared_selection`
         self._client: AsyncClient | None = None
         self._task: asyncio.Task[None] | None = None
 
@@ -126,13 +127,16 @@ class MetricsService(Service):
         self._ended = {
             id: each for id, each in self._ended.items() if now - each[0] < ENDED_EVERY_S
         }
-        for id, spec in (await BatchCatalog(client).all()).items():
+        specs = await BatchCatalog(client).all()
+        self._selections = {id: each for id, each in self._selections.items() if id in specs}
+        for id, spec in specs.items():
             if id in self._ended:
                 found[spec.name] = self._ended[id][1]
                 continue
             records = BatchRecords(client, id)
             try:
-                progress = await progress_of(records, await records.selection(spec))
+                selection = self._selections[id] = await records.shared_selection(spec)
+                progress = await progress_of(records, selection, is_reading=spec.is_open)
             except BatchDeleted:
                 continue
             found[spec.name] = progress

@@ -21,5 +21,6 @@ errors       the first of them as text, for monitoring
 provenance   which version of the function computed which results
 progress     how far a batch is
 bar          shows that
+summing      counts its results without reading all pages
 running_units   which units run now
 """

@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import contextmanager
@@ -32,7 +33,6 @@ from raycons.client.forwarding import forward
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.errors import RayconsError
-from raycons.formatting import DISPLAY_S, html_table
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -67,17 +67,9 @@ class Batch(NotPicklable, Generic[R]):
 
     def _repr_html_(self) -> str | None:
         """Its progress for a notebook, which shows the `repr` if the cluster does not answer."""
-        try:
-            now = self.progress(timeout=DISPLAY_S)
-        except RayconsError:
-            return None
-        note = "cancelled" if now.cancelled else now.trouble
-        left = f"{now.left_s:,.0f} s" if now.left_s else ""
-        return html_table(
-            f"batch {self.name!r}{note and ': '}{note}",
-            ("done", "failed", "total", "a second", "time left"),
-            [(now.done, now.failed, now.total, f"{now.per_second:,.1f}", left)],
-        )
+        with contextlib.suppress(RayconsError):  # the handle is closed
+            return self._wait(AsyncBatch._html_table)
+        return None
 
     def __length_hint__(self) -> int:
         return self.total

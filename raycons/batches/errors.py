@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import io
 import pickle
-from itertools import islice
+from itertools import groupby, islice
 from typing import NamedTuple, NoReturn
 
-from raycons.batches.core.bitmaps import PAGE, bitmap_ranges
+from raycons.batches.core.bitmaps import PAGE, offsets_of
 from raycons.batches.core.execution import ResultRecord
 from raycons.batches.storage.records import BatchRecords, inlined_value
 from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.summing import count_results
+
+AT_ONCE = 10  # pages whose records are read
 
 
 class UnitError(NamedTuple):
@@ -26,15 +30,33 @@ async def first_errors(
     records: BatchRecords, selection: UnitSelection, limit: int
 ) -> list[UnitError]:
     """The errors of the first failed units; it reads only the records that have them."""
+    units = await _first_failed(records, selection, limit)
+    by_page = [[*each] for _, each in groupby(units, lambda unit: unit // PAGE)]
+    found = []
+    for at in range(0, len(by_page), AT_ONCE):
+        reads = (_errors_of(records, selection, each) for each in by_page[at : at + AT_ONCE])
+        found += [error for errors in await asyncio.gather(*reads) for error in errors]
+    return sorted(found)
+
+
+async def _first_failed(records: BatchRecords, selection: UnitSelection, limit: int) -> list[int]:
+    summary, pages, _ = await count_results(records, selection)
+    failing = sorted([*summary.failing, *(page for page, each in pages.items() if each.failed)])
+    states = await asyncio.gather(*map(records.page, failing[:limit]))
     failed = (
         page * PAGE + offset
-        for page, bitmap in (await records.pages()).items()
-        for first, end in bitmap_ranges(bitmap.failed & selection.pages.get(page, 0))
-        for offset in range(first, end)
+        for page, state in zip(failing, states, strict=False)
+        for offset in offsets_of(state.bitmap.failed & selection.units_in(page))
     )
+    return [*islice(failed, limit)]
+
+
+async def _errors_of(
+    records: BatchRecords, selection: UnitSelection, units: list[int]
+) -> list[UnitError]:
     found = []
     record, first_input, inputs = ResultRecord(0, []), 0, list[bytes]()
-    for unit in islice(failed, limit):
+    for unit in units:
         if unit >= record.first + len(record.results):
             record = await records.record_with(unit) or ResultRecord(0, [])
         if not record.results or not (result := record.results[unit - record.first]).failed:
@@ -44,7 +66,7 @@ async def first_errors(
         _, error, traceback = _TextOnly(io.BytesIO(await records.unpack(result.data))).load()
         pickled = inlined_value(inputs[unit - first_input]) or b""
         found.append(UnitError(selection.position(unit), pickled, error, traceback))
-    return sorted(found)
+    return found
 
 
 class _TextOnly(pickle.Unpickler):

@@ -47,12 +47,14 @@ from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
 from raycons.batches.waiting import Waiter
 from raycons.client.not_picklable import NotPicklable
+from raycons.client.notebooks import display_later
 from raycons.client.paging import page_limit
 from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
 from raycons.cluster.deadline import with_deadline
 from raycons.cluster.settings import check_seconds
 from raycons.errors import BadArgument, OutcomeUnknown, RayconsError, Unavailable
+from raycons.formatting import DISPLAY_S, html_table
 from raycons.serialization.pickles import loads
 from raycons.serialization.unreadable import Unreadable
 
@@ -131,6 +133,23 @@ class AsyncBatch(NotPicklable, Generic[R]):
     def __repr__(self) -> str:
         return f"<AsyncBatch {self.name!r} of {self.total:,} units>"
 
+    def _ipython_display_(self) -> None:
+        display_later(self, self._html_table)
+
+    async def _html_table(self) -> str | None:
+        """The table for a notebook; None: the cluster does not answer."""
+        try:
+            now = await self.progress(timeout=DISPLAY_S)
+        except RayconsError:
+            return None
+        note = "cancelled" if now.cancelled else now.trouble
+        left = f"{now.left_s:,.0f} s" if now.left_s else ""
+        return html_table(
+            f"batch {self.name!r}{note and ': '}{note}",
+            ("done", "failed", "total", "a second", "time left"),
+            [(now.done, now.failed, now.total, f"{now.per_second:,.1f}", left)],
+        )
+
     def __length_hint__(self) -> int:
         return self.total
 
@@ -192,10 +211,11 @@ class AsyncBatch(NotPicklable, Generic[R]):
 
         Args:
             limit: only so many, up to 200; 0: all.
-            load: gets each pickled input, and returns what stands for it; None: it is unpickled.
+            load: gets each pickled input, or b"" for one so long that it is stored in parts, and
+                returns what stands for it; None: the input is fetched and unpickled.
             timeout: the seconds to wait for the cluster.
         """
-        read = partial(self._running, load or decode_or_unreadable, page_limit(limit) or None)
+        read = partial(self._running, load, page_limit(limit) or None)
         return await retry_until_timeout(read, timeout)
 
     async def durations(self, *, timeout: float | None = None) -> Durations:
@@ -235,8 +255,11 @@ class AsyncBatch(NotPicklable, Generic[R]):
             found.append(FailedUnit(position, value, error))
         return found
 
-    async def _running(self, load: Callable[[bytes], Any], limit: int | None) -> list[RunningUnit]:
-        return await running_units(self._records, await self._selection(), load, limit)
+    async def _running(
+        self, load: Callable[[bytes], Any] | None, limit: int | None
+    ) -> list[RunningUnit]:
+        read = partial(running_units, self._records, await self._selection(), limit=limit)
+        return await read(load or decode_or_unreadable, skips_long=load is not None)
 
     async def _retry(self) -> int:
         await self._move_to_this_job()
@@ -264,7 +287,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
             self._spec, self._selected = await self._records.read_full_spec(), None
             self.total = self._spec.total
         if self._selected is None:
-            self._selected = await self._records.selection(self._spec)
+            self._selected = await self._records.shared_selection(self._spec)
         return self._selected
 
     def _display_name(self) -> str:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.summing import count_results
 
 # The rate is that of the last seconds, or of the last runs if these took longer.
 RECENT_S = 20.0
@@ -64,11 +65,10 @@ async def progress_of(
 
 
 async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progress:
-    pages, throughput = await asyncio.gather(records.pages(), records.throughput())
-    _, spec = await records.read_spec()  # last: the pages of a deleted batch look empty
-    wanted = [(each, selection.pages.get(page, 0)) for page, each in pages.items()]
-    recorded = sum((page.recorded & units).bit_count() for page, units in wanted)
-    failed = sum((page.failed & units).bit_count() for page, units in wanted)
+    results, throughput = await asyncio.gather(
+        count_results(records, selection), records.throughput()
+    )
+    recorded, failed, spec = results.recorded, results.failed, results.spec
     counts = Progress(recorded - failed, failed, selection.total)
     if counts.finished:
         return counts._replace(left_s=0.0)
@@ -81,7 +81,7 @@ async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progr
         return counts._replace(trouble=blocked_reason)
     left_s = (counts.total - recorded) / throughput.units_per_s
     unit, age_s = throughput.straggler or (0, 0.0)
-    if not age_s or not selection.pages.get(unit // PAGE, 0) >> unit % PAGE & 1:
+    if not age_s or not selection.units_in(unit // PAGE) >> unit % PAGE & 1:
         return counts._replace(per_second=throughput.units_per_s, left_s=left_s)
     # The rate says nothing about a straggler, which may run as long again.
     found = counts._replace(

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.durations import Durations
-from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.records import BatchRecords, inlined_value
 from raycons.batches.storage.selection import UnitSelection
 
 # A straggler has run for so many times as long as 90 percent of the attempts that have ended.
@@ -43,8 +43,13 @@ async def running_units(
     selection: UnitSelection,
     load: Callable[[bytes], Any] = bytes,
     limit: int | None = None,
+    *,
+    skips_long: bool = False,
 ) -> list[RunningUnit]:
-    """The oldest `limit` units that run, the oldest first; `load` gets each pickled input."""
+    """The oldest `limit` units that run, the oldest first.
+
+    `load` gets each pickled input; with `skips_long`, b"" for one that is stored in parts.
+    """
     statuses, throughput = await records.statuses(), await records.throughput()
     _, spec = await records.read_spec()
     if spec.is_stopped:
@@ -56,7 +61,7 @@ async def running_units(
         for number, status in statuses.items()
         for offsets, began_at in status.calls
         for offset in offsets
-        if selection.pages.get(status.page, 0) >> offset & 1
+        if selection.units_in(status.page) >> offset & 1
     )
     found, now, straggler_s = [], time.time(), straggler_age_s(throughput.durations)
     first, inputs = 0, list[bytes]()
@@ -64,10 +69,12 @@ async def running_units(
         if not first <= unit < first + len(inputs):
             first, inputs = await records.inputs_with(unit)
         status, age_s = statuses[number], max(now - began_at, 0.0)
+        packed = inputs[unit - first]
+        pickled = inlined_value(packed) or b"" if skips_long else await records.unpack(packed)
         found.append(
             RunningUnit(
                 selection.position(unit),
-                load(await records.unpack(inputs[unit - first])),
+                load(pickled),
                 status.tries.get(unit % PAGE, 0) + 1,
                 age_s,
                 status.host,

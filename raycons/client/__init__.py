@@ -15,5 +15,6 @@ blocking           the client for blocking code
 background         its event loop
 interrupts         what a thread acquires although it can be interrupted
 forwarding         blocking methods that only call their asyncio twins
+notebooks          how a handle for asyncio shows itself there
 not_picklable      which handles can be pickled
 """

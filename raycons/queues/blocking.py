@@ -7,6 +7,7 @@ Each method waits for the asyncio method of the same name (`raycons.queues`).
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from datetime import timedelta  # noqa: F401 - see `forward`
@@ -21,7 +22,6 @@ from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
 from raycons.client.shell import AsyncClient
 from raycons.errors import RayconsError
-from raycons.formatting import DISPLAY_S, html_table
 from raycons.kv.fencing import HeldClaim
 from raycons.queues import (
     AsyncItem,
@@ -349,16 +349,9 @@ class Queue(Generic[V]):
 
     def _repr_html_(self) -> str | None:
         """Its lengths for a notebook, which shows the `repr` if the cluster does not answer."""
-        try:
-            stats = self.stats(timeout=DISPLAY_S)
-        except RayconsError:
-            return None
-        oldest = "" if stats.oldest_s is None else f"{stats.oldest_s:,.0f} s"
-        return html_table(
-            f"queue {self.name!r}{', paused' * stats.paused}",
-            ("free", "taken", "delayed", "failed", "oldest item"),
-            [(stats.free, stats.taken, stats.delayed, stats.failed, oldest)],
-        )
+        with contextlib.suppress(RayconsError):  # the handle is closed
+            return self._wait(AsyncQueue._html_table)
+        return None
 
     def _wait(self, call: Callable[[AsyncQueue[V]], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(lambda client: call(AsyncQueue(client, self._builder)))

@@ -15,8 +15,11 @@ from raycons import errors
 from raycons.client.claims.acquiring import OnLost
 from raycons.client.names import decode_name, name_bytes
 from raycons.client.not_picklable import BY_NAME, HandleOrigin, not_picklable_error
+from raycons.client.notebooks import display_later
+from raycons.client.paging import page_limit
 from raycons.client.shell import AsyncClient
-from raycons.formatting import brief
+from raycons.errors import RayconsError
+from raycons.formatting import DISPLAY_S, brief, html_table
 from raycons.machines.kv.coordination import (
     Push,
     Pushed,
@@ -41,6 +44,7 @@ from raycons.machines.kv.queues.messages import (
     SetSchedule,
     Unschedule,
 )
+from raycons.numeric import whole_number
 from raycons.queues import listings
 from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of, key_bytes
 from raycons.queues.items import AsyncItem, AsyncItems, ItemSource, take
@@ -397,11 +401,32 @@ class AsyncQueue(Generic[V]):
         ended: Revoked = await self._client.submit(unschedule, timeout)
         return ended.ended
 
+    def _ipython_display_(self) -> None:
+        display_later(self, self._html_table)
 
-async def schedules(client: AsyncClient, timeout: float | None = None) -> list[Schedule]:
-    """The schedules of all queues."""
+    async def _html_table(self) -> str | None:
+        """The table for a notebook; None: the cluster does not answer."""
+        try:
+            stats = await self.stats(timeout=DISPLAY_S)
+        except RayconsError:
+            return None
+        oldest = "" if stats.oldest_s is None else f"{stats.oldest_s:,.0f} s"
+        return html_table(
+            f"queue {self.name!r}{', paused' * stats.paused}",
+            ("free", "taken", "delayed", "failed", "oldest item"),
+            [(stats.free, stats.taken, stats.delayed, stats.failed, oldest)],
+        )
+
+
+async def schedules(
+    client: AsyncClient, timeout: float | None = None, skip: int = 0, limit: int = 0
+) -> list[Schedule]:
+    """The schedules of all queues; see `cluster.schedules`."""
+    first, rows = whole_number(skip), page_limit(limit)
+    if first is None or first < 0:
+        raise errors.BadArgument(f"skip is {brief(skip)}; give a number of schedules, from 0")
     listing: SchedulesListed = await client.ask(ListSchedules(), timeout)
-    return [_schedule(each) for each in listing.schedules]
+    return [_schedule(each) for each in listing.schedules[first:][: rows or None]]
 
 
 def _schedule(listed: ScheduleRow) -> Schedule:

@@ -35,8 +35,8 @@ class QueueStats(msgspec.Struct, frozen=True, kw_only=True):
     taken: int = 0
     delayed: int = 0
     failed: int = 0
-    oldest_id: int | None = None  # of the item that has been free for longest
-    oldest_s: float | None = None  # for how long; None also if an earlier release has put it
+    oldest_id: int | None = None  # of the oldest item that is next in its priority
+    oldest_s: float | None = None  # the longest time free; None also for an earlier release's item
     idle_s: float | None = None  # for how long items have been free, and none taken
     paused: bool = False
 

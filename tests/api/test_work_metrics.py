@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
+import shutil
+import subprocess
 from collections.abc import Mapping
 from typing import Any
 
@@ -16,6 +18,7 @@ from raycons.api.metrics import BoundedSeries, MetricsService, samples
 from raycons.client.shell import AsyncClient
 from raycons.machines.contract import VERSION
 from raycons.machines.kv.queues.messages import Enqueue
+from tests.batches.in_memory import create_batch, in_memory_client, run_all
 from tests.client.cluster import ADDRESSES, Cluster
 from tests.docs.pages import compare, names, read
 
@@ -65,6 +68,20 @@ def test_the_service_publishes_all_pages_of_queues(monkeypatch: pytest.MonkeyPat
 
     values = asyncio.run(scenario())
     assert (values[metrics.FREE, "000"], values[metrics.FREE, metrics.OTHER]) == (2, 300)
+
+
+def test_a_batch_whose_program_died_while_it_read_the_inputs_is_blocked() -> None:
+    with in_memory_client() as client:
+        id = create_batch(client, "lazy", abs, range(3), is_open=True)
+        run_all(client, id, 3)
+        batches = client.run(MetricsService("prod", lambda: None)._batches)
+    assert (metrics.BLOCKED, "lazy", True) in samples([], batches)
+
+
+@pytest.mark.skipif(not shutil.which("promtool"), reason="no promtool; it comes with Prometheus")
+def test_prometheus_accepts_the_rules() -> None:
+    rules = read("deploy/prometheus-rules.yaml")
+    subprocess.run(["promtool", "check", "rules", "/dev/stdin"], input=rules, text=True, check=True)
 
 
 def test_the_manual_lists_the_rules_and_the_metrics_about_work() -> None:

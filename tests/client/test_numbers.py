@@ -84,6 +84,7 @@ CALLS: dict[str, Callable[[Cluster, Number], object]] = {
     "Queue.holders": lambda c, n: c.queue("a").holders(n(2)),
     "Cluster.queue_stats": lambda c, n: [each.name for each in c.queue_stats(limit=n(1)).queues],
     "Cluster.limit_stats": lambda c, n: [each.name for each in c.limit_stats(limit=n(0)).limits],
+    "Cluster.schedules": lambda c, n: c.schedules(skip=n(1), limit=n(2)),
     "Cluster.locks": lambda c, n: c.locks("election/", limit=n(2)),
     "Cluster.queue": lambda c, n: (
         c.queue("a", attempts=n(2), at_most=n(60), keep=n(60)).take().done()

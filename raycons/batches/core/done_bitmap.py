@@ -18,6 +18,10 @@ class DoneBitmap(NamedTuple):
     recorded: int = 0
     failed: int = 0  # the part of `recorded` whose result is a failure
 
+    def within(self, units: int) -> DoneBitmap:
+        """The part for this set of units."""
+        return DoneBitmap(self.recorded & units, self.failed & units)
+
     def encode(self) -> bytes:
         """The stored form.
 

@@ -29,7 +29,9 @@ from raycons.batches.running.worker import InitFailed
 from raycons.batches.running_units import straggler_age_s
 from raycons.batches.storage.plans import StoredPlans
 from raycons.batches.storage.records import BatchRecords, Throughput
+from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
+from raycons.batches.summing import Summarizer
 from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
 from raycons.errors import BatchDeleted, RayconsError
@@ -108,13 +110,14 @@ class BatchScheduler:
         self._spec = spec
         self._executor = executor
         self._plans = StoredPlans(self._records)
+        self._summarizer = Summarizer(self._records)
         self._planner: RunPlanner | None = None  # while there is work
         self._interrupted: RunPlanner | None = None  # by a pause or a cancel, and not yet stored
         self._has_planned = False  # then the stored runs are this scheduler's, which it has ended
         self._live = LiveRuns()
         self._failed: dict[int, int] = {}  # the number of failed units, by page
         self._earlier_failures = 0  # those of them that are of other code
-        self._selected: dict[int, int] = {}  # sets of units, by page
+        self._selection = UnitSelection([])
         self._wake = asyncio.Event()
         self._running: set[asyncio.Task[None]] = set()
         self._pause_s = MIN_BACKOFF_S
@@ -187,7 +190,7 @@ class BatchScheduler:
             await retry_until_served(partial(clear_failures, records, spec.retried))
         selection = await retry_until_served(partial(records.scheduled, spec))
         self.blocked_reason = ""
-        self._selected = selection.pages
+        self._selection = selection
         if spec.max_failed:
             provenance = await retry_until_served(partial(Provenance.read, records))
             count = partial(provenance.count_stale, CodeVersion.of(spec), selection)
@@ -199,6 +202,7 @@ class BatchScheduler:
             self._failed = {}
             for page, bitmap in pages.items():
                 self._count_failed(page, bitmap.failed)
+            await self._summarizer.update(spec, selection, time.monotonic())
             if self._planner is None:
                 await self._begin_planning(missing, spec)
             if (planner := self._planner) is None or not self._is_current(spec):
@@ -249,6 +253,7 @@ class BatchScheduler:
             times = self._paused_until, planner.wake_at, self._live.silent_at
             await self._next_event(min([POLL_S, *(at - now for at in times if at and at > now)]))
             self._publish_throughput()
+            await self._summarizer.update_if_due(spec, self._selection, time.monotonic())
 
     def _is_current(self, spec: BatchSpec) -> bool:
         return self._spec is spec and not self._is_deleted
@@ -334,7 +339,7 @@ class BatchScheduler:
         return sum(self._failed.values()) - self._earlier_failures
 
     def _count_failed(self, page: int, failed: int) -> None:
-        self._failed[page] = (failed & self._selected.get(page, 0)).bit_count()
+        self._failed[page] = (failed & self._selection.pages.get(page, 0)).bit_count()
 
     async def _pause_for_failures(self, spec: BatchSpec) -> None:
         reason = (

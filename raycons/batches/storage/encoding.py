@@ -45,5 +45,4 @@ def decode_record(entry: Entry[bytes]) -> ResultRecord:
 
 def decode_results(data: bytes) -> list[UnitResult]:
     """The inverse of `encode_record`."""
-    results = msgspec.msgpack.decode(_decompressed(data), type=list[tuple[bytes, bool]])
-    return [UnitResult(*each) for each in results]
+    return msgspec.msgpack.decode(_decompressed(data), type=list[UnitResult])

@@ -5,6 +5,7 @@ raycons/batches/data/ID/in/UNIT      the inputs from this unit on
 raycons/batches/data/ID/marks/UNIT   their digests; see `inputs.digests`
 raycons/batches/data/ID/keyed        it got keys later; whether all digests have them; see `keying`
 raycons/batches/data/ID/pages/PAGE   the units of a page with a result; see `bitmap`
+raycons/batches/data/ID/summary      the sums of the finished pages; see `summing`
 raycons/batches/data/ID/out/UNIT     the results from this unit on
 raycons/batches/data/ID/code         the versions of the function; see `provenance`
 raycons/batches/data/ID/pace         the speed, and why it is 0 if there is a reason
@@ -27,6 +28,7 @@ import secrets
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
+from weakref import WeakValueDictionary
 
 import msgspec
 
@@ -35,6 +37,7 @@ from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.durations import Durations
 from raycons.batches.core.execution import RECORD_BYTES, ResultRecord, StoreResults
 from raycons.batches.core.runs import RunStatus
+from raycons.batches.core.summary import PageSummary
 from raycons.batches.storage.encoding import (
     decode_inputs,
     decode_record,
@@ -63,6 +66,8 @@ RECORDS_PER_BATCH = 8  # that a reader fetches, each with some hundred KB
 SEPARATE_BYTES = 1000  # a longer selection or function is stored outside the spec
 DIGESTS_PER_READ = 50  # with up to 32 KB each
 CHECK_S = 5.0  # the time without a result after which a reader checks that the batch exists
+
+_selections: WeakValueDictionary[tuple[str, int, bytes], UnitSelection] = WeakValueDictionary()
 
 
 class Throughput(msgspec.Struct, frozen=True):
@@ -290,6 +295,15 @@ class BatchRecords:
             _, present = await self.read_spec()
             raise inputs_replaced_error(present) from None
 
+    async def shared_selection(self, spec: BatchSpec) -> UnitSelection:
+        """As `selection`, without reading it while this process still holds it.
+
+        A monitor finds each batch anew, and a million keys in another order take a second to read.
+        """
+        key = self.id, spec.total, spec.selection
+        found = _selections[key] = _selections.get(key) or await self.selection(spec)
+        return found
+
     async def scheduled(self, spec: BatchSpec) -> UnitSelection:
         """The units that run: as `selection`, with those `ahead` of it."""
         first, end = spec.ahead
@@ -353,10 +367,21 @@ class BatchRecords:
         """Which units of a page have a result."""
         return _state(await self._kv.get_entry(self._page_key(page)))
 
-    async def pages(self) -> dict[int, DoneBitmap]:
-        """The done bitmap of all pages with a result."""
-        found = await self._kv.range(prefix=self._data + b"pages/")
+    async def pages(self, first: int = 0, end: int | None = None) -> dict[int, DoneBitmap]:
+        """The done bitmap of all pages with a result, or of those from `first` to before `end`."""
+        stop = self._data + b"pages0" if end is None else self._page_key(end)
+        found = await self._kv.range(start=self._page_key(first), end=stop)
         return {unit_of_key(entry.key): _state(entry).bitmap for entry in found}
+
+    async def summary(self) -> PageSummary:
+        """The last stored summary, which may no longer hold."""
+        found = await self._kv.get(self._data + b"summary")
+        return PageSummary() if found is None else msgspec.msgpack.decode(found, type=PageSummary)
+
+    async def put_summary(self, summary: PageSummary) -> None:
+        """Replace the summary."""
+        value = msgspec.msgpack.encode(summary)
+        await self._write([self._kv.op.put(self._data + b"summary", value)])
 
     async def missing(self, selection: UnitSelection) -> dict[int, int]:
         """The sets of the selected units without a result, by page."""

@@ -16,6 +16,8 @@ import msgspec
 
 from raycons.batches.core.bitmaps import PAGE, bitmap_ranges, range_bitmap
 
+MAX_SEARCHED = 32  # chains, for the units of one page
+
 
 class UnitSelection:
     """Some units of a batch, each once."""
@@ -24,11 +26,40 @@ class UnitSelection:
         """Select chains of consecutive units, given by their first unit and their length."""
         self._chains = [*chains]
         self.total = sum(length for _, length in self._chains)
-        self.pages: defaultdict[int, int] = defaultdict(int)  # sets of units, by page
+
+    @cached_property
+    def pages(self) -> defaultdict[int, int]:
+        """The sets of the units, by page."""
+        pages: defaultdict[int, int] = defaultdict(int)
         for first, length in self._chains:
             for page in range(first // PAGE, (first + length - 1) // PAGE + 1):
                 start = max(first - page * PAGE, 0)
-                self.pages[page] |= range_bitmap(start, min(first + length - page * PAGE, PAGE))
+                pages[page] |= range_bitmap(start, min(first + length - page * PAGE, PAGE))
+        return pages
+
+    @cached_property
+    def spans(self) -> list[tuple[int, int]]:
+        """The longest spans of units, in order, each with its first and the one after its last.
+
+        >>> UnitSelection([(7, 3), (2, 1), (5, 2)]).spans
+        [(2, 3), (5, 10)]
+        """
+        spans: list[tuple[int, int]] = []
+        for first, length in sorted(self._chains):
+            begin = spans.pop()[0] if spans and spans[-1][1] == first else first
+            spans.append((begin, first + length))
+        return spans
+
+    def units_in(self, page: int) -> int:
+        """The set of one page. Unlike `pages`, it takes no work for each page of a long chain."""
+        if len(self._chains) > MAX_SEARCHED:
+            return self.pages.get(page, 0)
+        begin = page * PAGE
+        return sum(
+            range_bitmap(max(first - begin, 0), min(end - begin, PAGE))
+            for first, end in self.spans
+            if first < begin + PAGE and end > begin
+        )
 
     @cached_property
     def units(self) -> array[int]:
