@@ -93,6 +93,18 @@ def test_a_delayed_or_retried_item_ages_from_when_it_is_free(group: Asked) -> No
     assert group.row().oldest_us == 0
 
 
+def test_a_retried_item_does_not_hide_the_age_of_those_behind_it(group: Asked) -> None:
+    group.do(Enqueue(JOBS, (b"fails", b"waits")))
+    lease = group.lease()
+    group.do(Take(lease, 1, JOBS, most_deliveries=1))
+    group.do(Release(lease, 1))
+    group.pass_time(5 * SECOND_US)
+    before = group.row()
+    group.do(RetryOrDiscardAll(JOBS, retry=True))
+    assert group.row().oldest == before.oldest - 1
+    assert group.row().oldest_us == group.row().idle_us == before.oldest_us == 5 * SECOND_US
+
+
 def test_a_paused_queue_is_listed_also_without_items_and_is_not_idle(group: Asked) -> None:
     assert group.names(QueueFilter.ALL) == []
     group.do(SetPaused(JOBS, True))

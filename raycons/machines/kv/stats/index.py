@@ -29,6 +29,7 @@ class QueueIndex:
     def _clear(self) -> None:
         self.counts: dict[bytes, ItemCounts] = {}
         self.total = _EMPTY
+        self.oldest_ids: dict[bytes, int] = {}  # at the last question; only with free items
         self._names: dict[QueueFilter, SortedSet[bytes]] = defaultdict(SortedSet)
 
     def update(self) -> None:
@@ -52,6 +53,8 @@ class QueueIndex:
         self.total = ItemCounts(*map(add, others, astuple(counts)))
         is_paused = self._queues.is_paused(name)
         exists = is_paused or counts != _EMPTY
+        if not counts.free:
+            self.oldest_ids.pop(name, None)
         if exists:
             self.counts[name] = counts
         for only, belongs in (

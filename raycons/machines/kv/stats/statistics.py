@@ -6,6 +6,7 @@ from itertools import islice
 
 from raycons.machines.kv.attachments import Attachments
 from raycons.machines.kv.leases import LeaseTable
+from raycons.machines.kv.queues.messages import ItemState
 from raycons.machines.kv.queues.table import QueueTable
 from raycons.machines.kv.rate_limits.table import RateLimitTable
 from raycons.machines.kv.stats.index import QueueIndex
@@ -73,12 +74,25 @@ class Statistics:
 
     def _queue_row(self, name: bytes) -> QueueRow:
         counts = self._index.counts.get(name, ItemCounts())
-        free_us, item_id = self._queues.oldest_free(name) if counts.free else (0, 0)
+        free_us, item_id = self._oldest_free(name) if counts.free else (0, 0)
         oldest_us = self._age_us(free_us) if free_us else None
         idle_us = None
         if counts.free and not counts.taken:
             idle_us = self._age_us(max(free_us, self._queues.released_us(name)))
         return QueueRow(name, counts, item_id, oldest_us, idle_us, self._queues.is_paused(name))
+
+    def _oldest_free(self, name: bytes) -> tuple[int, int]:
+        """As `QueueTable.oldest_free`, but a retried or delayed item hides no older one's age.
+
+        Such an item goes ahead of those that have waited, so the last oldest item is checked, too.
+        """
+        free_us, item_id = self._queues.oldest_free(name)
+        before = self._index.oldest_ids.get(name, item_id)
+        found = None if before == item_id else self._queues.find(name, before)
+        if found and found[0] is ItemState.FREE and found[1].free_us < free_us:
+            return found[1].free_us, item_id
+        self._index.oldest_ids[name] = item_id
+        return free_us, item_id
 
     def _list_holders(self, asked: ListHolders) -> HoldersListed:
         leases = self._leases
