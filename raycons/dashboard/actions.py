@@ -8,6 +8,7 @@ from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from raycons import aio
 from raycons.aio import AsyncBatch, AsyncCluster
 from raycons.dashboard.formatting import counted
 from raycons.dashboard.parameters import Missing, Query
@@ -18,7 +19,10 @@ Action = Callable[[AsyncCluster, Query], Awaitable[str]]
 
 async def batch_retry(cluster: AsyncCluster, query: Query) -> str:
     """Run the failed units again, and go on after a cancellation."""
-    count = await (await _batch(cluster, query)).retry()
+    # The handle that retries also waits for the batch, which with `detached=False` would keep it
+    # running after its own program has ended.
+    async with await aio.connect(cluster.name) as own:
+        count = await (await _batch(own, query)).retry()
     return f"Retrying {counted(count, 'unit')}." if count else "The batch goes on."
 
 

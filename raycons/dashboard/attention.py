@@ -75,7 +75,7 @@ def of_batches(batches: Iterable[BatchRow]) -> list[Problem]:
         if each.straggler:
             text = f"has a straggler: {each.straggler}"
             found.append(Problem(level="warning", kind="batch", subject=name, text=text, url=link))
-    return _first(found, "more batches need attention", url("batches"))
+    return _first(errors_first(found), "more batches need attention", url("batches"))
 
 
 def of_failed_queues(queues: Iterable[QueueRow]) -> list[Problem]:

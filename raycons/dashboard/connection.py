@@ -29,6 +29,11 @@ class Connection:
         self._leaderless_since: float | None = None
 
     @property
+    def is_open(self) -> bool:
+        """Whether it has a handle, and has read the status with it."""
+        return self.health.state not in ("stopped", "unreachable")
+
+    @property
     def cluster(self) -> AsyncCluster:
         """The handle; raises Unavailable while there is none."""
         if self._cluster is None:
@@ -45,9 +50,8 @@ class Connection:
                 raise Unavailable("no member answers")
         except RayconsError as error:
             self._lost(error)
-            await (
-                self.close()
-            )  # the next handle also finds a new Ray, or a cluster of the same name
+            # The next handle also finds a new Ray, or a cluster of the same name.
+            await self.close()
             raise
         self.health = self._health_of(self.status)
         return self.status

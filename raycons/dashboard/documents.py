@@ -84,6 +84,7 @@ class Overview(Document, frozen=True, kw_only=True):
     leader: int
     running: list[BatchRow]  # the first ones
     batches: int
+    unread_batches: int = 0  # whose problems are not known yet
     items: Counts
     units_per_second: Series
     items_per_second: Series

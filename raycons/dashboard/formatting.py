@@ -5,7 +5,7 @@ from __future__ import annotations
 from urllib.parse import quote, urlencode
 
 
-def url(view: str, **parameters: object) -> str:
+def url(view: str, /, **parameters: object) -> str:
     """A relative URL, which therefore works behind any prefix. Empty parameters are left out.
 
     >>> url("batch", name="a/b & c", start=None), url("")

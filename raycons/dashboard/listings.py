@@ -18,7 +18,7 @@ from raycons.cluster.deadline import with_deadline
 from raycons.dashboard import documents as doc
 from raycons.dashboard.connection import Connection
 from raycons.dashboard.parameters import Missing, Query
-from raycons.dashboard.values import as_text, without_passwords
+from raycons.dashboard.values import HIDDEN, as_text, is_secret, without_passwords
 from raycons.databases.listing import decided
 from raycons.errors import Unsupported
 from raycons.formatting import shortened
@@ -68,8 +68,7 @@ async def queue(connection: Connection, query: Query) -> doc.Queue:
         failed = await handle.failed(ITEMS + 1, after=after, timeout=TIMEOUT_S)
     if stats.free or stats.delayed:
         # A search from the beginning would pass all items that were done lately.
-        first = 1 if stats.delayed else stats.oldest_id or 1
-        after = query.number("after", first - 1)
+        after = query.number("after", (stats.oldest_id or 1) - 1)
         items = await handle.items(ITEMS + 1, after=after, timeout=TIMEOUT_S)
     return doc.Queue(
         lengths=converted([stats], doc.QueueRow)[0],
@@ -110,7 +109,7 @@ def _item(queue: str, found: Any, state: str, max_length: int) -> doc.Item:
 async def schedules(connection: Connection, query: Query) -> doc.Schedules:
     """A page of schedules."""
     start, now = query.number("start", 0), time.time()
-    found = (await connection.cluster.schedules(timeout=TIMEOUT_S))[start:]
+    found = await connection.cluster.schedules(skip=start, limit=ROWS + 1, timeout=TIMEOUT_S)
     rows = [
         doc.Schedule(
             queue=each.queue,
@@ -199,7 +198,8 @@ async def key(connection: Connection, query: Query) -> doc.Key:
     if entry is None:
         raise Missing("There is no such key.")
     (row,), value = await _keys(kv, [entry], has_ttls=True), entry.value or b""
-    return msgspec.structs.replace(row, value=as_text(value, ALONE), size_bytes=len(value))
+    text = HIDDEN if is_secret(name) else as_text(value, ALONE)
+    return msgspec.structs.replace(row, value=text, size_bytes=len(value))
 
 
 async def _keys(kv: AsyncKv[bytes], found: list[Entry[bytes]], *, has_ttls: bool) -> list[doc.Key]:

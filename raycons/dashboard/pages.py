@@ -34,6 +34,12 @@ def as_json(document: object) -> str:
     return json.dumps(msgspec.to_builtins(document))
 
 
+def load_templates() -> None:
+    """Compile all templates now, and not for the first request of each view."""
+    for name in _templates().list_templates():
+        _templates().get_template(name)
+
+
 @cache
 def asset(name: str) -> str:
     """The text of one of `ASSETS`."""

@@ -20,7 +20,11 @@ class Query(dict[str, str]):
     @classmethod
     def parse(cls, raw: str) -> Query:
         """The parameters in the part of a URL after its "?"."""
-        return cls(parse_qsl(raw, errors="surrogateescape"))
+        return cls(parse_qsl(raw, keep_blank_values=True, errors="surrogateescape"))
+
+    def filled(self) -> Query:
+        """Without the empty ones, which a form sends. To an action, an empty id is not "all"."""
+        return Query({name: value for name, value in self.items() if value})
 
     def text(self, name: str) -> str:
         """A parameter that is required; raises BadArgument."""

@@ -1,7 +1,7 @@
 """Reads the progress of batches, within a budget.
 
-The progress of a batch takes a record for each thousand units. So one round reads only some
-batches, those that are due first, and the others keep their last figures.
+One round reads some batches of each kind, those that it has not read for longest. The others keep
+their last figures. So hundreds of finished batches do not delay a running one.
 """
 
 from __future__ import annotations
@@ -16,49 +16,53 @@ from raycons.dashboard.documents import BatchRow
 from raycons.dashboard.values import without_passwords
 from raycons.errors import BatchDeleted
 
-MAX_BATCHES = 20  # in one round
-MAX_UNITS = 1_000_000  # in one round; the batch that exceeds them is still read
-ENDED_UNITS_PER_S = 100_000  # a batch that has ended rarely changes: a large one rests for longer
+# In one round:
+MAX_NEW = 200  # batches that it has never read
+MAX_RUNNING = 20
+MAX_ENDED = 5
 
 
 class BatchSampler:
     """The last progress of each batch."""
 
     def __init__(self) -> None:
-        self._rows: dict[str, BatchRow] = {}
-        self._due: dict[str, float] = {}
+        self.rows: dict[str, BatchRow] = {}  # by name
+        # The last handle that was read holds the batch's selection, which the next one then shares.
+        self._last: dict[str, tuple[float, AsyncBatch[Any]]] = {}
 
-    async def round(
-        self, batches: Sequence[AsyncBatch[Any]], now: float, timeout_s: float
-    ) -> dict[str, BatchRow]:
-        """Read the progress of some of these batches; returns the last of each, by name."""
-        self._rows = {each.name: self._known(each) for each in batches}
-        self._due = {name: self._due.get(name, -math.inf) for name in self._rows}
-        chosen, units = [], 0
-        for batch in sorted(batches, key=lambda each: self._due[each.name])[:MAX_BATCHES]:
-            if self._due[batch.name] <= now and units < MAX_UNITS:
-                chosen.append(batch)
-                units += batch.total
-        await asyncio.gather(*(self._read(batch, now, timeout_s) for batch in chosen))
-        return self._rows
+    async def round(self, batches: Sequence[AsyncBatch[Any]], now: float, timeout_s: float) -> None:
+        """Read the progress of some of these batches, and forget all others."""
+        self.rows = {each.name: self._known(each) for each in batches}
+        self._last = {name: each for name, each in self._last.items() if name in self.rows}
+        new = [each for each in batches if each.name not in self._last]
+        known = sorted(
+            (each for each in batches if each.name in self._last),
+            key=lambda each: self._last[each.name][0],
+        )
+        running = [each for each in known if self.rows[each.name].state in ("running", "blocked")]
+        ended = [each for each in known if self.rows[each.name].state in ("finished", "cancelled")]
+        chosen = (*new[:MAX_NEW], *running[:MAX_RUNNING], *ended[:MAX_ENDED])
+        await asyncio.gather(*(self.read(batch, now, timeout_s) for batch in chosen))
 
     def expire(self, name: str) -> None:
         """Read this batch in the next round."""
-        if name in self._due:
-            self._due[name] = -math.inf
+        if name in self._last:
+            self._last[name] = -math.inf, self._last[name][1]
 
     def _known(self, batch: AsyncBatch[Any]) -> BatchRow:
-        unknown = BatchRow(name=batch.name, state="unknown", total=batch.total)
-        return self._rows.get(batch.name, unknown)
+        known = self.rows.get(batch.name)
+        return known or BatchRow(name=batch.name, state="unknown", total=batch.total)
 
-    async def _read(self, batch: AsyncBatch[Any], now: float, timeout_s: float) -> None:
+    async def read(self, batch: AsyncBatch[Any], now: float, timeout_s: float) -> BatchRow | None:
+        """Read the progress of one batch, unless that was done at `now`; None: it is deleted."""
+        if batch.name in self._last and self._last[batch.name][0] >= now:
+            return self.rows[batch.name]
         try:
             progress = await batch.progress(timeout=timeout_s)
         except BatchDeleted:
-            return
-        has_ended = progress.finished or progress.cancelled
-        self._due[batch.name] = now + has_ended * progress.total / ENDED_UNITS_PER_S
-        self._rows[batch.name] = BatchRow(
+            return None
+        self._last[batch.name] = now, batch
+        row = self.rows[batch.name] = BatchRow(
             name=batch.name,
             state=(
                 "finished" if progress.finished
@@ -74,3 +78,4 @@ class BatchSampler:
             blocked_reason=without_passwords(progress.trouble),
             straggler=progress.straggler,
         )  # fmt: skip
+        return row

@@ -63,7 +63,7 @@ class Dashboard:
             return _message(405, "views take GET")
         if leaf in pages.ASSETS:
             return _response(200, pages.asset(leaf), pages.ASSETS[leaf])
-        return await self._show(leaf or "overview", query)
+        return await self._show(leaf or "overview", query.filled())
 
     async def _show(self, leaf: str, query: Query) -> web.Response:
         view = leaf.removesuffix(".json")
@@ -83,6 +83,7 @@ class Dashboard:
             return _message(403, reason)
         log.info("event=dashboard-action action=%s parameters=%r", action, query)
         try:
+            await self.views.connect()
             return _message(200, await ACTIONS[action](self._connection.cluster, query))
         except (RayconsError, Missing) as error:
             return _message(_status_of(error), str(error))
@@ -103,6 +104,8 @@ async def serving(
     # Without a log of requests, whose paths have the token.
     runner = web.ServerRunner(web.Server(dashboard.answer, access_log=None), shutdown_timeout=1.0)
     await runner.setup()
+    pages.load_templates()
+    await dashboard.views.connect(0.0)  # in the background, so that the first page need not
     try:
         try:
             await web.TCPSite(runner, host, port, ssl_context=tls).start()

@@ -18,15 +18,23 @@ import msgspec
 
 HIDDEN = "***"
 MAX_DEPTH = 8
-MAX_DECODED_BYTES = 256 * 1024  # a longer pickle is described by its size
+MAX_DECODED_BYTES = 256 * 1024  # a longer pickle or JSON is described by its size
+BYTES_PER_CHARACTER = 100  # and so is one that is far longer than its text may be
 
-_SECRET = r"(?:password|passwd|secret|token|api_?key|access_?key|authorization|credentials?)"
-_SECRET_NAME = re.compile(rf"{_SECRET}$|^(?:env|environ|environment|env_vars)$", re.IGNORECASE)
+_SECRET = (
+    r"(?:pass(?:word|wd|phrase)|(?<![a-z])(?:pass|pwd)|secret|token|authorization|credentials?"
+    r"|(?:api|access|secret|private)[_-]?key)"
+)
+_ENVIRONMENT = r"(?<![a-z])(?:env|environ|environment|env_vars)"
+_SECRET_NAME = re.compile(rf"(?:{_SECRET}|{_ENVIRONMENT})$", re.IGNORECASE)
+_ENVIRONMENT_IN_TEXT = re.compile(
+    rf"""({_ENVIRONMENT}["']?\s?[=:(]\s?)\{{.*""", re.IGNORECASE
+)  # to the end of the line
 _ASSIGNED = re.compile(
-    rf"""({_SECRET}["']?\s?[=:]\s?)("[^"\n]*"|'[^'\n]*'|(?:Bearer |Basic )?[^\s,;&)"']+)""",
+    rf"""({_SECRET}["']?\s?[=:]\s?)(b?"[^"\n]*"|b?'[^'\n]*'|(?:Bearer |Basic )?[^\s,;&)"']+)""",
     re.IGNORECASE,
 )
-_IN_URL = re.compile(r"(://[^\s/:@]*:)[^\s/@]+(?=@)")
+_IN_URL = re.compile(r"""(://[^\s/:@]*:)(?!\d+/)[^\s"']{1,500}(?=@)""")
 # Objects of these packages hold the cluster's secret, passwords of databases, or environments.
 _OPAQUE = frozenset({"raycons", "ray", "os", "psycopg", "psycopg2", "sqlalchemy", "cloudpickle"})
 _NUMPY_FORMATS = {"i8": "q", "i4": "i", "f8": "d", "f4": "f", "b1": "?"}
@@ -38,7 +46,19 @@ def without_passwords(text: str) -> str:
     >>> without_passwords("postgresql://ada:hunter2@db/shop or host=db password=hunter2")
     'postgresql://ada:***@db/shop or host=db password=***'
     """
+    text = _ENVIRONMENT_IN_TEXT.sub(rf"\1{HIDDEN}", text)
     return _ASSIGNED.sub(rf"\1{HIDDEN}", _IN_URL.sub(rf"\1{HIDDEN}", text))
+
+
+def is_secret(name: object) -> bool:
+    """Whether a key or a field of this name is likely to hold a password or an environment.
+
+    >>> [is_secret(name) for name in ("db/password", b"DB_PASS", "compass", "jobs/42")]
+    [True, True, False, False]
+    """
+    if isinstance(name, bytes):
+        name = name[-100:].decode(errors="replace")
+    return isinstance(name, str) and bool(_SECRET_NAME.search(name[-100:]))
 
 
 def as_text(data: bytes, max_length: int) -> str:
@@ -48,7 +68,7 @@ def as_text(data: bytes, max_length: int) -> str:
     ('queued', "{'page': 7}")
     """
     text = ""
-    for part in _parts_of(data):
+    for part in _parts_of(data, min(MAX_DECODED_BYTES, BYTES_PER_CHARACTER * max_length)):
         text += part
         if len(text) > max_length:
             break
@@ -57,10 +77,11 @@ def as_text(data: bytes, max_length: int) -> str:
     return text if len(text) <= max_length else f"{text[:max_length]}…"
 
 
-def _parts_of(data: bytes) -> Iterable[str]:
+def _parts_of(data: bytes, max_bytes: int) -> Iterable[str]:
+    is_short = len(data) <= max_bytes
     if len(data) > 2 and data[0] == pickle.PROTO[0] and 2 <= data[1] <= pickle.HIGHEST_PROTOCOL:
         try:
-            if len(data) <= MAX_DECODED_BYTES:
+            if is_short:
                 return [*_limited(_parts(_Unpickler(io.BytesIO(data)).load(), 0))]
         except Exception:  # noqa: BLE001 - a pickle may need what the stand-ins cannot do
             pass
@@ -68,14 +89,18 @@ def _parts_of(data: bytes) -> Iterable[str]:
     try:
         text = data.decode()
     except UnicodeDecodeError:
+        if not is_short:
+            return [f"<{len(data):,} bytes>"]
         return _decoded(data, msgspec.msgpack.decode) or [f"<{len(data):,} bytes> {data[:64]!r}"]
-    return (text[:1] in ("{", "[") and _decoded(data, json.loads)) or [text]
+    if text[:1] not in ("{", "["):
+        return [text]
+    return _decoded(data, json.loads) or [text] if is_short else [f"<{len(data):,} bytes of text>"]
 
 
 def _decoded(data: bytes, decode: Any) -> list[str]:
-    """The parts of the decoded value; none if it has another format, or is too long."""
+    """The parts of the decoded value; none if it has another format."""
     try:
-        return [*_limited(_parts(decode(data), 0))] if len(data) <= MAX_DECODED_BYTES else []
+        return [*_limited(_parts(decode(data), 0))]
     except (ValueError, RecursionError, msgspec.DecodeError):
         return []
 
@@ -120,8 +145,10 @@ def _stand_in(module: str, name: str) -> type[_StandIn]:
     return type(name, (_StandIn,), {"module": module})
 
 
-class _Unpickler(pickle.Unpickler):
-    def find_class(self, module: str, name: str, /) -> type[_StandIn]:
+class _Unpickler(pickle._Unpickler):
+    """The one in Python: that in C allocates its memo up to any index that the data name."""
+
+    def find_class(self, module: str, name: str) -> type[_StandIn]:
         return _stand_in(module, name)
 
 
@@ -171,8 +198,7 @@ def _numpy_text(value: _StandIn) -> str:
 
 
 def _field(name: Any, value: Any, depth: int) -> Iterable[str]:
-    is_secret = isinstance(name, str) and _SECRET_NAME.search(name[-100:])
-    return [HIDDEN] if is_secret else _parts(value, depth + 1)
+    return [HIDDEN] if is_secret(name) else _parts(value, depth + 1)
 
 
 def _chain(parts: Iterable[str], last: str) -> Iterator[str]:

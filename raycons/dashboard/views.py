@@ -1,7 +1,7 @@
 """Reads the document of each view from the cluster, a bounded part of whatever it holds.
 
-Three readings serve all pages, and feed the charts: the status, the totals of the queues, and the
-batches. Any other view reads its own rows.
+Four readings serve all pages, and feed the charts: the status, the totals of the queues, the writes
+and the batches. Any other view reads its own rows.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ PROMPT_S = 0.2  # a view that was read before waits no longer for a new reading
 FIRST_S = 3.0  # and this long for its first
 MAX_RUNNING = 20  # units that are shown
 MAX_ERRORS = 100  # failed units that are grouped
-ERRORS_S = 5.0  # between two readings of these, once there are as many
+ERRORS_S = 30.0  # between two readings of these, unless their number changes
 
 
 class _Totals(NamedTuple):
@@ -41,7 +41,7 @@ class _Totals(NamedTuple):
 
 class _Batches(NamedTuple):
     handles: Mapping[str, AsyncBatch[Any]]
-    rows: Mapping[str, doc.BatchRow]
+    read_at: float
 
 
 class _Failures(NamedTuple):
@@ -79,11 +79,18 @@ class Views:
     def __contains__(self, view: str) -> bool:
         return view in self._composed or view in self._read
 
+    async def connect(self, wait_s: float = FIRST_S) -> None:
+        """Look for the cluster, unless the dashboard has its handle."""
+        if not self._connection.is_open:
+            is_first = self._status.value is None and self._status.error is None
+            await self._status.refresh(wait_s if is_first else min(wait_s, PROMPT_S))
+
     async def page(self, view: str, query: Query) -> tuple[doc.Page[Any], Exception | None]:
         """A view, as fresh as it can be had promptly, and the error of its last reading."""
-        if self._status.value is None and self._status.error is None:
-            await self._status.refresh(FIRST_S)
-        shared: list[Reading[Any]] = [self._status, self._totals, self._batches, self._writes]
+        await self.connect()
+        shared: list[Reading[Any]] = [self._status, self._totals, self._writes]
+        if view in ("overview", "batches"):  # the only reading that grows, with their number
+            shared.append(self._batches)
         if view in self._composed:
             reading, compose = self._composed[view]
             await asyncio.gather(*map(self._refresh, shared))
@@ -135,9 +142,11 @@ class Views:
     async def _read_batches(self) -> _Batches:
         handles = await self._connection.cluster.batches(timeout=TIMEOUT_S)
         now = time.monotonic()
-        rows = await self._sampler.round(handles, now, TIMEOUT_S)
-        self._history.add("units", now, sum(each.per_second for each in rows.values()))
-        return _Batches({each.name: each for each in handles}, rows)
+        await self._sampler.round(handles, now, TIMEOUT_S)
+        self._history.add(
+            "units", now, sum(each.per_second for each in self._sampler.rows.values())
+        )
+        return _Batches({each.name: each for each in handles}, now)
 
     async def _count_writes(self) -> int:
         cluster = self._connection.cluster
@@ -154,7 +163,7 @@ class Views:
 
     def _overview(self, query: Query) -> doc.Overview:
         status, totals = self._last_status(), self._totals.value
-        batches = [*self._batches.value.rows.values()] if self._batches.value else []
+        batches = [*self._sampler.rows.values()]
         members = converted(status.replicas, doc.Member)
         problems = [*attention.of_members(members, status.notes), *attention.of_batches(batches)]
         if archive := status.archive:
@@ -163,15 +172,15 @@ class Views:
         if totals is not None:
             problems += attention.of_failed_queues(converted(totals.failed.queues, doc.QueueRow))
             problems += attention.of_idle_queues(converted(totals.idle.queues, doc.QueueRow))
-        is_live = self._connection.health.state not in ("stopped", "unreachable")
+        serving = sum(each.state == "serving" and not each.isolated for each in members)
         return doc.Overview(
             problems=attention.errors_first(problems),
             members=len(members),
-            serving=is_live
-            * sum(each.state == "serving" and not each.isolated for each in members),
+            serving=serving if self._connection.is_open else 0,
             leader=status.leader,
             running=[each for each in batches if each.state in ("running", "blocked")][:10],
             batches=len(batches),
+            unread_batches=sum(each.state == "unknown" for each in batches),
             items=doc.Counts() if totals is None else _counts(totals.failed),
             units_per_second=self._series("units"),
             items_per_second=self._series("items"),
@@ -204,9 +213,8 @@ class Views:
         return self._status.value
 
     def _batch_page(self, query: Query) -> doc.Batches:
-        assert self._batches.value is not None
         start = query.get("start", "")
-        rows = [row for name, row in self._batches.value.rows.items() if name >= start]
+        rows = [row for name, row in self._sampler.rows.items() if name >= start]
         return doc.Batches(batches=rows[:ROWS], next=rows[ROWS].name if rows[ROWS:] else None)
 
     # --- views with readings of their own ---------------------------------------------------------
@@ -220,9 +228,10 @@ class Views:
         batches = self._batches.value
         if batches is None or self._batches.error is not None:
             raise self._batches.error or Missing("the batches have not been read yet")
-        if name not in batches.handles:
+        batch = batches.handles.get(name)
+        progress = batch and await self._sampler.read(batch, batches.read_at, TIMEOUT_S)
+        if batch is None or progress is None:
             raise Missing(f"There is no batch {name!r}.")
-        batch, progress = batches.handles[name], batches.rows[name]
         self._history.add(("batch", name), time.monotonic(), progress.per_second)
         running, durations, failures = await asyncio.gather(
             batch.running(MAX_RUNNING, load=listings.input_text, timeout=TIMEOUT_S),

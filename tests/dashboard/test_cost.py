@@ -80,9 +80,10 @@ def rounds(count: int, sizes: list[tuple[int, int]]) -> Counter[str]:
 
 
 def test_a_round_reads_a_bounded_part_and_each_batch_gets_its_turn() -> None:
-    assert rounds(1, [(10, 0)] * 1000).total() == sampling.MAX_BATCHES
-    assert rounds(5, [(1_000_000, 0)] * 5) == Counter("01234")
+    assert rounds(1, [(10, 0)] * 1000).total() == sampling.MAX_NEW
+    assert set(rounds(3, [(10, 0)] * 2 * sampling.MAX_RUNNING).values()) == {2}
 
 
-def test_a_large_batch_that_has_ended_is_read_rarely() -> None:
-    assert rounds(10, [(10, 0), (1_000_000, 1_000_000)]) == {"0": 10, "1": 1}
+def test_finished_batches_do_not_delay_a_running_one() -> None:
+    reads = rounds(21, [(10, 10)] * 100 + [(10, 0)])
+    assert reads.pop("100") == 21 and set(reads.values()) == {2}

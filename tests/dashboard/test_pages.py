@@ -129,6 +129,23 @@ def test_many_problems_of_a_kind_end_in_a_link_to_the_rest() -> None:
     assert (len(found), found[-1].url) == (6, "queues?only=failed")
 
 
+def test_stragglers_do_not_push_failures_off_the_overview() -> None:
+    slow = [doc.BatchRow(name=str(n), state="running", total=9, straggler="1") for n in range(9)]
+    failed = doc.BatchRow(name="z", state="finished", total=1, failed=1)
+    assert attention.of_batches([*slow, failed])[0].subject == "z"
+
+
+def test_all_is_well_only_if_all_was_read() -> None:
+    overview = empty()["overview"]
+    unread = msgspec.structs.replace(overview, unread_batches=7)
+    shown = page(overview), page(unread), page(overview, error="it timed out")
+    assert ["Nothing needs" in Parsed("overview", each).text for each in shown] == [
+        True,
+        False,
+        False,
+    ]
+
+
 def test_errors_that_differ_in_numbers_are_one_group() -> None:
     groups = full()["batch"].failures
     assert [(each.error, each.count) for each in groups] == [

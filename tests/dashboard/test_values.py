@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pickle
+import tracemalloc
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -82,14 +83,30 @@ def test_no_code_of_a_pickle_runs(tmp_path: Path) -> None:
         "host=db password='a hunter2'",
         "x" * 60 + " https://ada:hunter2hunter2hunter2hunter2hunter2hunter2@db",
         {"Authorization": "Bearer hunter2"},
+        {"secret_key": "hunter2", "DB_PASS": "hunter2", b"password": b"hunter2"},
+        "postgresql://ada:p@hunter2@db or postgresql://ada:a/hunter2@db",
+        "RuntimeError: runtime_env={'env_vars': {'A': 'hunter2'}}",
         [pickle.dumps("hunter2")],
         raycons.Unreadable(b"hunter2", "an object of raycons, as its handles are"),
     ],
-    ids=range(9),
+    ids=range(12),
 )
 def test_passwords_and_environments_are_hidden(value: Any) -> None:
     text = as_text(cloudpickle.dumps(value), 100)
     assert "hunter2" not in text and "a pickle of" not in text
+
+
+def test_json_that_is_too_long_to_examine_is_not_shown() -> None:
+    data = b'{"env": ["hunter2"], "pad": "%b"}' % (b"x" * 300_000)
+    assert as_text(data, 100) == f"<{len(data):,} bytes of text>"
+
+
+def test_a_high_index_in_a_pickle_takes_no_memory() -> None:
+    tracemalloc.start()
+    text = as_text(bytes.fromhex("80044e72000080002e"), 100)
+    _, peak_bytes = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert text == "None" and peak_bytes < 20 << 20
 
 
 def test_a_small_pickle_of_a_huge_value_is_cut_off() -> None:

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import ssl
+import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 import ray
+from IPython.display import DisplayHandle
 
 import raycons
-from raycons import Cluster
+from raycons import Cluster, aio
 from raycons.cluster.runtime.heads import joined_head
 from raycons.dashboard.listings import ITEMS, ROWS
 from tests.dashboard.served import Served
@@ -32,6 +35,7 @@ def test_a_request_without_the_token_or_from_elsewhere_changes_nothing(
     assert served.ask(action, "POST", Host="other.example")[0] == 403
     assert served.ask(action)[0] == 405
     assert served.ask(unconfirmed, "POST")[0] == 400
+    assert served.ask("queue-discard?name=kept&id=&confirmed=yes", "POST")[0] == 400
     assert queue.length().free == 1
     assert served.ask(action, "POST", Origin=served.origin) == (
         200,
@@ -44,6 +48,7 @@ def test_it_works_behind_a_prefix_and_explains_bad_urls(served: Served) -> None:
     for path, status in (
         ("nothing", 404), ("batch?name=none", 404), ("item?name=a&id=7", 404), ("key?name=no", 404),
         ("batch", 400), ("item?name=a&id=-1", 400), ("queues?only=odd", 400), ("queue?name=", 400),
+        ("queues?only=&start=a&view=b", 200),
     ):  # fmt: skip
         assert served.ask(path)[0] == status, path
 
@@ -68,6 +73,26 @@ def test_items_come_in_pages_and_none_is_unpickled(
     assert "<td>21</td>" in queue._repr_html_()
 
 
+def test_failed_items_do_not_hide_those_that_wait(cluster: Cluster, served: Served) -> None:
+    queue = cluster.queue("mixed", attempts=1)
+    queue.put_all(["x"] * (ITEMS + 1))
+    queue.work(int, timeout=0.1)
+    queue.put("later", after=600)
+    queue.put("now")
+    assert [each["value"] for each in served.data("queue.json?name=mixed")["items"]] == ["'now'"]
+
+
+def test_a_retry_does_not_make_the_dashboard_wait_for_a_batch(
+    cluster: Cluster, served: Served
+) -> None:
+    batch = cluster.map("attached", time.sleep, [600], detached=False)
+    batch.cancel()
+    assert served.ask("batch-retry?name=attached", "POST")[0] == 200
+    waiters = cluster.kv().range(prefix="raycons/batches/waiters/")
+    batch.delete()
+    assert len(waiters) == 1  # this test
+
+
 def test_keys_come_in_pages_without_those_of_raycons(cluster: Cluster, served: Served) -> None:
     kv = cluster.kv()
     names = [f"{prefix}/{n:02}" for prefix in ("a", "z") for n in range(ROWS - 10)]
@@ -80,6 +105,8 @@ def test_keys_come_in_pages_without_those_of_raycons(cluster: Cluster, served: S
     assert [each["key"] for each in first["keys"] + second["keys"]] == names
     assert served.data("keys.json?prefix=raycons")["keys"] == []
     assert served.ask(f"key.json?name={kv.range(prefix='raycons/')[0].name}")[0] == 404
+    kv.put("z/password", b"hunter2")
+    assert served.data("key.json?name=z/password")["value"] == "***"
     key = served.data("key.json?name=z/00")
     assert key["value"] == "postgresql://ada:***@db" and 500 < key["ttl_s"] <= 600
 
@@ -100,6 +127,7 @@ def test_locks_limits_schedules_and_actors(cluster: Cluster, served: Served) -> 
     (limit,) = served.data("limits.json")["limits"]
     assert (limit["name"], limit["limit"]) == ("api", 10) and 7 <= limit["used"] <= 10
     assert "T03:00:00" in served.data("schedules.json")["schedules"][0]["next"]
+    assert served.data("schedules.json?start=1")["schedules"] == []
     assert served.data("transactions.json") == {"transactions": []}
     ray.get(counter.ready.remote())
     assert served.data("actors.json")["actors"][0]["starts"] == 1
@@ -116,6 +144,27 @@ def test_a_batch_with_keys_names_its_failures_by_their_position(cluster: Cluster
     assert "<td>leader</td>" in cluster._repr_html_()
     batch.delete()
     assert batch._repr_html_() is None
+
+
+def test_handles_for_asyncio_show_their_tables_when_the_cluster_has_answered(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story() -> list[str]:
+        updates: asyncio.Queue[dict[str, str]] = asyncio.Queue()
+        monkeypatch.setattr(DisplayHandle, "update", lambda _, data, raw: updates.put_nowait(data))
+        async with await aio.connect(cluster.name) as own:
+            tables = []
+            for handle in (own, await own.batch("shown"), own.queue("shown")):
+                handle._ipython_display_()
+                tables.append((await asyncio.wait_for(updates.get(), 60))["text/html"])
+            return tables
+
+    batch = cluster.map("shown", abs, [])
+    monkeypatch.setattr("IPython.display.display", lambda *_, **__: DisplayHandle())
+    members, progress, lengths = asyncio.run(story())
+    assert "<td>leader</td>" in members
+    assert (progress, lengths) == (batch._repr_html_(), cluster.queue("shown")._repr_html_())
+    batch.delete()
 
 
 @pytest.mark.parametrize("limit", [-1, 201, 1.5])
