@@ -11,29 +11,45 @@ from raycons.dashboard.documents import Series
 from raycons.dashboard.formatting import duration
 from raycons.report import plot
 
-MIN_SPAN_S = 50.0  # of the time axis
+SPAN_STEP_S = 50.0  # by which the time axis grows, so that it stands still in between
+GAP_S = 8.0  # no line joins points that are further apart
 MAX_POINTS = 100  # of a line; more would only slow the page
 MAX_BARS = 6
 
 
 def over_time(title: str, unit: str, series: Series, marked_ago_s: Sequence[float] = ()) -> Markup:
     """A plot of a series with points. A vertical line marks each of some past moments."""
-    first = min(-MIN_SPAN_S, series[0][0])
+    first = -SPAN_STEP_S * max(1, math.ceil(-series[0][0] / SPAN_STEP_S))
+    step = math.ceil(len(series) / MAX_POINTS)
     svg = plot.plot(
         title,
         "seconds from now",
         unit,
-        [plot.Line(title, _points(series))],
+        [plot.Line(title, _points(each, step)) for each in _stretches(series)],
         marked=False,
         moments=[-ago_s for ago_s in marked_ago_s if -ago_s >= first],
         from_zero=True,
         x_covers=(first, 0.0),
+        filled=True,
     )
     return Markup(svg)  # the plot escapes its texts
 
 
-def _points(series: Series) -> list[plot.Point]:
-    step = math.ceil(len(series) / MAX_POINTS)
+def _stretches(series: Series) -> list[Series]:
+    """The parts between the times in which nothing was read.
+
+    >>> _stretches([(-60, 1), (-59, 2), (0, 3)])
+    [[(-60, 1), (-59, 2)], [(0, 3)]]
+    """
+    found: list[Series] = []
+    for point in series:
+        if not found or point[0] - found[-1][-1][0] > GAP_S:
+            found.append([])
+        found[-1].append(point)
+    return found
+
+
+def _points(series: Series, step: int) -> list[plot.Point]:
     parts = (series[at : at + step] for at in range(0, len(series), step))
     means = ((part[-1][0], sum(y for _, y in part) / len(part)) for part in parts)
     return [plot.Point(x, y, y, y) for x, y in means]

@@ -78,7 +78,7 @@ class Connection:
             return Health(name=self.name, state=state)
         usable = sum(each.state == "serving" and not each.isolated for each in status.members)
         reason = (
-            f"{usable} of its {len(status.members)} members can vote, and they elect no leader. "
+            f"There is no leader, and {usable} of its {len(status.members)} members can vote. "
             "Writes wait until enough members are back. This page shows what it has read last."
         )
         return Health(name=self.name, state="no quorum", reason=reason)

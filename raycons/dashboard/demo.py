@@ -91,10 +91,11 @@ async def _order(cluster: AsyncCluster) -> None:
 
 
 async def _send_mail(cluster: AsyncCluster) -> None:
-    async with await cluster.queue("mail", attempts=3).take() as item:
-        await asyncio.sleep(random.uniform(0.05, 0.25))
-        if "," in item.value["to"]:
-            raise raycons.BadArgument(f"{item.value['to']!r} is no address")
+    with contextlib.suppress(ValueError):  # the item keeps the error
+        async with await cluster.queue("mail", attempts=3).take() as item:
+            await asyncio.sleep(random.uniform(0.05, 0.25))
+            if "," in item.value["to"]:
+                raise ValueError(f"{item.value['to']!r} is no address")
 
 
 async def _reindex(cluster: AsyncCluster) -> None:

@@ -20,7 +20,7 @@ class History:
 
     def __init__(self) -> None:
         self._series: OrderedDict[Hashable, deque[tuple[float, float]]] = OrderedDict()
-        self._totals: dict[Hashable, tuple[Hashable, float, int]] = {}
+        self._totals: dict[Hashable, tuple[Hashable, deque[tuple[float, int]]]] = {}
         self._elections: dict[int, tuple[float, Election]] = {}  # by term, with their times
 
     def add(self, name: Hashable, now: float, value: float) -> None:
@@ -28,10 +28,14 @@ class History:
         self._series.setdefault(name, deque(maxlen=MAX_POINTS)).append((now, value))
         self._series.move_to_end(name)
         if len(self._series) > MAX_SERIES:
-            self._series.popitem(last=False)
+            self._totals.pop(self._series.popitem(last=False)[0], None)
 
-    def count(self, name: Hashable, now: float, total: int, source: Hashable = None) -> None:
-        """Add the rate of a counter. The totals of different sources cannot be compared.
+    def count(
+        self, name: Hashable, now: float, total: int, source: Hashable = None, *, steps: int = 1
+    ) -> None:
+        """Add the rate of a counter over its last `steps` readings.
+
+        The totals of different sources cannot be compared.
 
         >>> history = History()
         >>> for now, total, leader in (0, 5, 1), (2, 25, 1), (3, 900, 2), (4, 930, 2):
@@ -39,10 +43,13 @@ class History:
         >>> history.series("done", now=4)
         [(-2, 10.0), (0, 30.0)]
         """
-        before = self._totals.get(name)
-        self._totals[name] = source, now, total
-        if before and before[0] == source and before[1] < now and before[2] <= total:
-            self.add(name, now, (total - before[2]) / (now - before[1]))
+        before, totals = self._totals.get(name, (source, deque(maxlen=steps)))
+        if before != source or (totals and totals[-1][1] > total):
+            totals.clear()
+        if totals and totals[-1][0] < now:
+            self.add(name, now, (total - totals[0][1]) / (now - totals[0][0]))
+        totals.append((now, total))
+        self._totals[name] = source, totals
 
     def series(self, name: Hashable, now: float) -> Series:
         """The points of the last `SPAN_S`."""

@@ -27,6 +27,7 @@ class BatchSampler:
 
     def __init__(self) -> None:
         self.rows: dict[str, BatchRow] = {}  # by name
+        self.units = 0  # that have ended between two readings of their batch
         # The last handle that was read holds the batch's selection, which the next one then shares.
         self._last: dict[str, tuple[float, AsyncBatch[Any]]] = {}
 
@@ -61,6 +62,9 @@ class BatchSampler:
             progress = await batch.progress(timeout=timeout_s)
         except BatchDeleted:
             return None
+        if batch.name in self._last:
+            before = self.rows[batch.name]
+            self.units += max(0, progress.done + progress.failed - before.done - before.failed)
         self._last[batch.name] = now, batch
         row = self.rows[batch.name] = BatchRow(
             name=batch.name,

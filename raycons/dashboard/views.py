@@ -29,6 +29,7 @@ from raycons.queues.stats import QueuePage
 
 PROMPT_S = 0.2  # a view that was read before waits no longer for a new reading
 FIRST_S = 3.0  # and this long for its first
+RATE_STEPS = 5  # readings for one rate: workers store their results in bursts
 MAX_RUNNING = 20  # units that are shown
 MAX_ERRORS = 100  # failed units that are grouped
 ERRORS_S = 30.0  # between two readings of these, unless their number changes
@@ -136,16 +137,14 @@ class Views:
         self._history.add("free", now, failed.free)
         self._history.add("failed", now, failed.failed)
         leader = status and (status.uuid, status.term)
-        self._history.count("items", now, failed.done, leader)
+        self._history.count("items", now, failed.done, leader, steps=RATE_STEPS)
         return _Totals(failed, idle)
 
     async def _read_batches(self) -> _Batches:
         handles = await self._connection.cluster.batches(timeout=TIMEOUT_S)
         now = time.monotonic()
         await self._sampler.round(handles, now, TIMEOUT_S)
-        self._history.add(
-            "units", now, sum(each.per_second for each in self._sampler.rows.values())
-        )
+        self._history.count("units", now, self._sampler.units, steps=RATE_STEPS)
         return _Batches({each.name: each for each in handles}, now)
 
     async def _count_writes(self) -> int:
@@ -199,7 +198,7 @@ class Views:
             protocol=status.protocol,
             leader=status.leader,
             term=status.term,
-            tolerates=status.tolerates,
+            tolerates=status.tolerates - sum(each.isolated for each in status.members),
             fault_injection=status.fault_injection,
             members=converted(status.replicas, doc.Member),
             notes=[*status.notes],
@@ -232,7 +231,8 @@ class Views:
         progress = batch and await self._sampler.read(batch, batches.read_at, TIMEOUT_S)
         if batch is None or progress is None:
             raise Missing(f"There is no batch {name!r}.")
-        self._history.add(("batch", name), time.monotonic(), progress.per_second)
+        ended = progress.done + progress.failed
+        self._history.count(("batch", name), batches.read_at, ended, steps=RATE_STEPS)
         running, durations, failures = await asyncio.gather(
             batch.running(MAX_RUNNING, load=listings.input_text, timeout=TIMEOUT_S),
             batch.durations(timeout=TIMEOUT_S),

@@ -96,6 +96,7 @@ def plot(
     moments: Sequence[float] = (),
     from_zero: bool = False,
     x_covers: Sequence[float] = (),
+    filled: bool = False,
 ) -> str:
     """A plot with lines.
 
@@ -108,6 +109,7 @@ def plot(
         moments: positions on the x axis to mark with a vertical line.
         from_zero: whether the y axis always begins at zero.
         x_covers: positions that the x axis includes, besides those of the points.
+        filled: whether to shade the area below each line.
     """
     points = [point for line in lines for point in line.points]
     xs = scale([*x_covers, *(point.x for point in points)], LEFT, WIDTH - RIGHT, from_zero=marked)
@@ -118,6 +120,8 @@ def plot(
         x = xs.at(moment)
         drawn.append(f'<path class="moment" d="M{x:.1f} {TOP + 14}V{HEIGHT - BOTTOM}"/>')
     for number, line in enumerate(lines):
+        if filled:
+            drawn.append(_area(number, line, xs, ys))
         drawn += _line(number, line, xs, ys, marked=marked)
     return _svg(alt_text(title, x_title, y_title, lines), HEIGHT, drawn)
 
@@ -264,6 +268,12 @@ def _line(number: int, line: Line, xs: Scale, ys: Scale, *, marked: bool) -> Ite
                 f"{_mark(number, x, y)}</g>"
             )
     yield "</g>"
+
+
+def _area(number: int, line: Line, xs: Scale, ys: Scale) -> str:
+    path = "L".join(f"{xs.at(point.x):.1f} {ys.at(point.y):.1f}" for point in line.points)
+    below = f"V{HEIGHT - BOTTOM}H{xs.at(line.points[0].x):.1f}z"
+    return f'<g class="s{number}"><path class="fill area" d="M{path}{below}"/></g>'
 
 
 def _mark(number: int, x: float, y: float) -> str:

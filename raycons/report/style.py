@@ -105,6 +105,7 @@ figure text.value { font-weight: 650 }
 .line { fill: none; stroke-width: 2; stroke-linejoin: round }
 .spread { fill: none; stroke-width: 1.4; opacity: .75 }
 .bar { opacity: .85 }
+.area { opacity: .12 }
 
 .s4 .line, .s5 .line, .s6 .line, .s7 .line { stroke-dasharray: 6 3 }
 """

@@ -7,11 +7,13 @@ import json
 import threading
 import time
 from collections.abc import Callable
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
 
 from raycons import Cluster
+from raycons.dashboard.cache import FRESH_S
 from raycons.dashboard.formatting import url
 from tests.browser import Browser, needs_browser
 from tests.cluster.cluster_factory import is_healthy
@@ -74,10 +76,16 @@ def test_find_the_failed_unit_and_retry_it_and_name_the_straggler(
     assert "'29.pdf'" in text(browser, "#units tbody tr")
     browser.open(served.url)
     shows(browser, "parse has a straggler: unit 29", "#problems")
-    released.touch()
-    assert len(list(batch)) == 30
 
     browser.open(served.url + "batch?name=parse")
+    click(browser, "form[action^=batch-cancel] button")
+    shows(browser, "cancelled", "h1")
+    assert batch.progress().cancelled
+    released.touch()
+    click(browser, "form[action^=batch-retry] button")
+    shows(browser, "The batch goes on", "#toast")
+    assert len(list(batch)) == 30
+
     click(browser, ".confirm summary")
     shows(browser, "This cannot be undone")
     assert "parse" in [each.name for each in cluster.batches()]
@@ -132,6 +140,15 @@ def test_an_update_keeps_scroll_selection_focus_and_what_was_typed(
     shows(browser, "scroll-30-new")
     until(lambda: "scroll-25" not in text(browser), "the empty queue is gone")
     assert browser.run(look) == before and browser.run("return scrollY") > 0
+
+    def asks_in_time() -> bool:
+        """A busy host lengthens some intervals, so one short enough has to do."""
+        times_ms = browser.run(
+            "return performance.getEntriesByName(location.href, 'resource').map(e => e.startTime)"
+        )
+        return any((b - a) / 1000 + FRESH_S < 2 for a, b in pairwise(times_ms))
+
+    until(asks_in_time, "an update within two seconds")
 
 
 def test_a_page_of_another_origin_changes_nothing_even_with_the_token(

@@ -7,6 +7,7 @@ import re
 import pytest
 
 from raycons import Cluster
+from tests.api.test_work_metrics import RULES
 from tests.cluster.test_metrics import published
 from tests.waiting import eventually
 
@@ -23,3 +24,11 @@ def test_lengths_ages_and_progress_reach_rays_endpoint(cluster: Cluster) -> None
     eventually(lambda: value("batch_done_units") == 4, within_s=90, what="the batch's progress")
     assert (value("batch_failed_units"), value("queue_free_items")) == (1, 3)
     assert value("queue_oldest_seconds") == value("queue_idle_seconds") > 0
+
+    used = {name for rule in RULES for name in re.findall(r"ray_raycons_\w+", rule["expr"])}
+    used.remove("ray_raycons_archive_lag_s")  # see the test of an archive that lags
+    eventually(
+        lambda: used <= {*re.findall(r"^\w+", published(), re.MULTILINE)},
+        within_s=90,
+        what="each metric that the rules use",
+    )

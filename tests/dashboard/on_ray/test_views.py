@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import ssl
 import time
 from pathlib import Path
@@ -16,10 +17,18 @@ from IPython.display import DisplayHandle
 import raycons
 from raycons import Cluster, aio
 from raycons.cluster.runtime.heads import joined_head
+from raycons.consensus.commitment.coordinator import Outcome
+from raycons.consensus.commitment.names import new_transaction
+from raycons.dashboard.attention import ARCHIVE_LAG_S
 from raycons.dashboard.listings import ITEMS, ROWS
+from raycons.databases.records import TransactionRecords
+from tests.archive.on_ray.losses import away
+from tests.cluster.cluster_factory import ClusterFactory
+from tests.cluster.test_metrics import published
 from tests.dashboard.served import Served
 from tests.dashboard.test_values import MakesDirectory
 from tests.etcd.certificates import Authority
+from tests.waiting import eventually
 
 
 def test_a_request_without_the_token_or_from_elsewhere_changes_nothing(
@@ -128,11 +137,49 @@ def test_locks_limits_schedules_and_actors(cluster: Cluster, served: Served) -> 
     assert (limit["name"], limit["limit"]) == ("api", 10) and 7 <= limit["used"] <= 10
     assert "T03:00:00" in served.data("schedules.json")["schedules"][0]["next"]
     assert served.data("schedules.json?start=1")["schedules"] == []
-    assert served.data("transactions.json") == {"transactions": []}
     ray.get(counter.ready.remote())
     assert served.data("actors.json")["actors"][0]["starts"] == 1
     assert served.ask("actor-restart?name=visits", "POST")[0] == 200
     assert served.data("actors.json", lambda data: data["actors"][0]["starts"] == 2)
+
+
+def test_a_decided_transaction_is_shown_until_it_has_ended_everywhere(
+    cluster: Cluster, served: Served
+) -> None:
+    id = new_transaction("5e1f9c0a", "", int(1000 * (time.time() - 90)))
+    databases = ["db:5432/shop"]
+    cluster._client.run(lambda each: TransactionRecords(each).decide(id, Outcome.ABORT, databases))
+    (shown,) = served.data("transactions.json", lambda data: data["transactions"])["transactions"]
+    assert (shown["id"], shown["decision"], shown["waits_for"]) == (id, "abort", databases)
+    assert shown["age_s"] >= 90 and "db:5432/shop" in served.ask("transactions")[1]
+    cluster._client.run(lambda each: TransactionRecords(each).close([id]))
+    served.data("transactions.json", lambda data: not data["transactions"])
+
+
+@pytest.mark.long
+def test_an_archive_that_lags_needs_attention_until_it_has_caught_up(
+    cluster_factory: ClusterFactory, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    archive = tmp_path_factory.mktemp("shared") / "ml"
+    cluster = cluster_factory.start(archive=archive, replicas=1)
+
+    lag = re.compile(rf'^ray_raycons_archive_lag_s\{{.*"{cluster.name}".*\}} (\S+)$', re.MULTILINE)
+
+    def of_archive(data: Any) -> list[str]:
+        return [each["text"] for each in data["problems"] if each["kind"] == "archive"]
+
+    with Served("dashboard", "--name", cluster.name, ray=joined_head()) as served:
+        with away(archive):
+            cluster.queue("mail").put(1)
+            (text,) = of_archive(served.data("overview.json", of_archive))
+            assert "behind, and writes stop at 10 min" in text and str(archive) in text
+            assert served.data("consensus.json")["archive_lag_s"] >= ARCHIVE_LAG_S
+            eventually(
+                lambda: any(float(each) > 5 for each in lag.findall(published())),
+                within_s=90,
+                what="the lag is in the metrics",
+            )
+        served.data("overview.json", lambda data: not of_archive(data))
 
 
 def test_a_batch_with_keys_names_its_failures_by_their_position(cluster: Cluster) -> None:
