@@ -12,6 +12,7 @@ from pytest_benchmark.fixture import BenchmarkFixture
 from raycons.machines.contract import Command, Machine
 from raycons.machines.kv import KeyValueMachine
 from raycons.machines.kv.commands import CompareAndSwap, Put, Range, Results, SwapDone
+from raycons.machines.kv.coordination import Push
 from raycons.machines.sessions import Execute, Executed, OpenSession, SessionAnswer, SessionTable
 from raycons.member.storage.state import WriteBehindState
 from raycons.store.memory import MemoryStore
@@ -59,6 +60,19 @@ def test_apply_128_puts(benchmark: BenchmarkFixture, keys: str) -> None:
         rounds=1_000,
     )
     assert len(msgspec.msgpack.decode(answer, type=Results)) == FRAME
+
+
+@pytest.mark.parametrize("version", [4, 5])
+def test_apply_128_puts_of_items(benchmark: BenchmarkFixture, version: int) -> None:
+    """From format 5 on, each item of a queue is stored with its time."""
+    applied = Applied()
+    machine = KeyValueMachine(applied.state)
+    frame = encode((Push(b"queue/jobs", VALUE),) * FRAME)
+
+    def command() -> Command:
+        return applied.command(frame)._replace(version=version, time_us=1_800_000_000_000_000)
+
+    benchmark.pedantic(applied.apply, setup=lambda: ((machine, command()), {}), rounds=1_000)
 
 
 def test_apply_128_compare_and_swaps(benchmark: BenchmarkFixture) -> None:

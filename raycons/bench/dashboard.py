@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Callable
 
 import aiohttp
 import msgspec
+import psutil
 
 from raycons.aio import AsyncCluster
 from raycons.bench.runs import write_load
@@ -32,6 +33,7 @@ PAGES = 10
 CLIENTS = 64
 LOOKS = 5  # at each view
 AT_ONCE = 1000  # puts
+ROWS = 60  # of schedules, locks and limits: more than a page
 
 
 class DashboardReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -47,6 +49,8 @@ class DashboardReport(msgspec.Struct, frozen=True, kw_only=True):
     writes_per_second: int  # the median of the rounds without a page
     with_pages: float  # the median share of that rate with ten pages
     shares: list[float]  # of each round
+    core_without_pages: float  # the share of one core that the dashboard's process takes
+    core_with_pages: float
 
 
 def _unit(number: int) -> None:
@@ -57,12 +61,15 @@ def _unit(number: int) -> None:
 async def dashboard_report(
     cluster: AsyncCluster, *, units: int, seconds: float, rounds: int, step: Callable[[int], None]
 ) -> DashboardReport:
-    """Fill the cluster with as many units and keys, half as many items, and a queue for each
-    500.
-    """
+    """Fill the cluster with as many units and keys, half as many items, and their queues."""
     items, queues = units // 2, max(1, units // 500)
     await _fill(cluster, units, items, queues)
-    async with _dashboard(cluster.name) as url, aiohttp.ClientSession() as session:
+    cores: dict[int, list[float]] = {0: [], PAGES: []}
+    async with (
+        _locks_held(cluster),
+        _dashboard(cluster.name) as (url, process),
+        aiohttp.ClientSession() as session,
+    ):
 
         async def get(view: str) -> float:
             began = time.perf_counter()
@@ -79,11 +86,14 @@ async def dashboard_report(
                 await asyncio.sleep(1.0 - took_s)
 
         async def rate(pages: int) -> float:
+            began, used_s = time.perf_counter(), sum(process.cpu_times()[:2])
             async with asyncio.TaskGroup() as group:
                 tasks = [group.create_task(page(number)) for number in range(pages)]
                 load = await write_load(cluster, clients=CLIENTS, seconds=seconds, value_bytes=64)
                 for task in tasks:
                     task.cancel()
+            used_s = sum(process.cpu_times()[:2]) - used_s
+            cores[pages].append(used_s / (time.perf_counter() - began))
             return summarize(load).operations_per_second
 
         await get("")  # connects to the cluster
@@ -109,6 +119,8 @@ async def dashboard_report(
         writes_per_second=round(statistics.median(each[0] for each in rates)),
         with_pages=round(statistics.median(shares), 3),
         shares=shares,
+        core_without_pages=round(statistics.mean(cores[0]), 3),
+        core_with_pages=round(statistics.mean(cores[PAGES]), 3),
     )
 
 
@@ -117,6 +129,9 @@ async def _fill(cluster: AsyncCluster, units: int, items: int, queues: int) -> N
     await cluster.queue(f"{NAME}-0").put_all(range(items - queues + 1))
     for number in range(1, queues):
         await cluster.queue(f"{NAME}-{number}").put(number)
+    for number in range(ROWS):
+        await cluster.queue(f"{NAME}-0").every("0 3 1 1 *", number, name=f"{NAME}-{number}")
+        await cluster.limiter(f"{NAME}-{number}", 1, per=3600).take()
     kv = cluster.kv()
     for first in range(0, units, AT_ONCE):
         numbers = range(first, min(first + AT_ONCE, units))
@@ -125,8 +140,16 @@ async def _fill(cluster: AsyncCluster, units: int, items: int, queues: int) -> N
 
 
 @contextlib.asynccontextmanager
-async def _dashboard(name: str) -> AsyncIterator[str]:
-    """Run `raycons dashboard`; gives its URL."""
+async def _locks_held(cluster: AsyncCluster) -> AsyncIterator[None]:
+    async with contextlib.AsyncExitStack() as held:
+        for number in range(ROWS):
+            await held.enter_async_context(cluster.lock(f"{NAME}-{number}"))
+        yield
+
+
+@contextlib.asynccontextmanager
+async def _dashboard(name: str) -> AsyncIterator[tuple[str, psutil.Process]]:
+    """Run `raycons dashboard`; gives its URL and its process."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "raycons.cli", "dashboard", "--name", name, "--port", "0"),
         stdout=asyncio.subprocess.PIPE,
@@ -137,7 +160,7 @@ async def _dashboard(name: str) -> AsyncIterator[str]:
         url = (await process.stdout.readline()).decode().strip()
         if not url:
             raise ClusterError("the dashboard did not start; it has said why")
-        yield url
+        yield url, psutil.Process(process.pid)
     finally:
         with contextlib.suppress(ProcessLookupError):
             process.terminate()
