@@ -228,8 +228,8 @@ class Views:
         if batches is None or self._batches.error is not None:
             raise self._batches.error or Missing("the batches have not been read yet")
         batch = batches.handles.get(name)
-        progress = batch and await self._sampler.read(batch, batches.read_at, TIMEOUT_S)
-        if batch is None or progress is None:
+        read = partial(self._sampler.read, now=batches.read_at, timeout_s=TIMEOUT_S)
+        if batch is None or (progress := await read(batch)) is None:
             raise Missing(f"There is no batch {name!r}.")
         ended = progress.done + progress.failed
         self._history.count(("batch", name), batches.read_at, ended, steps=RATE_STEPS)
