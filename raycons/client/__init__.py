@@ -13,6 +13,7 @@ names              the names of keys and claims, as bytes
 paging             the size of a page in listings
 blocking           the client for blocking code
 background         its event loop
+direct             its connection on which a thread sends by itself
 interrupts         what a thread acquires although it can be interrupted
 forwarding         blocking methods that only call their asyncio twins
 notebooks          how a handle for asyncio shows itself there

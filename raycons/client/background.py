@@ -124,7 +124,7 @@ class BackgroundLoop:
         """Raise an exception if this thread would wait forever for the loop."""
         if sys.is_finalizing():
             raise _exiting_error()
-        if threading.current_thread() is self._thread:
+        if threading.get_ident() == self._thread.ident:
             raise RuntimeError("a blocking call on raycons' own event loop would never return")
 
     def start(self, call: BlockingCall[Any]) -> None:

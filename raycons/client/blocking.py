@@ -1,7 +1,8 @@
 """A client for ordinary, blocking code; safe from many threads.
 
-Each call waits for a coroutine on a background loop. The whole process shares this loop, so that
-concurrent operations of many threads leave in one frame. A forked child opens its own connections.
+A call waits for a coroutine on a background loop. The whole process shares this loop, so that
+concurrent operations of many threads leave in one frame. In a busy process, a thread sends a single
+operation by itself (`direct`). A forked child opens its own connections.
 Inside a coroutine these calls would block the coroutine's loop: use `raycons.aio` there.
 """
 
@@ -19,9 +20,17 @@ from typing import Any, TypeVar
 from raycons.client.background import BackgroundLoop, background
 from raycons.client.interrupts import Acquisition, PreparedRelease, ReleaseCallback
 from raycons.client.not_picklable import HandleOrigin, NotPicklable
+from raycons.client.requests.follower_reads import StalenessBound
+from raycons.client.requests.outcome import failure_to_exception
+from raycons.client.requests.receivers import range_result
 from raycons.client.settings import ClientSettings
-from raycons.client.shell import AsyncClient
+from raycons.client.shell import MAX_TIMEOUT_S, AsyncClient
 from raycons.errors import Closed, RayconsError
+from raycons.machines.kv.commands import Failed, Range, RangeDone
+from raycons.machines.kv.formats import AnyOperation
+from raycons.member.clock import boottime
+from raycons.member.protocol import ReadLevel
+from raycons.numeric import real_number
 
 C = TypeVar("C", bound=type)
 T = TypeVar("T")
@@ -97,6 +106,41 @@ class BlockingClient(NotPicklable):
         client, loop = self._connected()
         return loop.run(call(client))
 
+    def submit(self, operation: AnyOperation, timeout_s: float | None) -> Any:
+        """See `AsyncClient.submit`."""
+        client, loop = self._connected()
+        seconds = self._direct_timeout_s(timeout_s)
+        if not seconds:
+            return loop.run(client.submit(operation, timeout_s))
+        loop.check_wait()
+        result = client.direct.submit(operation, lambda sent: loop.run(client.adopt(sent, seconds)))
+        if result is None:
+            return loop.run(_missed(client, client.submit, operation, timeout_s))
+        if type(result) is Failed:
+            raise failure_to_exception(result)
+        return result
+
+    def read(
+        self, query: Range, level: ReadLevel | StalenessBound, timeout_s: float | None
+    ) -> RangeDone:
+        """See `AsyncClient.read`; for queries with a small result."""
+        client, loop = self._connected()
+        seconds = self._direct_timeout_s(timeout_s)
+        if not seconds or level is not ReadLevel.LINEARIZABLE:
+            return loop.run(client.read(query, level, timeout_s))[0]
+        loop.check_wait()
+        deadline = boottime() + seconds
+        result = client.direct.read(query)
+        if result is None:
+            left_s = max(deadline - boottime(), self.settings.deadline_grain_s)
+            return loop.run(_missed(client, client.read, query, level, left_s))[0]
+        return range_result(result)[0]
+
+    def _direct_timeout_s(self, timeout_s: Any) -> float:
+        """The timeout, if it is longer than an attempt; else 0.0, and the loop checks it."""
+        seconds = self.settings.timeout_s if timeout_s is None else real_number(timeout_s) or 0.0
+        return seconds if self.settings.attempt_timeout_s < seconds < MAX_TIMEOUT_S else 0.0
+
     def acquisition(
         self,
         call: Callable[[AsyncClient], Coroutine[Any, Any, T]],
@@ -156,3 +200,8 @@ class BlockingClient(NotPicklable):
 
 async def _awaited(connect: Callable[[], Awaitable[AsyncClient]]) -> AsyncClient:
     return await connect()
+
+
+async def _missed(client: AsyncClient, call: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+    client.direct.note_missed_call()
+    return await call(*arguments)

@@ -19,6 +19,7 @@ import msgspec
 
 from raycons import errors
 from raycons.client.claims.lease_manager import LeaseManager
+from raycons.client.direct import DirectConnection
 from raycons.client.discovery import Discovery, Rediscover
 from raycons.client.names import check_names
 from raycons.client.not_picklable import NotPicklable
@@ -31,6 +32,7 @@ from raycons.client.requests.core import (
     Output,
     Transmit,
 )
+from raycons.client.requests.direct_calls import DirectCommand
 from raycons.client.requests.follower_reads import SessionPosition, StalenessBound
 from raycons.client.requests.pending import COORDINATION_TYPES
 from raycons.client.requests.receivers import ResultReceiver, complete, range_result
@@ -57,7 +59,7 @@ from raycons.transport.deferred_client import DeferredClientTransport
 
 MakeTransport = Callable[[ClientHandler], ClientTransport]
 
-_MAX_TIMEOUT_S = 1e9
+MAX_TIMEOUT_S = 1e9
 _CLOSE_S = 5.0  # how long to wait until another loop has closed its client
 QUESTION_S = 2 * LONG_POLL_S  # the timeout of a question, which is then asked again
 
@@ -119,6 +121,7 @@ class AsyncClient(NotPicklable):
         self.has_archive = False  # members say so before their first answer
         self._make_transport = transport
         self._transport = transport(self)
+        self.direct = DirectConnection(self._core, self._transport, self.settings)
         self._discovery = Discovery(
             rediscover, self._core, self._transport, self._begin_turn, self._close_as_lost
         )
@@ -141,6 +144,17 @@ class AsyncClient(NotPicklable):
     async def ask(self, question: Question, timeout_s: float | None = None) -> Any:
         """The leader's reply to `question`; one that waits for news needs QUESTION_S."""
         return await self._outcome(self.begin_question(question, timeout_s))
+
+    async def adopt(self, command: DirectCommand, timeout_s: float) -> Any:
+        """As `submit`, after a first attempt that a thread has sent."""
+        self.direct.close()
+        deadline = command.sent_at + timeout_s
+        try:
+            self._join_turn()
+            pending = self._core.adopt(command, deadline, self._new_future(), self._now)
+        except errors.NotApplied as error:
+            raise outcome.not_adopted_error(error) from error
+        return await self._outcome(pending)
 
     def changes(self, question: GetChanges) -> Future[ChangesDone | ChangesPart]:
         """As `ask`, for watches: those that wait for the same changes share a question."""
@@ -349,6 +363,7 @@ class AsyncClient(NotPicklable):
         self._closed = True
         self._alarm.cancel()
         self._discovery.cancel()
+        self.direct.close()
         self._perform(self._core.close(boottime()))
         await asyncio.sleep(0)  # lets the transport send the end of the session
         await self._transport.close()
@@ -441,6 +456,8 @@ class AsyncClient(NotPicklable):
             return
         self._perform(self._core.end_of_turn(boottime()))
         self._transport.flush()
+        if self.direct.member and self.direct.member != self.routing.reachable_leader:
+            self.direct.close()
         due = self._core.next_deadline()
         # A timer that fires too early does no harm, and deadlines mostly move later.
         if due < self._alarm.due:
@@ -463,7 +480,7 @@ class AsyncClient(NotPicklable):
 
     def _deadline(self, timeout_s: float | None) -> float:
         seconds = self.settings.timeout_s if timeout_s is None else real_number(timeout_s)
-        if seconds is None or not (timeout_s is None or 0.0 < seconds < _MAX_TIMEOUT_S):
+        if seconds is None or not (timeout_s is None or 0.0 < seconds < MAX_TIMEOUT_S):
             raise errors.BadArgument(
                 f"timeout is {timeout_s!r}; give a positive number of seconds, or None for the"
                 f" handle's default ({self.settings.timeout_s:g} s)"

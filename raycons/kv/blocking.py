@@ -1,6 +1,7 @@
 """The key-value store for ordinary, blocking code; safe from many threads.
 
-Each method waits for the asyncio method of the same name in `handle`; see `BlockingClient`.
+The methods are those of `handle`. A single operation goes to `BlockingClient.submit` or `read`, so
+that the thread can send it by itself; the other methods wait for their asyncio twins.
 """
 
 # ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
@@ -15,13 +16,26 @@ from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.forwarding import forward
 from raycons.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
 from raycons.client.shell import AsyncClient
-from raycons.kv.builder import OperationBuilder, read_level
+from raycons.kv.builder import OperationBuilder, read_level, timeout_seconds
+from raycons.kv.deferred import should_defer
 from raycons.kv.entries import Entries, Entry, Key, Outcome
-from raycons.kv.fencing import Holdable, LeaseLike  # noqa: F401 - see `forward`
-from raycons.kv.handle import AsyncKv, AsyncTxn, Level, count_beyond_limit, read_first, write
+from raycons.kv.fencing import Holdable, LeaseLike, attached_put, with_ttl
+from raycons.kv.handle import (
+    AsyncKv,
+    AsyncTxn,
+    Level,
+    count_beyond_limit,
+    expect_result,
+    read_first,
+    write,
+)
+from raycons.kv.queue_steps import TxnWithQueueSteps
 from raycons.kv.transactions import KeyOf, Steps, TxnBuilder
 from raycons.kv.watch import AsyncWatch, Change
+from raycons.machines.kv.commands import DeleteDone, PutDone, SwapDone
+from raycons.machines.kv.coordination import Incremented
 from raycons.serialization.codecs import ValueCodec, codec_named
+from raycons.serialization.unreadable import decode_value
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -39,10 +53,7 @@ class Txn(NotPicklable, TxnBuilder[V]):
     def commit(
         self, *, holding: Holdable | None = None, timeout: float | None = None
     ) -> Outcome[V]:
-        operation = self._operation()
-        return self._outcome(
-            self._client.run(lambda client: write(client, operation, holding, timeout))
-        )
+        return self._outcome(_write(self._client, self._operation(), holding, timeout))
 
 
 class Watch(NotPicklable, Generic[V]):
@@ -107,12 +118,66 @@ class Kv(Generic[V]):
 
     # --- writing ----------------------------------------------------------------------------------
 
-    put = forward(AsyncKv[V].put)
-    append = forward(AsyncKv[V].append)
-    add = forward(AsyncKv[V].add)
-    delete = forward(AsyncKv[V].delete)
+    def put(
+        self,
+        key: Key,
+        value: V,
+        *,
+        lease: LeaseLike | None = None,
+        ttl: float | None = None,
+        holding: Holdable | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        put = self._builder.put(key, value)
+        if lease is None and ttl is None and holding is None:
+            return expect_result(self._client.submit(put, timeout), PutDone).revision
+        operation = put if lease is None and ttl is None else attached_put(put, lease, ttl)
+        return expect_result(_write(self._client, operation, holding, timeout), PutDone).revision
+
+    def append(
+        self,
+        key: Key,
+        value: V,
+        *,
+        ttl: float | None = None,
+        holding: Holdable | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        operation = with_ttl(self._builder.append(key, value), ttl)
+        return expect_result(_write(self._client, operation, holding, timeout), PutDone).revision
+
+    def add(
+        self,
+        key: Key,
+        amount: int = 1,
+        *,
+        ttl: float | None = None,
+        holding: Holdable | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        operation = with_ttl(self._builder.add(key, amount), ttl)
+        return expect_result(_write(self._client, operation, holding, timeout), Incremented).value
+
+    def delete(
+        self, key: Key, *, holding: Holdable | None = None, timeout: float | None = None
+    ) -> int:
+        operation = self._builder.delete(key)
+        return expect_result(_write(self._client, operation, holding, timeout), DeleteDone).deleted
+
+    def compare_and_swap(
+        self,
+        key: Key,
+        *,
+        expect: V | None,
+        value: V,
+        ttl: float | None = None,
+        holding: Holdable | None = None,
+        timeout: float | None = None,
+    ) -> bool:
+        operation = with_ttl(self._builder.swap(key, expect, value), ttl)
+        return expect_result(_write(self._client, operation, holding, timeout), SwapDone).succeeded
+
     delete_range = forward(AsyncKv[V].delete_range)
-    compare_and_swap = forward(AsyncKv[V].compare_and_swap)
     compact = forward(AsyncKv[V].compact)
 
     def txn(self) -> Txn[V]:
@@ -154,18 +219,24 @@ class Kv(Generic[V]):
         default: Any = None,
         timeout: float | None = None,
     ) -> Any:
-        return self._wait(
-            lambda kv: kv.get(
-                key,
-                revision=revision,
-                level=level,
-                max_lag=max_lag,
-                default=default,
-                timeout=timeout,
-            )
-        )
+        query = self._builder.get(key, revision)
+        pairs = self._client.read(query, read_level(level, max_lag), timeout).pairs
+        stored = pairs[0].value if pairs else None
+        return default if stored is None else decode_value(self._codec, query.key, stored)
 
-    get_entry = forward(AsyncKv[V].get_entry)
+    def get_entry(
+        self,
+        key: Key,
+        *,
+        revision: int = 0,
+        level: Level = "linearizable",
+        max_lag: float | None = None,
+        timeout: float | None = None,
+    ) -> Entry[V] | None:
+        query = self._builder.get(key, revision)
+        pairs = self._client.read(query, read_level(level, max_lag), timeout).pairs
+        return self._builder.entry(pairs[0]) if pairs else None
+
     ttls = forward(AsyncKv[V].ttls)
 
     def range(
@@ -248,3 +319,12 @@ class Kv(Generic[V]):
             return watch
 
         return Watch(self._client, self._client.run(begin))
+
+
+def _write(
+    client: BlockingClient, operation: Any, holding: Holdable | None, timeout: float | None
+) -> Any:
+    """See `handle.write`."""
+    if holding is None and type(operation) is not TxnWithQueueSteps and not should_defer(operation):
+        return client.submit(operation, timeout_seconds(timeout))
+    return client.run(lambda connected: write(connected, operation, holding, timeout))

@@ -128,14 +128,14 @@ class AsyncKv(Generic[V]):
             put = self._builder.put(key, value)
             operation = put if lease is None and ttl is None else attached_put(put, lease, ttl)
             done = await write(self._client, operation, holding, timeout)
-            return _expect(done, commands.PutDone).revision
+            return expect_result(done, commands.PutDone).revision
         pending = self._client.begin(self._builder.put(key, value), timeout)
         try:
             done = await pending.done
         except BaseException as error:
             self._client.handle_wait_error(pending, error)
             raise
-        return _expect(done, commands.PutDone).revision
+        return expect_result(done, commands.PutDone).revision
 
     async def append(
         self,
@@ -158,7 +158,7 @@ class AsyncKv(Generic[V]):
         """
         operation = with_ttl(self._builder.append(key, value), ttl)
         done = await write(self._client, operation, holding, timeout)
-        return _expect(done, commands.PutDone).revision
+        return expect_result(done, commands.PutDone).revision
 
     async def add(
         self,
@@ -180,14 +180,14 @@ class AsyncKv(Generic[V]):
         """
         operation = with_ttl(self._builder.add(key, amount), ttl)
         done = await write(self._client, operation, holding, timeout)
-        return _expect(done, Incremented).value
+        return expect_result(done, Incremented).value
 
     async def delete(
         self, key: Key, *, holding: Holdable | None = None, timeout: float | None = None
     ) -> int:
         """Delete `key`; returns the number of deleted keys, 0 or 1."""
         done = await write(self._client, self._builder.delete(key), holding, timeout)
-        return _expect(done, commands.DeleteDone).deleted
+        return expect_result(done, commands.DeleteDone).deleted
 
     async def delete_range(
         self,
@@ -209,7 +209,7 @@ class AsyncKv(Generic[V]):
         operation = parts[0] if len(parts) == 1 else commands.Txn((), parts, ())
         done = await write(self._client, operation, holding, timeout)
         whole = merge_step_results(done.results) if isinstance(done, commands.TxnDone) else done
-        return _expect(whole, commands.DeleteDone).deleted
+        return expect_result(whole, commands.DeleteDone).deleted
 
     async def compare_and_swap(
         self,
@@ -230,7 +230,7 @@ class AsyncKv(Generic[V]):
         """
         operation = with_ttl(self._builder.swap(key, expect, value), ttl)
         done = await write(self._client, operation, holding, timeout)
-        return _expect(done, commands.SwapDone).succeeded
+        return expect_result(done, commands.SwapDone).succeeded
 
     async def compact(self, revision: int, *, timeout: float | None = None) -> int:
         """Delete the history before `revision`; returns the oldest revision that can still be read.
@@ -240,7 +240,7 @@ class AsyncKv(Generic[V]):
         """
         operation = commands.Compact(check_whole_number("revision", revision, 1))
         done = await self._client.submit(operation, timeout)
-        return _expect(done, commands.CompactDone).compacted
+        return expect_result(done, commands.CompactDone).compacted
 
     def txn(self) -> AsyncTxn[V]:
         """Begin a transaction; see `raycons.kv.transactions`."""
@@ -499,7 +499,8 @@ async def count_beyond_limit(
     return counted
 
 
-def _expect(done: Any, kind: type[R]) -> R:
+def expect_result(done: Any, kind: type[R]) -> R:
+    """`done`, if it has this type; raises the error of a refusal."""
     if isinstance(done, kind):
         return done
     if isinstance(done, commands.Failed):

@@ -21,7 +21,7 @@ from raycons.client.forwarding import forward
 from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
 from raycons.client.shell import AsyncClient
-from raycons.errors import RayconsError
+from raycons.errors import RayconsError, Unsupported
 from raycons.kv.fencing import HeldClaim
 from raycons.queues import (
     AsyncItem,
@@ -38,7 +38,7 @@ from raycons.queues.calls import Calls
 from raycons.queues.rules import Missed  # noqa: F401
 from raycons.queues.sigterm import Aborted, SigtermStop
 from raycons.queues.stats import QueueConsumer, QueueStats  # noqa: F401
-from raycons.queues.steps import QueueSteps
+from raycons.queues.steps import QueueSteps, first_id
 from raycons.queues.tickets import BaseTicket
 from raycons.queues.worker import QueueWorker
 from raycons.serialization.codecs import ValueCodec
@@ -270,12 +270,10 @@ class Queue(Generic[V]):
         expires: float | None = None,
         timeout: float | None = None,
     ) -> Ticket:
-        ticket = self._wait(
-            lambda queue: queue.put(
-                value, key=key, priority=priority, after=after, expires=expires, timeout=timeout
-            )
-        )
-        return self.ticket(ticket.id)
+        put = self._builder.put(value, key, self._builder.enqueue_options(priority, after, expires))
+        with contextlib.suppress(Unsupported):  # in that case nothing was done
+            return self.ticket(first_id(self._client.submit(put, timeout)))
+        return self.ticket(self._wait(lambda queue: queue._enqueue(put, timeout)))
 
     put_all = forward(AsyncQueue[V].put_all)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from raycons.transport.blocking_connection import BlockingConnection, BlockingDialer
 from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId
 
 MakeTransport = Callable[[ClientHandler], ClientTransport]
@@ -43,6 +44,12 @@ class DeferredClientTransport:
         """See ClientTransport."""
         if self._chosen is not None:
             self._chosen.update_addresses(addresses)
+
+    async def dial_blocking(self, member: PeerId, timeout_s: float) -> BlockingConnection | None:
+        """See `BlockingDialer`."""
+        if isinstance(self._chosen, BlockingDialer):
+            return await self._chosen.dial_blocking(member, timeout_s)
+        return None
 
     async def close(self) -> None:
         """See ClientTransport."""

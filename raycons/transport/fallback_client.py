@@ -17,6 +17,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
+from raycons.transport.blocking_connection import BlockingConnection, BlockingDialer
 from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId
 
 GRACE_S = 3.0  # a killed member listens again within two seconds
@@ -89,6 +90,12 @@ class FallbackClientTransport:
         """See `ClientTransport`."""
         by_call = self._calls.why_unreachable(member) if member in self._called else None
         return by_call or self._sockets.why_unreachable(member)
+
+    async def dial_blocking(self, member: PeerId, timeout_s: float) -> BlockingConnection | None:
+        """See `BlockingDialer`."""
+        if isinstance(self._sockets, BlockingDialer):
+            return await self._sockets.dial_blocking(member, timeout_s)
+        return None
 
     # --- sockets ----------------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from raycons.transport.blocking_connection import BlockingConnection, dial
 from raycons.transport.connection import Connection
 from raycons.transport.contract import Address, ClientHandler, Codec, Greeting, PeerId
 from raycons.transport.dialer import Dialer
@@ -134,6 +135,14 @@ class TcpClientTransport:
         """Why the last attempt to reach a member failed; None: it did not fail."""
         return self._reasons.get(member)
 
+    async def dial_blocking(self, member: PeerId, timeout_s: float) -> BlockingConnection | None:
+        """See `BlockingDialer`; TLS needs the loop."""
+        if member not in self._pipes or self._context is not None or self.gate.closed:
+            return None
+        return await dial(
+            self._known[member], self._handshake(member), self._common, self._group, timeout_s
+        )
+
     def detach_after_fork(self) -> None:
         """In a forked child: leave the connections to the parent."""
         for connection in self._connections:
@@ -154,8 +163,10 @@ class TcpClientTransport:
         )
 
     def _dial(self, id: PeerId) -> Connection:
-        handshake = Handshake.dialing(self._greeting, self._secret, partial(self._verify_peer, id))
-        return Connection(self, self._common, handshake, dialed=id)
+        return Connection(self, self._common, self._handshake(id), dialed=id)
+
+    def _handshake(self, id: PeerId) -> Handshake:
+        return Handshake.dialing(self._greeting, self._secret, partial(self._verify_peer, id))
 
     def _verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         if greeting.id != id:

@@ -10,9 +10,10 @@ import pytest
 
 from raycons import errors
 from raycons.client.requests.calls import Call, PendingOperation
+from raycons.client.requests.direct_calls import DirectCommand
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv import commands
-from raycons.member.protocol import Answer, Read, ReadLevel, RefusalCode, Submit
+from raycons.member.protocol import Answer, Read, ReadLevel, RefusalCode, Refused, Submit
 
 from .driver import Driver, operations
 from .group import Group
@@ -139,6 +140,8 @@ class Weather:
         self.reads: set[str] = set()
         self.answered: list[str] = []  # the reads that ended
         self.term = 0
+        self.direct: list[tuple[DirectCommand, Submit]] = []  # first attempts of threads
+        self.sent_directly: list[DirectCommand] = []
         for member in MEMBERS:
             self.driver.connect(member)
 
@@ -150,6 +153,8 @@ class Weather:
         """One event, and now and then the end of a turn: what comes before it shares the turn."""
         events = [
             (self.ask, 5),
+            (self.send_directly, 3),
+            (self.end_direct_attempt, 2),
             (self.give_up, 1),
             (self.deliver, 8),
             (self.answer, 8),
@@ -179,6 +184,39 @@ class Weather:
             )
         else:
             self.pending[name] = self.driver.put(name, deadline)
+
+    def send_directly(self) -> None:
+        if self.core.session is not None:
+            put = commands.Put(b"d%d" % len(self.sent_directly), b"v")
+            member = self.random.choice(MEMBERS)
+            command = DirectCommand(put, self.core.session, member, self.driver.now)
+            self.sent_directly.append(command)
+            self.direct.append((command, command.message(0)))
+
+    def end_direct_attempt(self) -> None:
+        """It is answered, refused or late; its thread does what `DirectConnection.submit` does."""
+        if not self.direct:
+            return
+        command, message = self.take(self.direct)
+        name, fate = command.operation.key.decode(), self.random.randrange(4)
+        if fate == 0:
+            command.reply = self.group.carry_out(message)
+        elif fate == 1:
+            command.reply = Refused(message.request, RefusalCode.NOT_LEADER, 0)
+        else:
+            self.requests.append(Sent(command.member, -1, message))
+            if fate == 2:
+                command.reply = Refused(message.request, RefusalCode.LEADERSHIP_LOST, 0)
+
+        def done(result: Any) -> None:
+            self.driver.results[name] = result
+            command.session.open.pop(command)
+
+        if (result := command.result(self.core.seen)) is not None:
+            done(result)
+        else:
+            deadline = self.driver.now + self.random.choice([0.05, 2.0, 1000.0])
+            self.pending[name] = self.core.adopt(command, deadline, done, self.driver.now)
 
     def give_up(self) -> None:
         if self.pending:
@@ -278,7 +316,8 @@ class Weather:
     def check_outcomes(self) -> None:
         """What was told agrees with what was done."""
         assert len(self.answered) == len(set(self.answered))
-        for name in self.pending.keys() - self.reads:
+        sent_directly = {each.operation.key.decode() for each in self.sent_directly}
+        for name in (self.pending.keys() - self.reads) | sent_directly:
             found = self.group.find(name.encode())
             times = 0 if found is None else found.version
             match self.driver.results.get(name):
@@ -295,7 +334,7 @@ class Weather:
 @pytest.mark.parametrize("seed", range(80))
 def test_every_operation_is_in_one_place_and_carried_out_once(seed: int) -> None:
     weather = Weather(seed)
-    for _ in range(250):
+    for _ in range(320):
         weather.step()
         weather.check_places()
     weather.settle()

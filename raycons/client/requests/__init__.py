@@ -10,6 +10,7 @@ follower_reads      reads that any member may answer
 replies             handles the members' messages
 outcome             selects the error of a failed operation
 receivers           passes an outcome to its caller
+direct_calls        first attempts that a thread sends by itself
 session             the numbers that deduplicate commands
 session_keeper      opens and renews the session
 discovery_schedule  when to look for the members' addresses

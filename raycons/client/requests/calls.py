@@ -318,10 +318,15 @@ class CommandBatch(CommandCall):
     __slots__ = ("_freeing", "number", "session")
 
     def __init__(
-        self, operations: list[PendingOperation], session: Session, settings: ClientSettings
+        self,
+        operations: list[PendingOperation],
+        session: Session,
+        settings: ClientSettings,
+        number: int = 0,
     ) -> None:
+        """`number`: that of a `DirectCommand`, which keeps it open; 0: take a new one."""
         self.session = session
-        self.number = session.take_number()
+        self.number = number or session.take_number(self)
         body = [pending.operation for pending in operations]
         command = Execute(session.id, self.number, session.acknowledged, msgspec.Raw(_encode(body)))
         super().__init__(operations, command, settings)

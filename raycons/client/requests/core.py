@@ -46,6 +46,8 @@ from collections.abc import Mapping
 from random import Random
 from typing import Any
 
+import msgspec
+
 from raycons import errors
 from raycons.client.requests import outcome
 from raycons.client.requests.attempts import InFlightAttempts
@@ -61,12 +63,14 @@ from raycons.client.requests.calls import (
     ReadBatch,
     StatusCall,
 )
+from raycons.client.requests.direct_calls import DirectCommand
 from raycons.client.requests.discovery_schedule import DiscoverySchedule
 from raycons.client.requests.follower_reads import ReadRouter, SessionReadBatch, StalenessBound
 from raycons.client.requests.outbox import DiscoverMembers, KeepConnected, Outbox, Output, Transmit
 from raycons.client.requests.pending import Callback, PendingOperations
 from raycons.client.requests.replies import ReplyHandler, StaleResult
 from raycons.client.requests.routing import Router
+from raycons.client.requests.session import Session
 from raycons.client.requests.session_keeper import SessionKeeper
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv import commands
@@ -128,6 +132,11 @@ class ClientCore:
         """The number of operations that have not ended."""
         return self._pending_ops.operations
 
+    @property
+    def session(self) -> Session | None:
+        """The session, if one is open."""
+        return self._registration.session
+
     # --- operations -------------------------------------------------------------------------------
 
     def submit(self, operation: AnyOperation, deadline: float, done: Done) -> PendingOperation:
@@ -148,6 +157,24 @@ class ClientCore:
     def ask(self, question: Question, deadline: float, done: Done) -> PendingOperation:
         """Ask a question that a member answers when there is news; raises the same as `submit`."""
         return self._admit(question, deadline, done, self._pending_ops.questions)
+
+    def adopt(
+        self, command: DirectCommand, deadline: float, done: Done, now: float
+    ) -> PendingOperation:
+        """Go on with a command whose first attempt a thread has sent; raises as `submit`."""
+        operation, member = command.operation, command.member
+        pending = self._admit(operation, deadline, done, None)
+        pending.queue = self._pending_ops.queue_of[type(operation)]
+        call = CommandBatch([pending], command.session, self._settings, command.number)
+        self._attempts.begin(call, member, now, call.wait_s)
+        self.routing.sent(member, command.sent_at)
+        if command.reply is None:
+            self._attempts.unanswered(call.latest)
+            self.routing.note_failure(member, now)
+            self._replies.retry(call, now)
+        else:
+            self.received(member, msgspec.structs.replace(command.reply, request=call.latest), now)
+        return pending
 
     def report_held_leases(self, data: bytes) -> None:
         """Report what this client holds to all members, now and when they connect."""

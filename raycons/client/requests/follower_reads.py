@@ -81,7 +81,11 @@ class SessionPosition(NamedTuple):
 
 
 class ReadWatermark:
-    """What the client has seen or written."""
+    """What the client has seen or written.
+
+    Threads that send by themselves change it, too. CPython switches threads only at calls and
+    loops, so no method has one between reading a field and writing it.
+    """
 
     __slots__ = ("at", "doubts", "resolved", "revision")
 
@@ -123,7 +127,8 @@ class ReadWatermark:
             if revision:
                 self.observe_revision(revision, now)
                 return
-            self.doubts += _shows_state(result)
+            if _shows_state(result):
+                self.doubts += 1
 
 
 def _shows_state(result: Any) -> bool:

@@ -101,7 +101,7 @@ class Outbox:
         self._for_leader.pop(call, None)
         self._for_others.pop(call, None)
         if isinstance(call, CommandBatch):
-            call.session.finish(call.number)
+            call.session.finish(call)
 
     def waiting_frames(self) -> list[CommandBatch]:
         """The frames that wait for an attempt."""

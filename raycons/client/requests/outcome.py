@@ -104,6 +104,15 @@ def closed_error(call: Call | None, reading: bool) -> Exception:
     )
 
 
+def not_adopted_error(refusal: errors.NotApplied) -> Exception:
+    """The error of an operation that the client refuses to retry after a thread has sent it."""
+    cause = "closed" if isinstance(refusal, errors.Closed) else "at its limit"
+    return errors.OutcomeUnknown(
+        f"the operation was sent, and the handle was {cause} before its answer: it may have taken"
+        " effect; read before you repeat it"
+    )
+
+
 def wrong_loop_error() -> errors.WrongEventLoop:
     """The error of a call from an event loop other than the handle's."""
     return errors.WrongEventLoop(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+
 from raycons.machines.sessions import SessionOpened
 
 
@@ -12,32 +14,34 @@ class Session:
     number that the client may retry: if the group has forgotten the answer, the client cannot learn
     whether the command took effect. A number whose callers have all stopped waiting counts as
     answered. Otherwise one cancelled call would keep every later answer in the group's memory.
+
+    Threads that send by themselves take numbers, too, and can be interrupted. So one call of C code
+    reads or changes `open`, which neither another thread nor a signal can divide.
     """
 
     def __init__(self, opened: SessionOpened, now: float) -> None:
         self.id = opened.session
-        self.acknowledged = 1  # the lowest number that is not finished
         self.ended = False  # the group no longer has this session
+        self.open: dict[object, int] = {}  # the number of each command that may be sent again
         self._ttl_s = opened.ttl_s
-        self._next = 1
-        self._finished: set[int] = set()  # numbers above `acknowledged`
+        self._numbers = itertools.count(1)
+        self._last = 0  # a number that was taken: the newest, unless two threads took one at once
         self._refreshed = now
 
-    def take_number(self) -> int:
+    @property
+    def acknowledged(self) -> int:
+        """All lower numbers are finished."""
+        return min(self.open.values(), default=self._last + 1)
+
+    def take_number(self, command: object) -> int:
         """The number of a new command."""
-        number = self._next
-        self._next += 1
+        self.open.update(zip((command,), self._numbers))  # noqa: B905 - takes one number
+        number = self._last = self.open[command]
         return number
 
-    def finish(self, number: int) -> None:
-        """`number` was answered or cancelled, and will not be retried."""
-        if number != self.acknowledged:
-            self._finished.add(number)
-            return
-        self.acknowledged += 1
-        while self.acknowledged in self._finished:
-            self._finished.remove(self.acknowledged)
-            self.acknowledged += 1
+    def finish(self, command: object) -> None:
+        """The command was answered or cancelled, and will not be retried."""
+        self.open.pop(command, None)
 
     def refreshed(self, now: float) -> None:
         """The group carried out a command of this session."""

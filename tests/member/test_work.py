@@ -1,0 +1,43 @@
+"""The work of all members for one blocking call, counted in calls of functions."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from raycons.machines.kv import KeyValueMachine, commands
+from raycons.machines.sessions import Execute, OpenSession, SessionAnswer, SessionTable
+from raycons.member.protocol import Submit
+from tests.member import harness
+from tests.work import counted_calls
+
+encode = msgspec.msgpack.encode
+ROUNDS = 20
+
+
+@pytest.mark.parametrize(("clients", "bound"), [(1, 1100), (16, 480)])
+def test_a_put_costs_three_members_few_calls(
+    monkeypatch: pytest.MonkeyPatch, clients: int, bound: int
+) -> None:
+    monkeypatch.setattr(
+        harness.Node, "_make_machine", lambda _, state: SessionTable(KeyValueMachine(state), state)
+    )
+    world = harness.World()
+    world.run(2)
+    leader = world.leader()
+    opening = [world.submit(leader, encode(OpenSession(b"%16d" % n, 60.0))) for n in range(clients)]
+    world.run(0.1)
+    answers = [world.answers()[request] for request in opening]
+    sessions = [msgspec.msgpack.decode(each, type=SessionAnswer).session for each in answers]
+    engine, body = world.nodes[leader].engine, msgspec.Raw(encode([commands.Put(b"key", b"value")]))
+    world.responses.clear()
+    with counted_calls() as calls:
+        for number in range(1, ROUNDS + 1):
+            for session in sessions:  # they arrive in one turn
+                request = Submit(number, 0, encode(Execute(session, number, number, body)))
+                engine.handle_client(session, request, world.now)
+            engine.end_of_turn(world.now)
+            world.run(0.005)
+        world.run(0.1)
+    assert len(world.responses) == ROUNDS * clients
+    assert calls.count / ROUNDS / clients <= bound
