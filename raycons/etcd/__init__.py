@@ -18,6 +18,7 @@ results          the results of these steps
 watch            the service Watch
 hub              feeds all watches from one question to the leader
 range_index      finds the watched ranges that include a key
+range_counts     remembers how many keys follow a page
 events           encodes each change once
 leases           the service Lease
 locks            the services Lock and Election

@@ -16,6 +16,7 @@ from raycons.client.requests.follower_reads import SESSION, StalenessBound
 from raycons.client.shell import QUESTION_S, AsyncClient
 from raycons.etcd import statuses
 from raycons.etcd.calls import first_completed
+from raycons.etcd.range_counts import RangeCounts
 from raycons.etcd.server.contract import Code, StatusError
 from raycons.kv.deferred import with_deleted_counts
 from raycons.kv.pages import LimitedRangePager, RangePager
@@ -71,6 +72,7 @@ class EtcdStore:
             asyncio.Event()
         )  # set while the cluster has no leader; see `LeaderMonitor`
         self._long_ranges = asyncio.Semaphore(_LONG_RANGES)
+        self._counts = RangeCounts()
 
     async def submit(self, operation: AnyOperation, timeout_s: float | None = None) -> Any:
         """The result of an operation."""
@@ -168,8 +170,12 @@ class EtcdStore:
         pairs: Any = tuple(entries.pairs)
         if entries.uncounted is None:
             return EtcdRangeResult(entries.revision, pairs, len(pairs), False)
-        others = await self._read_count(entries.uncounted, level, timeout_s)
-        return EtcdRangeResult(entries.revision, pairs, len(pairs) + others.count, others.count > 0)
+        rest = entries.uncounted
+        count = self._counts.get(asked, rest.revision)
+        if count is None:
+            count = len(pairs) + (await self._read_count(rest, level, timeout_s)).count
+        self._counts.add(rest, count - len(pairs))
+        return EtcdRangeResult(entries.revision, pairs, count, count > len(pairs))
 
     async def _read_count(
         self, asked: Range, level: ReadLevel | StalenessBound, timeout_s: float | None

@@ -15,6 +15,7 @@ from raycons.errors import BadArgument
 from raycons.etcd import leases
 from raycons.etcd.schema import METHODS
 from raycons.etcd.settings import EtcdSettings, check_etcd_settings
+from raycons.etcd.store import EtcdStore
 from raycons.etcd.users import read_users
 from raycons.kv.handle import AsyncKv
 from raycons.machines.kv.commands import Put, Txn
@@ -72,6 +73,24 @@ def test_long_ranges_are_answered_whole_also_in_transactions(
     assert len(read.response_range.kvs) == deleted.response_delete_range.deleted == 3000
     fill(shared, b"long/", 3000)
     assert etcd.kv.DeleteRange(pb.DeleteRangeRequest(**span)).deleted == 3000
+
+
+def test_only_the_first_page_counts_the_keys_of_its_range(
+    shared: GatewayCluster, etcd: EtcdClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    counted: list[Any] = []
+    count = EtcdStore._read_count
+    monkeypatch.setattr(EtcdStore, "_read_count", lambda *all: counted.append(all) or count(*all))
+    fill(shared, b"paged/", 100)
+    first = page = etcd.get(b"paged/", range_end=b"paged0", limit=30)
+    etcd.put(b"paged/later")
+    counts = [(page.count, page.more)]
+    while page.more:
+        rest = {"key": page.kvs[-1].key + b"\0", "range_end": b"paged0", "limit": 30}
+        page = etcd.get(**rest, revision=first.header.revision)
+        counts.append((page.count, page.more))
+    assert (counts, len(counted)) == ([(100, True), (70, True), (40, True), (10, False)], 1)
+    assert etcd.get(first.kvs[-1].key + b"\0", range_end=b"paged0", limit=30).count == 71
 
 
 def test_the_keys_of_raycons_itself_are_read_but_not_changed(
