@@ -13,6 +13,7 @@ partition, partition_records              both sides of a partition
 partitioned_transport                     cuts a client off from some members
 locks, handover, watchers, limiters       coordination
 maps, queues, actors, transfers           jobs, actors, and transactions over databases
+starts                                    the time until a program's first result
 archive/                                  what an archive costs, with a real S3 server
 postgres                                  the servers for `transfers`
 suite/, jobs, bare_hosts                  many benches in turns, also as a Ray job

@@ -21,7 +21,7 @@ from raycons.report.plot import Point, bars
 
 OWN_PREFIX = "raycons"  # the prefix of raycons's own variants among the systems
 # The parameters that must be equal to compare systems; replication and storage may differ.
-LOAD = ("operation", "value_bytes", "clients")
+LOAD = ("operation", "value_bytes", "clients", "processes")
 NOT_INTERLEAVED_NOTE = (
     "measured at another time than raycons, so there is no ratio; to get one, measure both in a new"
     " directory"
@@ -125,6 +125,8 @@ def _are_interleaved(ours: Result, other: Result) -> bool:
 
 def _has_same_load(ours: Result, other: Result) -> bool:
     mine, theirs = ours.case.parameters, other.case.parameters
+    if mine.get("processes") != theirs.get("processes"):
+        return False
     return all(mine.get(name) == theirs[name] for name in LOAD if name in theirs)
 
 

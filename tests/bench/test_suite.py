@@ -68,7 +68,7 @@ def run(path: Path, meter: Meter, plan: Plan = PLAN) -> ResultStore:
     return records
 
 
-@pytest.mark.parametrize(("profile", "limit_s"), [("smoke", 15), ("quick", 420), ("full", 5400)])
+@pytest.mark.parametrize(("profile", "limit_s"), [("smoke", 15), ("quick", 450), ("full", 5700)])
 def test_a_profile_ends_in_time(profile: str, limit_s: float) -> None:
     plan = plan_of(profile)
     assert plan.expected_s < limit_s

@@ -146,6 +146,7 @@ def test_debugging_shows_the_traceback(
         ["bench", "failover", "--fault", "flood"],
         ["bench", "compare", "--peers", "etcd,consul"],
         ["bench", "compare", "--clients", "1,0"],
+        ["bench", "compare", "--peers", "redis", "--processes", "0"],
         ["members", "remove", "three"],
         ["up", "--port-range", "7000"],
         ["up", "--port-range", "7000-"],

@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import AsyncIterator
 
+from raycons.bench.suite.blocking.cases import BlockingCase
+from raycons.bench.suite.blocking.measuring import BlockingRunner
 from raycons.bench.suite.elections.cases import ElectionCase, FailoverCase
 from raycons.bench.suite.elections.clusters import ElectionRunner
 from raycons.bench.suite.growth import measuring as growth
@@ -24,7 +26,12 @@ from raycons.bench.suite.watches.cases import WatchCase
 @contextlib.asynccontextmanager
 async def measurement_dispatcher() -> AsyncIterator[Measure]:
     """Yields a function that measures any planned case; clusters and peers end with the context."""
-    async with LoadRunner() as clusters, ElectionRunner() as elections, PeerRunner() as peers:
+    async with (
+        LoadRunner() as clusters,
+        ElectionRunner() as elections,
+        PeerRunner() as peers,
+        BlockingRunner(clusters, peers) as blocking,
+    ):
 
         async def measure(planned: PlannedCase, number: int) -> Measurement:
             match planned:
@@ -42,6 +49,8 @@ async def measurement_dispatcher() -> AsyncIterator[Measure]:
                     return await maps.measure(await clusters.cluster(planned.shape), planned)
                 case PeerCase():
                     return await peers.measure(planned, number)
+                case BlockingCase():
+                    return await blocking.measure(planned)
                 case _:
                     raise TypeError(f"nothing here measures a {type(planned).__name__}")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterable
 
+from raycons.bench.suite.blocking import cases as blocking
 from raycons.bench.suite.elections import cases as elections
 from raycons.bench.suite.growth import cases as growth
 from raycons.bench.suite.loads import cases as loads
@@ -23,7 +24,14 @@ def plan_of(profile: str) -> Plan:
             rounds, kinds = 1, (loads.smoke(),)
         case "quick":
             rounds = 3
-            kinds = (loads.quick(), elections.quick(), watches.quick(), maps.quick(), peers.quick())
+            kinds = (
+                loads.quick(),
+                elections.quick(),
+                watches.quick(),
+                maps.quick(),
+                peers.quick(),
+                blocking.quick(),
+            )
         case "full":
             rounds = 5
             kinds = (
@@ -33,6 +41,7 @@ def plan_of(profile: str) -> Plan:
                 watches.full(),
                 maps.full(),
                 peers.full(),
+                blocking.full(),
             )
         case _:
             raise BadArgument(
@@ -40,5 +49,5 @@ def plan_of(profile: str) -> Plan:
                 "works), quick (minutes) and full (an hour and more)"
             )
     cases = tuple(itertools.chain(*kinds))
-    set_up_s = sum(kind.set_up_s(cases) for kind in (loads, elections, peers))
+    set_up_s = sum(kind.setup_time_s(cases) for kind in (loads, elections, peers, blocking))
     return Plan(profile=profile, cases=cases, rounds=rounds, set_up_s=set_up_s)

@@ -17,6 +17,7 @@ from raycons.cli.bench.limiters import limiter
 from raycons.cli.bench.loads import bound, read, write
 from raycons.cli.bench.partition import cap
 from raycons.cli.bench.programs import actor, parallel_map, queue
+from raycons.cli.bench.starts import start
 from raycons.cli.bench.suite import suite
 from raycons.cli.bench.transactions import transactions
 from raycons.cli.session import configure_ray, ignore_archive
@@ -50,6 +51,7 @@ for command in (
     transactions,
     dashboard,
     archive,
+    start,
     failover,
     cap,
     bound,

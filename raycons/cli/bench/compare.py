@@ -37,14 +37,20 @@ if TYPE_CHECKING:
     metavar="N,...",
     help="Several numbers need --peers.",
 )
+@click.option(
+    "--processes",
+    callback=comma_separated(click.IntRange(min=1)),
+    metavar="N,...",
+    help="With --peers etcd or redis, in place of --clients: so many processes with one blocking "
+    "call each, through the client that the system's users have.",
+)
 @time_and_size
 @click.option(
     "--operation",
-    type=click.Choice(["write", "read", "lock", "watch"]),
-    default="write",
-    show_default=True,
-    help="Locks only with --peers. Watches only with --peers etcd: the clients change a key that "
-    "has 1,000 watches on 10 connections.",
+    type=click.Choice(["write", "read", "lock", "queue", "watch", "page"]),
+    help="Default: write, and with --processes the first four. Locks only with --peers, queues "
+    "only with --processes. With --peers etcd: the clients change a key that has 1,000 watches on "
+    "10 connections, or read 50,000 keys in pages of 500.",
 )
 @click.option("--rounds", type=click.IntRange(min=1), default=7, show_default=True)
 @click.option(
@@ -58,6 +64,7 @@ if TYPE_CHECKING:
 def compare(
     peers: tuple[str, ...] | None,
     clients: tuple[int, ...],
+    processes: tuple[int, ...] | None,
     seconds: float,
     value_bytes: int,
     operation: Any,
@@ -75,30 +82,14 @@ def compare(
     from raycons.bench.placement import require_single_host
     from raycons.bench.runs import compare_report
 
-    if operation == "watch" and not (peers and {*peers} <= {"gateway", "etcd"}):
-        raise BadArgument(
-            "--operation watch needs --peers etcd, and no other peer; `raycons bench watch` "
-            "measures raycons's own watches"
-        )
+    _check_operation(operation, peers, processes)
     if peers is not None:
-        from raycons.bench.suite.peers.cases import comparison_cases, setup_time_s
-        from raycons.bench.suite.plan import Plan
-
         if place.name is not None:
             raise BadArgument("--peers measures a cluster of its own: leave out --name")
-        cases = tuple(
-            comparison_cases(
-                ("gateway", *peers) if "etcd" in peers else peers,
-                operations=(operation,),
-                clients=clients,
-                seconds=seconds,
-                value_bytes=value_bytes,
-                shape=place.shape,
-                rounds=rounds,
-            )
-        )
-        plan = Plan(profile="peers", cases=cases, rounds=rounds, set_up_s=setup_time_s(cases))
+        common = {"seconds": seconds, "value_bytes": value_bytes, "shape": place.shape}
+        plan = _plan(peers, operation, clients, processes, rounds=rounds, **common)
         return _compare_with_peers(plan, out, form)
+    operation = operation or "write"
     if operation == "lock":
         raise BadArgument(
             "--operation lock needs --peers; `raycons bench lock` compares locks with puts"
@@ -122,6 +113,50 @@ def compare(
     report = on_cluster(place, measure)
     emit(report, form, lambda: _render_report(report))
     return 0
+
+
+def _check_operation(
+    operation: str | None, peers: tuple[str, ...] | None, processes: tuple[int, ...] | None
+) -> None:
+    if operation == "watch" and (processes or not (peers and {*peers} <= {"gateway", "etcd"})):
+        raise BadArgument(
+            "--operation watch needs --peers etcd, and no other peer or --processes; `raycons bench"
+            " watch` measures raycons's own watches"
+        )
+    if operation == "page" and (processes or not (peers and {*peers} <= {"gateway", "etcd"})):
+        raise BadArgument("--operation page needs --peers etcd, and no other peer or --processes")
+    if operation == "queue" and not processes:
+        raise BadArgument(
+            "--operation queue needs --processes; `raycons bench queue` measures raycons alone"
+        )
+    if processes and not peers:
+        raise BadArgument("--processes needs --peers; try --peers redis,etcd")
+
+
+def _plan(
+    peers: tuple[str, ...],
+    operation: str | None,
+    clients: tuple[int, ...],
+    processes: tuple[int, ...] | None,
+    **common: Any,
+) -> Plan:
+    from raycons.bench.suite.blocking import cases as blocking
+    from raycons.bench.suite.peers.cases import comparison_cases, setup_time_s
+    from raycons.bench.suite.plan import Plan
+
+    if processes:
+        operations = (operation,) if operation else blocking.OPERATIONS
+        planned = blocking.blocking_cases(
+            peers, operations=operations, processes=processes, **common
+        )
+    else:
+        names = ("gateway", *peers) if "etcd" in peers else peers
+        planned = comparison_cases(
+            names, operations=(operation or "write",), clients=clients, **common
+        )
+    cases = tuple(planned)
+    set_up_s = setup_time_s(cases) + blocking.setup_time_s(cases)
+    return Plan(profile="peers", cases=cases, rounds=common["rounds"], set_up_s=set_up_s)
 
 
 def _compare_with_peers(plan: Plan, out: Path | None, form: Format) -> int:

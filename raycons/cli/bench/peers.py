@@ -23,6 +23,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     version: str
     operation: str
     clients: int
+    processes: int = 0  # of blocking clients, each in its own; 0: coroutines of one process
     durable: str  # what is on which disks when the answer arrives
     asked_with: str
     rounds: int
@@ -65,6 +66,7 @@ def rows(results: Sequence[Result]) -> tuple[Row, ...]:
             version=str(result.case.parameters.get("version", "")),
             operation=str(result.case.parameters["operation"]),
             clients=int(result.case.parameters["clients"]),
+            processes=int(result.case.parameters.get("processes", 0)),
             durable=result.case.durable,
             asked_with=str(result.case.parameters.get("client", "")),
             rounds=len(result.rounds),
@@ -87,7 +89,8 @@ def _rounded(ratio: Ratio) -> Spread:
 def render_comparison(report: PeerReport) -> RenderableType:
     """A table of figures, one of guarantees, and what could not be measured."""
     figures = Table(title="median of the rounds (least to most)", title_justify="left")
-    for column in ("", "clients", "operations/s", "p50 ms", "raycons does", "raycons is"):
+    callers = "processes" if any(row.processes for row in report.rows) else "clients"
+    for column in ("", callers, "operations/s", "p50 ms", "raycons does", "raycons is"):
         figures.add_column(column, justify="right" if column else "left", no_wrap=True)
     load: tuple[str, int] | None = None
     for row in report.rows:

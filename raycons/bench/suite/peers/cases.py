@@ -16,6 +16,7 @@ from raycons.bench.suite.plan import NotInstalled, PlannedCase
 from raycons.bench.suite.records import Case
 
 QUICK = ("etcd", "redis", "actor", "bound")
+ETCD_OPERATIONS = ("watch", "page")  # compared through etcd's protocol alone
 ROUND_OVERHEAD_S = 0.2
 PEER_START_S = 2.0  # on two cores: none for an actor, five for Java
 
@@ -24,7 +25,7 @@ class PeerCase(PlannedCase, frozen=True, kw_only=True):
     """A closed loop of clients on a peer."""
 
     peer: str
-    operation: str  # "write", "read", "lock" or "watch"
+    operation: str  # "write", "read", "lock", "watch" or "page"
     value_bytes: int
     clients: int
     seconds: float
@@ -79,7 +80,7 @@ def comparison_cases(
     peers = select_peers(names)
     for operation in operations:
         for number in clients:
-            if operation != "watch":  # watches are compared through etcd's protocol alone
+            if operation not in ETCD_OPERATIONS:
                 load = closed_loop_case(
                     operation, clients=number, value_bytes=value_bytes, shape=shape
                 )
@@ -90,7 +91,7 @@ def comparison_cases(
             for peer in peers:
                 if _supports(peer, operation):
                     yield PeerCase(
-                        case=_case(peer, operation, value_bytes, number),
+                        case=peer_case(peer, operation, value_bytes, number),
                         most_rounds=rounds,
                         peer=peer.name,
                         operation=operation,
@@ -102,11 +103,12 @@ def comparison_cases(
 
 
 def _supports(peer: Peer, operation: str) -> bool:
-    able = {"write": True, "read": bool(peer.reads), "lock": peer.locks, "watch": peer.watches}
-    return able[operation]
+    able = {"write": True, "read": bool(peer.reads), "lock": peer.locks}
+    return peer.watches if operation in ETCD_OPERATIONS else able[operation]
 
 
-def _case(peer: Peer, operation: str, value_bytes: int, clients: int) -> Case:
+def peer_case(peer: Peer, operation: str, value_bytes: int, clients: int) -> Case:
+    """The description of a load on a peer."""
     size = "" if value_bytes == DEFAULT_VALUE_BYTES else f"-{value_bytes}-bytes"
     watches: dict[str, str | int]
     watches = {"operation": "watched change", "watches": WATCHES, "connections": CONNECTIONS}

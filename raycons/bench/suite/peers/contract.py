@@ -25,6 +25,9 @@ class Client(NamedTuple):
     lock: Callable[[bytes], Awaitable[object]] | None = None
     # Keeps many watches on one key open.
     watched: Callable[[], AbstractAsyncContextManager[Change]] | None = None
+    # Writes many keys with values of this size, once; returns a call that reads them in pages.
+    paged: Callable[[int], Awaitable[Callable[[], Awaitable[object]]]] | None = None
+    port: int = 0  # for clients in other processes
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,7 +40,7 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
     durable: str  # what is on which disks when a write is answered
     reads: str  # what an answered read guarantees; "": there are no reads
     locks: bool = False  # whether it has locks that expire if their holder dies
-    watches: bool = False  # whether its client has `watched`
+    watches: bool = False  # whether its client has `watched` and `paged`
     # Returns the version. Raises NotInstalled, with how to install the peer, if it is missing.
     find: Callable[[], str]
     # Starts the peer for a number of clients, with its data in the folder of `ProcessGroup`.

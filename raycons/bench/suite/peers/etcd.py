@@ -8,7 +8,7 @@ import functools
 import http.client
 import json
 import os
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 from raycons.bench.suite.peers.contract import Change, Client, Peer
@@ -16,6 +16,8 @@ from raycons.bench.suite.peers.grpc_client import GrpcConnection, dial
 from raycons.bench.suite.peers.installed import find_program, version
 from raycons.bench.suite.peers.processes import LOOPBACK, ProcessGroup, free_ports
 from raycons.bench.suite.peers.watching import open_watches
+from raycons.etcd.schema import message_class
+from raycons.machines.kv.keys import after_prefix
 
 MEMBERS = ("one", "two", "three")
 PACKAGE = "etcd-server"
@@ -27,6 +29,7 @@ METHODS = (
     "/v3lockpb.Lock/Lock",
     "/v3lockpb.Lock/Unlock",
 )
+PAGED_KEYS, PAGE_KEYS = 50_000, 500
 LEASE, LEASE_S = 1, 24 * 3600  # longer than any suite takes
 
 
@@ -62,6 +65,43 @@ class _Locks:
         # needs.
         key = answer[2 + answer[1] :]
         await self._unlock.call(_field(1, key[2:]))
+
+
+class _Pages:
+    """Reads many keys page by page at one revision, as Kubernetes lists its objects."""
+
+    def __init__(
+        self, put: Callable[[bytes, bytes], Awaitable[bytes]], ranges: GrpcConnection
+    ) -> None:
+        self._put = put
+        self._ranges = ranges
+        self._written: set[bytes] = set()
+        self._request, self._response = map(message_class, ("RangeRequest", "RangeResponse"))
+
+    async def prepare(self, value_bytes: int) -> Callable[[], Awaitable[None]]:
+        """See `Client.paged`."""
+        prefix, value = b"paged-%d/" % value_bytes, os.urandom(value_bytes)
+        if prefix not in self._written:
+            for first in range(0, PAGED_KEYS, PAGE_KEYS):
+                numbers = range(first, first + PAGE_KEYS)
+                await asyncio.gather(*(self._put(b"%b%012d" % (prefix, n), value) for n in numbers))
+            self._written.add(prefix)
+        return functools.partial(self._read_all, prefix)
+
+    async def _read_all(self, prefix: bytes) -> None:
+        request = self._request(key=prefix, range_end=after_prefix(prefix), limit=PAGE_KEYS)
+        left = PAGED_KEYS
+        while left:
+            page = self._response.FromString(await self._ranges.call(request.SerializeToString()))
+            if (page.count, len(page.kvs)) != (left, PAGE_KEYS):
+                raise RuntimeError(
+                    f"a page has {len(page.kvs)} of {page.count} keys, not of {left}"
+                )
+            if not request.revision:
+                await self._put(b"paged", b"")  # so that the other pages are of an old revision
+            left -= PAGE_KEYS
+            request.key = page.kvs[-1].key + b"\0"
+            request.revision = request.revision or page.header.revision
 
 
 @contextlib.asynccontextmanager
@@ -108,6 +148,8 @@ async def connect_client(port: int) -> AsyncIterator[Client]:
             get=lambda key: ranges.call(_field(1, key)),
             lock=_Locks(locks, unlocks).hold,
             watched=watched,
+            paged=_Pages(put, ranges).prepare,
+            port=port,
         )
     finally:
         for each in calls:

@@ -106,7 +106,7 @@ class PipelinePool:
             error = pipeline.exception()
             if error is None:
                 answers = pipeline.result()
-                error = _pipeline_error(answers, ended=bool(self._ending))
+                error = pipeline_error(answers, ended=bool(self._ending))
                 self._free.append(connection)
             for number, (_, answer) in enumerate(asked):
                 if answer.done():
@@ -121,7 +121,7 @@ class PipelinePool:
         connection.request(commands + self._ending).add_done_callback(answered)
 
 
-def _pipeline_error(answers: list[Any], *, ended: bool) -> Exception | None:
+def pipeline_error(answers: list[Any], *, ended: bool) -> Exception | None:
     """The error of a pipeline, if there is one."""
     refused = next((answer for answer in answers if isinstance(answer, Exception)), None)
     if refused is None and ended and answers[-1] in (0, [0, 0], [1, 0]):
@@ -156,12 +156,13 @@ async def serve(processes: ProcessGroup, _: int) -> AsyncIterator[Client]:
     await processes.wait_until_ready(lambda: _replicas_online(ports[0]))
     connections = [await _dial(ports[0]) for _ in range(2 * CONNECTIONS)]
     try:
-        writes = PipelinePool(connections[:CONNECTIONS], ending=_wait_command())
+        writes = PipelinePool(connections[:CONNECTIONS], ending=wait_command())
         reads = PipelinePool(connections[CONNECTIONS:])
         yield Client(
             put=lambda key, value: writes.request((b"SET", key, value)),
             get=lambda key: reads.request((b"GET", key)),
             lock=lambda name: _lock_and_unlock(writes, name),
+            port=ports[0],
         )
     finally:
         for connection in connections:
@@ -196,7 +197,7 @@ async def _replicas_online(port: int) -> bool | None:
         connection.close()
 
 
-def _wait_command() -> Command:
+def wait_command() -> Command:
     """The command that waits for one replica, and if this release can, for its sync."""
     known = tuple(map(int, version("redis-server", PACKAGE).split(".")))
     return (

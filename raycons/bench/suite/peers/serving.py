@@ -80,6 +80,12 @@ class PeerRunner:
         per_second = each * load.operations_per_second
         return measurement(load.latencies_s, operations_per_second=per_second)
 
+    async def port(self, name: str) -> int:
+        """The port of a peer that has one, for clients in other processes; raises as `measure`."""
+        served = await self._serve(CATALOGUE[name], 1, self._running)
+        served.processes.check()
+        return served.client.port
+
     async def _serve(
         self, peer: Peer, clients: int, until: contextlib.AsyncExitStack
     ) -> RunningPeer:
@@ -102,13 +108,13 @@ async def _start_peer(peer: Peer, clients: int) -> AsyncIterator[RunningPeer]:
     await require_single_host()
     with (
         scratch_directory(peer.name) as folder,
-        ProcessGroup(peer.subject, folder, niceness=await _niceness()) as processes,
+        ProcessGroup(peer.subject, folder, niceness=await worker_niceness()) as processes,
     ):
         async with peer.serve(processes, clients) as client:
             yield RunningPeer(client, processes, set())
 
 
-async def _niceness() -> int:
+async def worker_niceness() -> int:
     """The niceness of Ray's workers, and so of raycons's members, relative to this process."""
     ask: Any = ray.remote(**on_this_node())(lambda: os.nice(0))
     return int(await ask.remote()) - os.nice(0)
@@ -117,6 +123,8 @@ async def _niceness() -> int:
 async def _load(served: RunningPeer, planned: PeerCase, seed: int) -> ClosedLoopResult:
     served.processes.check()
     patience_s = planned.warm_up_s + planned.seconds + TIMEOUT_S
+    if planned.operation == "page":
+        patience_s += 4 * TIMEOUT_S  # for writing its keys
     try:
         async with asyncio.timeout(patience_s), _prepare_load(served, planned, seed) as operation:
             return await closed_loop(
@@ -144,6 +152,10 @@ async def _prepare_load(
         value = os.urandom(planned.value_bytes)
         async with served.client.watched() as change:
             yield lambda _: change(value)
+    elif planned.operation == "page":
+        assert served.client.paged is not None
+        read_all = await served.client.paged(planned.value_bytes)
+        yield lambda _: read_all()
     else:
         await _fill(served, planned.value_bytes)
         yield _operations(served.client, planned, seed)
