@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import os
 import socket
+import traceback
 import weakref
 from collections import deque
 from typing import Any, Protocol, runtime_checkable
@@ -24,6 +25,7 @@ from raycons.transport.versions import common_version
 from raycons.transport.wire import HEADER, FrameParser
 
 _READ_BYTES = 64 * 1024
+_NO_SIGPIPE = getattr(socket, "MSG_NOSIGNAL", 0)  # a program may let that signal end it
 
 _sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 
@@ -70,8 +72,8 @@ class BlockingConnection:
         kind, body = self._codec.encode(message)
         header = HEADER.pack(len(body), self._version, kind, self._group, self._incarnation)
         try:
-            self._socket.sendall(header + body)
-            while data := self._socket.recv(_READ_BYTES):
+            self._socket.sendall(header + body, _NO_SIGPIPE)
+            while data := self._receive():
                 self._parser.feed(data)
                 while self._frames:
                     _, kind, _, _, body = self._frames.popleft()
@@ -84,16 +86,29 @@ class BlockingConnection:
         except Malformed:
             pass
         except OSError as error:
-            # The handler of a signal may raise anything, often a TimeoutError. Only an error of
-            # the socket has no frame below this one.
-            if error.__traceback__ is not None and error.__traceback__.tb_next is not None:
+            if not _is_of_the_socket(error):
                 raise
         return None
+
+    def _receive(self) -> bytes:
+        try:
+            return self._socket.recv(_READ_BYTES)
+        except TimeoutError as error:
+            if not _is_of_the_socket(error):
+                raise
+        # The handler of a signal may have taken the time, and then CPython has not looked again.
+        return os.read(self._socket.fileno(), _READ_BYTES)
 
     def abort(self) -> None:
         """End the connection, and a thread's wait for a reply."""
         with contextlib.suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
+
+
+def _is_of_the_socket(error: OSError) -> bool:
+    """Whether it is not from the handler of a signal, which often raises a TimeoutError."""
+    *_, (frame, _) = traceback.walk_tb(error.__traceback__)
+    return frame.f_globals is globals()
 
 
 @runtime_checkable

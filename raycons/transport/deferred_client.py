@@ -47,8 +47,9 @@ class DeferredClientTransport:
 
     async def dial_blocking(self, member: PeerId, timeout_s: float) -> BlockingConnection | None:
         """See `BlockingDialer`."""
-        if isinstance(self._chosen, BlockingDialer):
-            return await self._chosen.dial_blocking(member, timeout_s)
+        chosen: object = self._chosen
+        if isinstance(chosen, BlockingDialer):
+            return await chosen.dial_blocking(member, timeout_s)
         return None
 
     async def close(self) -> None:

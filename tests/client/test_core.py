@@ -12,6 +12,7 @@ import pytest
 from raycons import errors
 from raycons.client.requests.calls import CommandBatch
 from raycons.client.requests.core import StaleResult
+from raycons.client.requests.direct_calls import DirectCommand
 from raycons.client.settings import ClientSettings
 from raycons.machines import sessions
 from raycons.machines.kv import commands
@@ -1047,3 +1048,15 @@ def test_messages_have_the_expected_types(driver: Driver) -> None:
     driver.put("a")
     driver.get("b")
     assert [type(message) for _, message in driver.turn()] == [Submit, Read]
+
+
+def test_a_thread_that_is_held_up_does_not_fill_the_session_for_good(driver: Driver) -> None:
+    held = DirectCommand(commands.Put(b"held", b""), driver.core.session, 1, driver.now)
+    held.message(0)
+    driver.now += 2
+    driver.put("a")
+    [(_, frame)] = driver.turn()
+    assert command(frame).acknowledged == held.number
+    driver.receive(1, Answer(frame.request, encode(sessions.SessionTableFull("full"))))
+    sent = [command(message) for _, message in driver.tick(0.5)]
+    assert sessions.KeepAlive(SESSION, held.number + 1) in sent

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import threading
+import time
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, contextmanager
@@ -124,8 +126,8 @@ def test_a_call_costs_its_thread_few_functions(stage: Stage) -> None:
         return calls.count
 
     stage.warm_up()
-    assert min(functions(lambda: stage.kv.put("a", b"1")) for _ in range(3)) <= 82
-    assert min(functions(lambda: stage.kv.get("a")) for _ in range(3)) <= 82
+    assert min(functions(lambda: stage.kv.put("a", b"1")) for _ in range(3)) <= 85
+    assert min(functions(lambda: stage.kv.get("a")) for _ in range(3)) <= 85
 
 
 def test_only_a_busy_process_has_the_connection(
@@ -235,6 +237,27 @@ def test_an_interrupt_at_any_moment_reaches_the_caller_and_breaks_nothing(
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, before)
     eventually(lambda: not stage.shell._core.session.open)
+
+
+def test_an_answer_counts_that_came_while_the_handler_of_a_signal_ran(
+    stage: Stage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def handle(*_: object) -> None:
+        may_answer.set()
+        time.sleep(0.6)
+
+    stage.warm_up()
+    stage.shell.direct._idle[0][0]._socket.settimeout(0.5)
+    may_answer = threading.Event()
+    stage.loop.loop.call_soon_threadsafe(may_answer.wait, 10)
+    before = signal.signal(signal.SIGALRM, handle)
+    try:
+        with calls_of_the_loop(monkeypatch) as started:
+            signal.setitimer(signal.ITIMER_REAL, 0.05)
+            assert stage.kv.add("n") == 1
+    finally:
+        signal.signal(signal.SIGALRM, before)
+    assert started == []
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")

@@ -210,7 +210,7 @@ class Weather:
 
         def done(result: Any) -> None:
             self.driver.results[name] = result
-            command.session.open.pop(command)
+            command.session.finish(command)
 
         if (result := command.result(self.core.seen)) is not None:
             done(result)

@@ -32,10 +32,8 @@ if TYPE_CHECKING:
 @click.option(
     "--clients",
     callback=comma_separated(click.IntRange(min=1)),
-    default="64",
-    show_default=True,
     metavar="N,...",
-    help="Several numbers need --peers.",
+    help="Default: 64, and 1 for pages. Several numbers need --peers.",
 )
 @click.option(
     "--processes",
@@ -63,7 +61,7 @@ if TYPE_CHECKING:
 @format_option
 def compare(
     peers: tuple[str, ...] | None,
-    clients: tuple[int, ...],
+    clients: tuple[int, ...] | None,
     processes: tuple[int, ...] | None,
     seconds: float,
     value_bytes: int,
@@ -83,6 +81,7 @@ def compare(
     from raycons.bench.runs import compare_report
 
     _check_operation(operation, peers, processes)
+    clients = clients or ((1,) if operation == "page" else (64,))
     if peers is not None:
         if place.name is not None:
             raise BadArgument("--peers measures a cluster of its own: leave out --name")

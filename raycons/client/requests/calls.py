@@ -324,8 +324,10 @@ class CommandBatch(CommandCall):
         settings: ClientSettings,
         number: int = 0,
     ) -> None:
-        """`number`: that of a `DirectCommand`, which keeps it open; 0: take a new one."""
+        """`number`: that of a `DirectCommand`; 0: take a new one."""
         self.session = session
+        if number:
+            session.open[self] = number
         self.number = number or session.take_number(self)
         body = [pending.operation for pending in operations]
         command = Execute(session.id, self.number, session.acknowledged, msgspec.Raw(_encode(body)))

@@ -67,6 +67,16 @@ class DirectCommand(msgspec.Struct, eq=False):
         return result
 
 
+def finish_overdue(session: Session, sent_before: float) -> None:
+    """Let the group forget the answers to threads that are held up, as by a signal's handler.
+
+    Each has its answer in its socket, or else gets OutcomeUnknown.
+    """
+    for command in [*session.open]:
+        if type(command) is DirectCommand and command.sent_at < sent_before:
+            session.finish(command)
+
+
 def read_message(query: commands.Range, machine: int) -> Read:
     """The first attempt of a linearizable read."""
     return Read(REQUEST, machine, ReadLevel.LINEARIZABLE, _encode((query,)))

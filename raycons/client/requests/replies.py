@@ -23,6 +23,7 @@ from raycons.client.requests.calls import (
     PendingOperation,
     ReadBatch,
 )
+from raycons.client.requests.direct_calls import finish_overdue
 from raycons.client.requests.follower_reads import ReadRouter, SessionReadBatch, newest_revision
 from raycons.client.requests.outbox import Outbox
 from raycons.client.requests.pending import PendingOperations
@@ -330,6 +331,7 @@ class ReplyHandler:
                 refusal = Refused(answer.request, RefusalCode.OVERLOADED, NO_MEMBER, message)
                 self.refused(member, refusal, now)
                 if isinstance(call, CommandBatch) and not call.session.ended:
+                    finish_overdue(call.session, now - self._settings.attempt_timeout_s)
                     self.renew()  # allows the group to forget answered commands
             case _, sessions.InvalidCommand(message):
                 self.refused(

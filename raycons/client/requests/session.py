@@ -35,8 +35,9 @@ class Session:
 
     def take_number(self, command: object) -> int:
         """The number of a new command."""
-        self.open.update(zip((command,), self._numbers))  # noqa: B905 - takes one number
-        number = self._last = self.open[command]
+        while (number := self.open.get(command)) is None:
+            self.open.update(zip((command,), self._numbers))  # noqa: B905 - takes one number
+        self._last = number
         return number
 
     def finish(self, command: object) -> None:

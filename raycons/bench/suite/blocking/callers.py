@@ -82,7 +82,7 @@ class RedisCaller:
     def __init__(self, port: int) -> None:
         from redis import Redis
 
-        self._server = Redis(LOOPBACK, port)
+        self._server: Any = Redis(LOOPBACK, port)
         self._wait = redis.wait_command()
 
     def _durably(self, *command: bytes | str) -> Any:
@@ -118,9 +118,9 @@ class RedisCaller:
 
 
 class EtcdCaller:
-    """A `Caller`, with the calls that the package `etcd3` makes.
+    """A `Caller` on grpcio, whose locks and claims all have one lease.
 
-    That package itself needs a protobuf in pure Python, which would be unfair to etcd.
+    The package `etcd3` uses grpcio too, but needs a protobuf in pure Python, which is slow.
     """
 
     def __init__(self, port: int) -> None:

@@ -79,12 +79,14 @@ def blocking_cases(
         raise BadArgument("processes without Ray connect over TCP: leave out --transport actor")
     for operation in operations:
         for count in processes:
-            ours = closed_loop_case("write", clients=count, value_bytes=value_bytes, shape=shape)
-            cases = {"": _blocking(ours.case, "raycons", operation, count, "")}
+            like = "write" if operation == "queue" else operation
+            ours = closed_loop_case(like, clients=count, value_bytes=value_bytes, shape=shape).case
+            name = "peer-" + ours.name.replace(like, operation, 1)
+            cases = {"": _blocking(ours, name, operation, count, "")}
             for peer in peers:
                 theirs = peer_case(peer, operation, value_bytes, count)
                 client = PEER_CALLERS[peer.name].client
-                cases[peer.name] = _blocking(theirs, peer.name, operation, count, client)
+                cases[peer.name] = _blocking(theirs, theirs.name, operation, count, client)
             for name, case in cases.items():
                 yield BlockingCase(
                     case=case,
@@ -99,17 +101,17 @@ def blocking_cases(
                 )
 
 
-def _blocking(case: Case, system: str, operation: str, processes: int, client: str) -> Case:
+def _blocking(case: Case, name: str, operation: str, processes: int, client: str) -> Case:
     """`case`, with each of its clients in a process of its own."""
     kept = {
-        name: value
-        for name, value in case.parameters.items()
-        if name not in ("read_share", "distribution")
+        key: value
+        for key, value in case.parameters.items()
+        if key not in ("read_share", "distribution")
     }
     parameters = {**kept, "operation": operation, "processes": processes}
     return msgspec.structs.replace(
         case,
-        name=f"peer-{system}-{operation}-{processes}-processes",
+        name=name.replace("-clients", "-processes"),
         family="peer",
         parameters=parameters | ({"client": client} if client else {}),
     )
