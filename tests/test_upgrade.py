@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -48,10 +49,7 @@ print(json.dumps([*cluster.map("notes", note, range(RUN + 1), key=str)]))
 """
 # The release leaves a batch half done, and the present code ends it with options that are new.
 GATED = """
-import json, os, time
-import ray, raycons
-
-cluster, gate = raycons.start("default"), os.environ["SANDBOX"] + "/gate"
+gate = os.environ["SANDBOX"] + "/gate"
 
 @ray.remote(num_cpus=0)
 def gated(number):
@@ -110,9 +108,11 @@ class Runs:
     def __init__(self, sandbox: Sandbox, *, with_map: bool) -> None:
         self._sandbox = sandbox
         self._program = PROGRAM + MAP * with_map + COMPARE
+        self._maps = int(with_map)
         self._count = 0
 
-    def next(self, release: Path, *, before: str = "") -> None:
+    def next(self, release: Path, *, before: str = "", after: str = "") -> list[Any]:
+        """Returns what `after` has printed."""
         begin = f"""
             import contextlib, json, os, time
             import raycons
@@ -120,8 +120,9 @@ class Runs:
             RUN = {self._count}
             cluster = raycons.start("default")
         """
-        script = textwrap.dedent(begin) + before + self._program
-        found, *maps = run(self._sandbox, script, release)
+        script = textwrap.dedent(begin) + before + self._program + after
+        found, *printed = run(self._sandbox, script, release)
+        maps, printed = printed[: self._maps], printed[self._maps :]
         self._count += 1
         numbers = [*range(self._count)]
         tokens = found.pop("tokens")
@@ -129,6 +130,7 @@ class Runs:
         assert found == {"items": numbers, "diary": numbers, "step": 0}
         for results in maps:  # each unit ran in the run that added it
             assert results == [[number, number] for number in numbers]
+        return printed
 
 
 *OLDER, NEWEST = releases.RELEASES
@@ -145,9 +147,7 @@ def test_programs_of_both_releases_work_during_an_upgrade_and_find_their_data(
     has_map = (old / "raycons" / "batches").exists()
     runs = Runs(sandbox, with_map=has_map)
     releases.up_with(sandbox, old)
-    runs.next(old)
-    if has_map:
-        run(sandbox, BEGIN_BATCH, old)
+    runs.next(old, after=BEGIN_BATCH * has_map)
 
     releases.install_present_code(sandbox)
     runs.next(new, before=UPGRADE_ONE)  # which then leads two members of the old release
@@ -156,8 +156,8 @@ def test_programs_of_both_releases_work_during_an_upgrade_and_find_their_data(
     runs.next(old)
 
     kill_session(ray_head(sandbox))  # the supervisor and the actors were still of the old release
-    runs.next(new)
+    printed = runs.next(new, after=END_BATCH * has_map)
     if has_map:
-        (results,) = run(sandbox, END_BATCH, new)
+        (results,) = printed
         assert [number for number, _ in results] == [*range(12)]
         assert (results[0][1], results[-1][1]) == (False, True)  # the first did not run again
