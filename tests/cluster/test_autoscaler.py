@@ -52,7 +52,8 @@ with warnings.catch_warnings(record=True) as said:
 (head,) = groups()
 print(json.dumps([str(each.message) for each in said]))
 
-batch = cluster.map("units", unit, range(6), parallel=2, attempts=1)
+# Without retries, a unit fails at the first death that counts against it.
+batch = cluster.map("units", ray.remote(max_retries=0)(unit), range(6), parallel=2)
 until(lambda: len([*folder.glob("on-*")]) == 2)
 # The supervisor has seen both, and says why it uses neither.
 print(json.dumps([until(lambda: [note for note in cluster.status().notes if ", or " in note])[0]]))
