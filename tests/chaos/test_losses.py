@@ -85,6 +85,7 @@ def test_options_that_do_not_fit(
     assert said in capsys.readouterr().err
 
 
+@pytest.mark.long  # the demo in `tests/test_promises.py` has such a loss, too
 def test_a_map_and_a_queue_go_on_after_a_loss(sandbox: Sandbox) -> None:
     options = ("--faults=everything", "--losses=1", "--replicas=1")
     done = subprocess.run(
@@ -110,7 +111,7 @@ def test_twenty_losses_with_a_bucket(sandbox: Sandbox, monkeypatch: pytest.Monke
                 monkeypatch.setenv(name, value)
         report = run_losses(
             {"archive": server.new_url()},
-            LossPlan(losses=20, seed=first_seed()),
+            LossPlan(losses=20, seed=first_seed(0)),
             scratch=sandbox.root,
             progress=print,
             databases=(left, right),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -28,6 +29,8 @@ WORK_S = (0.0, 2.0)  # the range of the time from then until the loss
 SHARE_WHILE_STARTING = 0.25  # of the losses that are followed by one during the next start
 RAY_RETRIES = 2
 LOOK_S = 0.25
+# For Ray's sockets, whose paths have at most 103 bytes on a Mac. Its TMPDIR takes half of them.
+SHORT_ROOT = "/tmp"
 
 # What shows that a part of the job works.
 SIGNS = {"put": Kind.TICKET, "take": Kind.RECEIPT, "write": Kind.WRITE, "lock": Kind.TOKEN}
@@ -68,8 +71,7 @@ def run_losses(
     Args:
         settings: the arguments of `raycons.start`; the archive is a folder unless they name one.
         plan: the parameters.
-        scratch: a directory with a short path, for Ray's sockets. Its folder `logs` gets the
-            journals and the output of the programs.
+        scratch: an empty directory. Its folder `logs` gets the journals and the programs' output.
         progress: called with the number of losses so far, and the next step.
         databases: none, or two running servers without tables, for transfers beside the job.
 
@@ -135,7 +137,8 @@ class _Site:
     ) -> None:
         self._plan = plan
         self._disks = scratch / "disks"
-        environment = private_environment(self._disks)
+        self._of_ray = Path(tempfile.mkdtemp(prefix="raycons-", dir=SHORT_ROOT))
+        environment = private_environment(self._disks) | {"RAY_TMPDIR": str(self._of_ray)}
         logs = scratch / "logs"
         logs.mkdir()
         self.journal = logs / "job.journal"
@@ -200,7 +203,8 @@ class _Site:
     def lose_everything(self) -> None:
         """Kill the job and its Ray, and delete the disks. Programs outside of Ray survive."""
         self._job.kill()
-        shutil.rmtree(self._disks, ignore_errors=True)
+        for folder in (self._disks, *self._of_ray.iterdir()):
+            shutil.rmtree(folder, ignore_errors=True)
 
     def interrupt_start(self, share: float) -> None:
         """Lose everything again, after this share of the time that the last start took."""
@@ -221,3 +225,4 @@ class _Site:
         if self._bank is not None:
             self._bank.close()
         self._job.kill()
+        shutil.rmtree(self._of_ray, ignore_errors=True)
