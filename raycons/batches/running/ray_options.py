@@ -26,7 +26,7 @@ _INSTALLERS = frozenset({"pip", "uv", "conda"})  # an environment has only one o
 _INHERITED_VARIABLE = "RAYCONS_INHERITED"
 _OF_ONE_JOB = ("__RAY", PROGRAM_VARIABLE, _INHERITED_VARIABLE)  # how such variables begin
 _CREDENTIAL = re.compile(
-    "(AWS|AZURE|GOOGLE)_.*(KEY|SECRET|TOKEN|CREDENTIAL|ACCOUNT$|CONNECTION_STR)"
+    "(AWS|AZURE|GOOGLE)_.*(KEY|SECRET|TOKEN|CREDENTIAL|ACCOUNT$|CONNECTION_STR)|RAY_AUTH_TOKEN$"
 )
 _WITHHELD = "withheld"  # beside the fields of a runtime environment
 # Ray reads it in the process that submits a task. The coordinator has to hear of each such death.

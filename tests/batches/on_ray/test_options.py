@@ -40,6 +40,7 @@ def test_a_batch_goes_on_without_the_files_of_a_job_that_has_ended() -> None:
 
 def test_workers_inherit_the_credentials_that_an_archive_must_not_get() -> None:
     secrets = ["AWS_SECRET_ACCESS_KEY", "AZURE_STORAGE_ACCOUNT_KEY", "GOOGLE_SERVICE_ACCOUNT"]
+    secrets.append("RAY_AUTH_TOKEN")  # or a reader of the archive could run code
     variables = {"AWS_REGION": "here", **dict.fromkeys(secrets, "hush")}
     job = json.dumps({"env_vars": variables}).encode()
     stored = without_credentials(job)
