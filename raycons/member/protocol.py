@@ -233,7 +233,7 @@ class LogTail(msgspec.Struct, frozen=True):
     # The term and the time of the entry `after`; None if the log does not have it.
     previous: tuple[int, int] | None = None
     entries: tuple[Entry, ...] = ()
-    store_bytes: int = 0
+    store_bytes: int = 0  # of the state alone, without the log
 
 
 class ArchiveReport(_Message, tag=2, frozen=True):

@@ -15,7 +15,7 @@ Rules of this interface:
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple, Protocol, runtime_checkable
 
 
@@ -103,8 +103,8 @@ class Store(Protocol):
     def view(self) -> StoreView:
         """A consistent view of the present content."""
 
-    def size_bytes(self) -> int:
-        """The approximate size of the store on disk."""
+    def size_bytes(self, spaces: Iterable[Space] = Space) -> int:
+        """The approximate size of these spaces on disk."""
 
     def close(self) -> None:
         """Release files and locks. Writes that were not synced may be lost."""

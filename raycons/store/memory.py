@@ -7,7 +7,7 @@ costs the same for ten keys and ten million, and a store without views has no ov
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from sortedcontainers import SortedDict, SortedList
@@ -85,11 +85,10 @@ class MemoryStore:
         other._keys = tuple(keys.copy() for keys in self._keys)
         return other
 
-    def size_bytes(self) -> int:
+    def size_bytes(self, spaces: Iterable[Space] = Space) -> int:
         """The bytes of all keys and values. This counts them all, so call it rarely."""
-        return sum(
-            sum(map(len, values)) + sum(map(len, values.values())) for values in self._values
-        )
+        chosen = (self._values[space] for space in spaces)
+        return sum(sum(map(len, values)) + sum(map(len, values.values())) for values in chosen)
 
     def close(self) -> None:
         """Accept no more writes."""

@@ -81,7 +81,13 @@ class RocksStore:
     unknown.
     """
 
-    def __init__(self, path: str | os.PathLike[str], *, create_if_missing: bool = True) -> None:
+    def __init__(
+        self,
+        path: str | os.PathLike[str],
+        *,
+        create_if_missing: bool = True,
+        max_buffer_bytes: int = WRITE_BUFFER_BYTES,
+    ) -> None:
         self.path = Path(path)
         self._failure: StoreError | None = None
         self._views: WeakSet[RocksView] = WeakSet()
@@ -98,7 +104,7 @@ class RocksStore:
                     f"the store in {self.path} is gone (no file CURRENT); "
                     "this replica must be replaced by a new one"
                 )
-            self._open_tables(create=create_if_missing)
+            self._open_tables(max_buffer_bytes, create=create_if_missing)
             try:
                 self._log = self._recover()
             except BaseException:
@@ -109,10 +115,10 @@ class RocksStore:
         except Exception as error:
             raise store_error(error, self.path) from error
 
-    def _open_tables(self, *, create: bool) -> None:
+    def _open_tables(self, max_buffer_bytes: int, *, create: bool) -> None:
         cache = Cache(BLOCK_CACHE_BYTES)
         disk = os.statvfs(self.path)
-        size = buffer_bytes(disk.f_blocks * disk.f_frsize)
+        size = min(max_buffer_bytes, buffer_bytes(disk.f_blocks * disk.f_frsize))
         options = {
             FAMILIES[space]: family_options(space, cache, create=create, buffer_bytes=size)
             for space in Space
@@ -188,6 +194,30 @@ class RocksStore:
         except Exception as error:
             raise self._fail(error) from error
 
+    def write_unlogged(self, batch: Batch) -> None:
+        """As `write`, with half the traffic to the disk; `batch` is on disk only after `flush`.
+
+        For filling a store that is of no use until it is full. This may wait for the disk.
+        """
+        if self._failure is not None:
+            raise self._repeat_error()
+        try:
+            self._apply_pending()
+            self._apply_batches([(batch.operations, self._log.position)])
+        except Exception as error:
+            raise self._fail(error) from error
+
+    def flush(self) -> None:
+        """Block, with Python's global lock, until the tables on disk hold all batches."""
+        if self._failure is not None:
+            raise self._repeat_error()
+        try:
+            self._apply_pending()
+            for family in self._families:  # the position comes last
+                self._flush(family)
+        except Exception as error:
+            raise self._fail(error) from error
+
     def sync(self) -> None:
         """Block until all batches written before this call are on disk, while others write."""
         if self._failure is not None:
@@ -231,12 +261,12 @@ class RocksStore:
         self._views.add(view)
         return view
 
-    def size_bytes(self) -> int:
+    def size_bytes(self, spaces: Iterable[Space] = Space) -> int:
         """The size of the tables on disk and the buffers in memory, without the log."""
         return sum(
             (family.property_int_value("rocksdb.total-sst-files-size") or 0)
             + (family.property_int_value("rocksdb.cur-size-all-mem-tables") or 0)
-            for family in self._families
+            for family in (self._families[space] for space in spaces)
         )
 
     def has_garbage(self) -> bool:

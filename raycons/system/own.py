@@ -34,6 +34,14 @@ def peak_bytes() -> int:
     return int(kib) << 10
 
 
+def shared_bytes() -> int:
+    """The part of its memory that is shared, such as Ray's object store; only Linux knows it."""
+    if not LINUX:
+        return 0
+    (kib,) = re.findall(r"RssShmem:\s*(\d+)", Path("/proc/self/status").read_text())
+    return int(kib) << 10
+
+
 def reset_peak() -> int:
     """Lower `peak_bytes` to the present memory, which only Linux can do; returns its new value."""
     if LINUX:

@@ -187,6 +187,7 @@ def test_size_follows_the_content(store: Store) -> None:
     small = store.size_bytes()
     put_all(store, Space.CURRENT, [b"%06d" % number for number in range(2000)], b"x" * 1000)
     assert 2_000_000 < store.size_bytes() - small < 6_000_000
+    assert store.size_bytes([Space.LOG]) < 100_000 < store.size_bytes([Space.CURRENT])
 
 
 def test_a_copy_of_a_memory_store_goes_its_own_way() -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raycons.errors import StoreCorrupt, StoreError, StoreFull, StoreLocked, StoreReadOnly
-from raycons.store.contract import Space
+from raycons.store.contract import Batch, Space
 from raycons.store.failures import store_error
 from raycons.store.rocks import RocksStore
 
@@ -222,3 +222,37 @@ def test_a_closed_store_has_nothing_to_reclaim(tmp_path: Path) -> None:
     store = RocksStore(tmp_path / "db")
     store.close()
     store.reclaim()
+
+
+def test_unlogged_batches_bypass_the_log_and_survive_a_crash_after_a_flush(tmp_path: Path) -> None:
+    def batch_of(space: Space, key: bytes) -> Batch:
+        (batch := Batch()).put(space, key, b"value of " + key)
+        return batch
+
+    store = RocksStore(tmp_path / "db")
+    (clearing := Batch()).delete_range(Space.CURRENT, b"a", b"z")
+    store.write(clearing)  # must not be replayed on what follows it
+    store.write_unlogged(batch_of(Space.CURRENT, b"loaded"))
+    store.flush()
+    store.write(batch_of(Space.META, b"header"))
+    store.sync()
+    logged = b"".join(each.read_bytes() for each in (tmp_path / "db" / "wal").iterdir())
+    assert b"value of header" in logged and b"value of loaded" not in logged
+    crashed = RocksStore(shutil.copytree(tmp_path / "db", tmp_path / "crashed"))
+    assert crashed.get(Space.CURRENT, b"loaded") and crashed.get(Space.META, b"header")
+    crashed.close()
+    store.close()
+
+
+@pytest.mark.parametrize("size_mib", [5, 100])
+def test_unlogged_batches_that_do_not_fit_are_an_error(small_disk: Path, size_mib: int) -> None:
+    def load() -> None:
+        for number in range(size_mib):
+            (batch := Batch()).put(Space.CURRENT, b"%03d" % number, os.urandom(MIB))
+            store.write_unlogged(batch)
+        store.flush()
+
+    store = RocksStore(small_disk / "db")
+    with pytest.raises(StoreFull):
+        load()
+    store.close()

@@ -14,6 +14,7 @@ from raycons.archive.core.format import Snapshot
 from raycons.archive.core.replay import Replay
 from raycons.cluster.hosts import decode_settings
 from raycons.cluster.settings import ClusterSettings
+from raycons.config import MIB
 from raycons.consensus.contract import Entry
 from raycons.errors import StoreFormatMismatch
 from raycons.machines.contract import VERSION
@@ -26,6 +27,13 @@ from raycons.store.rocks import RocksStore
 T = TypeVar("T")
 
 PREFIX = ".replay-"
+BUFFER_BYTES = 4 * MIB  # a member's buffers would be a third of the archiver's memory
+
+
+class _UnloggedStore(RocksStore):
+    """A store that nobody opens again, and that therefore needs no write-ahead log."""
+
+    write = RocksStore.write_unlogged
 
 
 class Scratch:
@@ -58,7 +66,7 @@ class Scratch:
 
     async def add(self, pieces: Sequence[bytes]) -> None:
         """See Sink."""
-        await self.run(self._add, pieces)
+        await self.run(self.replay.add, pieces)
 
     async def apply(self, entries: Sequence[Entry]) -> None:
         """See Sink. Raises StoreFormatMismatch."""
@@ -76,22 +84,12 @@ class Scratch:
             self._directory = tempfile.mkdtemp(prefix=PREFIX, dir=self._parent)
         except OSError as error:
             raise store_error(error, self._parent) from error
-        self._store = RocksStore(self._directory)
+        self._store = _UnloggedStore(self._directory, max_buffer_bytes=BUFFER_BYTES)
         self.replay = Replay(self._store, self.settings.member, last)
-
-    def _add(self, pieces: Sequence[bytes]) -> None:
-        self.replay.add(pieces)
-        self._sync()
 
     def _apply(self, entries: Sequence[Entry]) -> None:
         for entry in entries:
             self.replay.apply(entry)
-        self._sync()
-
-    def _sync(self) -> None:
-        """The store reuses the files of its write-ahead log only after a sync."""
-        assert self._store is not None
-        self._store.sync()
 
     def _close(self) -> None:
         if self._store is not None:

@@ -33,7 +33,7 @@ from raycons.bench.scratch import scratch_directory
 from raycons.bench.workload import summarize
 from raycons.chaos.losses.run import LossPlan, run_losses
 from raycons.errors import ClusterError
-from raycons.system.own import peak_bytes
+from raycons.system.own import peak_bytes, shared_bytes
 
 CLIENTS = 64
 VALUE_BYTES = 64
@@ -71,6 +71,7 @@ class ArchiveReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     size_mib: int | None = None
     large_continue_s: float | None = None
     archiver_peak_mib: int | None = None  # while it archives, or continues with, that much
+    of_which_object_store_mib: int | None = None  # pages of Ray's, which it has written to
     repeated_s: Spread | None = None  # by each worker, after each loss
 
 
@@ -271,21 +272,24 @@ async def _large(site: _Site, size_mib: int) -> Figures:
     async with site.cluster("large", url) as cluster:
         await asyncio.gather(*(write(cluster, first) for first in range(WRITERS)))
         await cluster.sync()
-        peak = await _archiver_peak_bytes(cluster)
+        memory = await _archiver_memory(cluster)
     async with site.cluster("large", url) as cluster:
-        peak = max(peak, await _archiver_peak_bytes(cluster))
+        peak, shared = max(memory, await _archiver_memory(cluster))
         if (await cluster.kv().range(prefix="large/", limit=1, keys_only=True)).count != keys:
             raise ClusterError("a cluster has continued without some of its keys")
     return {
         "size_mib": size_mib,
         "large_continue_s": round(site.start_s, 1),
         "archiver_peak_mib": peak // MIB,
+        "of_which_object_store_mib": shared // MIB,
     }
 
 
-async def _archiver_peak_bytes(cluster: AsyncCluster) -> int:
+async def _archiver_memory(cluster: AsyncCluster) -> tuple[int, int]:
+    """Its peak, and the shared part of it, in bytes."""
     archiver = await asyncio.to_thread(run_archiver, cluster.name)
-    return int(await archiver.__ray_call__.remote(lambda _: peak_bytes()))
+    peak, shared = await archiver.__ray_call__.remote(lambda _: (peak_bytes(), shared_bytes()))
+    return peak, shared
 
 
 # --- repeated work --------------------------------------------------------------------------------

@@ -143,11 +143,11 @@ class MemberProcess:
             if self.state is not MemberState.MADE or store is None:
                 raise StoreError(f"replica {self.spec.id} is {self.state.value}, not newly made")
             if number == 0:
-                self._loading = SnapshotInstaller(store, GROUP, FIRST_GENERATION)
+                write = None if self.local.database is None else self.local.database.write_unlogged
+                self._loading = SnapshotInstaller(store, GROUP, FIRST_GENERATION, write)
             if self._loading is None:
                 raise StoreError(f"replica {self.spec.id} restarted while it was restored")
             await self._loop.run_in_executor(None, self._loading.add, piece)
-            await self._loop.run_in_executor(None, store.sync)
 
     async def bootstrap(
         self,
@@ -171,6 +171,8 @@ class MemberProcess:
                 )
             if base != EMPTY and self.spec.duty.applies and self._loading is None:
                 raise StoreError(f"replica {self.spec.id} restarted after it was restored")
+            if self._loading is not None and self.local.database is not None:
+                await self._loop.run_in_executor(None, self.local.database.flush)
             bootstrap(
                 store,
                 GROUP,

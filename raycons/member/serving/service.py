@@ -174,7 +174,7 @@ class ClientService:
                 self._streams.begin_backup(client, read, now)
                 continue
             if read.level == LOGGED:
-                tail = self._log_tail(msgspec.msgpack.decode(read.payload, type=ReadLog), now)
+                tail = self._log_tail(msgspec.msgpack.decode(read.payload, type=ReadLog))
                 self._ports.respond(client, StatusReply(read.request, _encode(tail)))
                 continue
             if answer is None:
@@ -317,7 +317,7 @@ class ClientService:
         else:
             self._ports.respond(client, StatusReply(message.request, _encode(self._status(now))))
 
-    def _log_tail(self, asked: ReadLog, now: float) -> LogTail:
+    def _log_tail(self, asked: ReadLog) -> LogTail:
         """The entries that follow `asked.after`, as far as they are applied, and so committed."""
         log, applied, after = self._replica.log, self._state.applied[0], asked.after
         compacted = log.base.index
@@ -329,5 +329,5 @@ class ClientService:
             previous = entry.term, entry.time_us
         if compacted <= after < applied:
             entries = log.slice(after + 1, applied, min(asked.max_bytes, TAIL_BYTES))
-        store_bytes = self._status(now)["store_bytes"]
+        store_bytes = self._state.stored_bytes()
         return LogTail(applied, log.last_index, compacted, previous, (*entries,), store_bytes)

@@ -244,6 +244,10 @@ class WriteBehindState:
         """Index and term of the last entry in the store; the log keeps all later ones."""
         return self._in_store
 
+    def stored_bytes(self) -> int:
+        """About what the state takes in the store, which is compressed and frees space late."""
+        return self._store.size_bytes(SPACES)
+
     def pending_chunks(self) -> int:
         """The number of `flush_chunk` calls until the store has everything."""
         return len(self._sealed) + (self._sealed_to() != self._applied or len(self._open) > 0)

@@ -100,11 +100,18 @@ class SnapshotInstaller:
 
     Creating an installer deletes the remains of an earlier attempt. The state becomes valid with a
     synced batch whose header names the generation. After a crash before that, `sweep` deletes it.
+    `write` takes the records in place of the store's own method.
     """
 
-    def __init__(self, store: Store, group: int, generation: int) -> None:
+    def __init__(
+        self,
+        store: Store,
+        group: int,
+        generation: int,
+        write: Callable[[Batch], None] | None = None,
+    ) -> None:
         self.generation = generation
-        self._store = store
+        self._write = write or store.write
         self._prefix = state_prefix(group, generation)
         batch = Batch()
         for space in SPACES:
@@ -124,7 +131,7 @@ class SnapshotInstaller:
             pause()
             batch = Batch()
             batch.operations += operations[first : first + STAGED_PER_BATCH]
-            self._store.write(batch)
+            self._write(batch)
         return len(operations)
 
 

@@ -14,7 +14,7 @@ If a write fails, the earlier writes of the same turn stay.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from random import Random
 
 from raycons.errors import StoreCorrupt, StoreError, StoreFull
@@ -108,9 +108,9 @@ class Disk:
         view = self._content.view()
         return VerifyingView(view, self._verify_each) if self._rotten else view
 
-    def size_bytes(self) -> int:
+    def size_bytes(self, spaces: Iterable[Space] = Space) -> int:
         """See Store."""
-        return self._content.size_bytes()
+        return self._content.size_bytes(spaces)
 
     def close(self) -> None:
         """Do nothing: the content outlives the process."""
