@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import warnings
 from collections.abc import Collection
 from functools import partial
 from typing import Any
@@ -11,7 +12,7 @@ from raycons.api.handle import AsyncCluster, open_handles
 from raycons.api.supervisor import Supervisor
 from raycons.archive import lifecycle as archives
 from raycons.archive.lifecycle import FINISH_S
-from raycons.archive.running.messages import StartRequest
+from raycons.archive.running.messages import Ending, StartRequest
 from raycons.archive.settings import ArchiveSettings
 from raycons.autostart import kill_programs
 from raycons.backups.restoring import restore_file
@@ -119,7 +120,7 @@ async def stop_cluster(
     archive: str | None = None,
 ) -> None:
     """Close this process's handles, and end all actors of the cluster; see `lifecycle.stop`."""
-    link, blocked_reason = None, ""
+    link, ending = None, Ending()
 
     async def before_supervisor(name: str) -> None:
         nonlocal link
@@ -128,10 +129,10 @@ async def stop_cluster(
         link = await archives.stored_link(name, path) if destroy else None
 
     async def before_members(name: str) -> None:
-        nonlocal blocked_reason
+        nonlocal ending
         await call_in_thread(kill_programs, name)
         await stop_gateways(name)
-        blocked_reason = await archives.finish(name, 0 if destroy else min(FINISH_S, timeout_s / 2))
+        ending = await archives.finish(name, 0 if destroy else min(FINISH_S, timeout_s / 2))
 
     features = lifecycle.StopHooks(before_supervisor, before_members)
     try:
@@ -142,10 +143,13 @@ async def stop_cluster(
         return
     if destroy:
         await archives.destroy(name, archive, link, has_ray=True)
-    elif blocked_reason:
+    elif ending.is_superseded:
+        warnings.warn(ending.blocked_reason, stacklevel=2)
+    elif ending.blocked_reason:
         raise ArchiveError(
             f"cluster {name!r} has stopped, but its archive lacks the last writes: "
-            f"{blocked_reason}. Only its disks have them: keep these, and start it on them again"
+            f"{ending.blocked_reason}. Only its disks have them: keep these, and start it on them "
+            "again"
         )
 
 

@@ -16,7 +16,7 @@ import msgspec
 
 from raycons.archive.progress import ProgressDisplay
 from raycons.archive.running.actor import archiver_name, run_archiver
-from raycons.archive.running.messages import StartRequest
+from raycons.archive.running.messages import Ending, StartRequest
 from raycons.archive.settings import address, check_outlives_ray, is_archive
 from raycons.client.shell import AsyncClient
 from raycons.cluster.hosts import inspect_hosts, on_every_node
@@ -148,8 +148,8 @@ async def as_backup(
 # --- ends -----------------------------------------------------------------------------------------
 
 
-async def finish(name: str, timeout_s: float) -> str:
-    """Archive the last entries, and end the archiver; returns why some are missing, or ""."""
+async def finish(name: str, timeout_s: float) -> Ending:
+    """Archive the last entries, and end the archiver."""
     import ray
 
     _started.pop(name, None)
@@ -157,12 +157,12 @@ async def finish(name: str, timeout_s: float) -> str:
     if archiver is None:
         statuses = await _statuses(name) if timeout_s else []
         is_serving = any(said.get("archive_state") == "serving" for said in statuses)
-        return "it had no archiver" if is_serving else ""
+        return Ending("it had no archiver" if is_serving else "")
     try:
         finishing = _called(name, lambda: archiver.finish.remote(timeout_s))
-        return str(await asyncio.wait_for(finishing, timeout_s + MARGIN_S))
+        return Ending(*await asyncio.wait_for(finishing, timeout_s + MARGIN_S))
     except (TimeoutError, ClusterError):
-        return "its archiver does not answer"
+        return Ending("its archiver does not answer")
     finally:
         ray.kill(archiver, no_restart=True)
 
@@ -178,7 +178,7 @@ def _end_of_program() -> None:
             continue  # and with it the archiver; a call would wait for both
         call = archiver.finish if started_ray_here() else archiver.sync
         try:  # in this thread: Python starts no other one now
-            blocked_reason = ray.get(call.remote(FINISH_S), timeout=FINISH_S + MARGIN_S)
+            blocked_reason, _ = ray.get(call.remote(FINISH_S), timeout=FINISH_S + MARGIN_S)
         except ray.exceptions.ActorDiedError:
             continue  # another program has stopped the cluster
         except ray.exceptions.RayError:

@@ -63,6 +63,7 @@ def test_a_program_that_sigterm_ends_with_its_ray_loses_nothing(
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)  # it starts Ray four times
 def test_the_programs_and_commands_of_the_guide(
     sandbox: Sandbox, minio: MinIO, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -82,7 +83,15 @@ def test_the_programs_and_commands_of_the_guide(
         done = sandbox.run(*shlex.split(line), *(["--yes"] if "--destroy" in line else []))
         assert done.returncode == 0, (line, done.stderr.decode())
         if line.startswith("up"):
-            assert re.search(rb"archive s3://\S+: run \d, [\d.]+ s behind", done.stdout)
+            for said in (done, sandbox.run("status", "--name=ml")):
+                assert re.search(rb"archive s3://\S+: run \d, [\d.]+ s behind", said.stdout)
+        if "--archive-moved" in line:  # the next start need not wait, and has the last write
+            assert sandbox.run("kv", "put", "last", "1", "--name=ml").returncode == 0
+            assert sandbox.run("down", "--name=ml").returncode == 0
+            shutil.rmtree(sandbox.root / "data" / "ml")
+            said = sandbox.run("up", "--name=ml", f"--archive={url}-moved").stderr
+            assert b"continued from the archive" in said and b"waits" not in said
+            assert sandbox.run("kv", "get", "last", "--name=ml").stdout.strip() == b"1"
         if line.startswith("restore"):
             assert b"checkpoint-7" in sandbox.run("kv", "get", "models/best", "--name=copy").stdout
     assert "was created" in run(sandbox, program).stderr

@@ -6,17 +6,21 @@ from collections import Counter
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from raycons.archive.core.claims import SILENCE_S
 from raycons.archive.core.format import Heartbeat, claim_name, heartbeat_name
-from raycons.errors import ArchiveError
+from raycons.archive.core.takeover import mark_moved
+from raycons.errors import ArchiveError, Unavailable
 from raycons.machines.kv.coordination import RenewLeases
 from raycons.machines.sessions.commands import Execute, KeepAlive
+from raycons.member.protocol import BackupChunk
+from raycons.member.serving.archiving import Link
 from raycons.member.storage.layout import EMPTY
 from raycons.simulation.archive.auditor import Auditor
 from raycons.simulation.archive.bucket import Objects, SimulatedBucket
 from raycons.simulation.archive.disks import SimulatedDisks
-from raycons.simulation.archive.sites import Site
+from raycons.simulation.archive.sites import SLOW_HOSTS_S, Site
 from raycons.simulation.campaign import simulate
 from raycons.simulation.world import World
 
@@ -78,6 +82,34 @@ def test_a_second_cluster_waits_while_the_first_lives_and_briefly_after_its_cras
     assert sites.events["continued"] == 2
 
 
+@pytest.mark.parametrize("returning", ["none", "the majority", "all"])
+def test_after_a_crash_the_waits_for_the_owner_and_for_slow_hosts_overlap(returning: str) -> None:
+    sites = Sites()
+    site = sites.first
+    sites.seconds_to_start(site)
+    sites.run(3)
+    site.crash()
+    disks = site.disks
+    if returning == "all":
+        site.disks = None
+        sites.world.after(10, lambda _: setattr(site, "disks", disks))
+    else:
+        disks.is_whole = False
+        sites.world.after(10, lambda _: setattr(disks, "is_whole", returning != "none"))
+    assert SILENCE_S < sites.seconds_to_start(site) < SILENCE_S + SLOW_HOSTS_S / 2
+    assert sites.events["continued" if returning == "none" else "resumed"] == 1
+
+
+def test_the_disks_of_another_cluster_are_refused_also_if_their_hosts_join_late() -> None:
+    sites = Sites()
+    sites.seconds_to_start(sites.first)
+    sites.first.crash()
+    disks = SimulatedDisks(sites.world, "another", 0, EMPTY, ())
+    sites.world.after(10, lambda _: setattr(sites.second, "disks", disks))
+    sites.seconds_to_start(sites.second)
+    assert "the disks here to another" in sites.said() and not sites.events["disks set aside"]
+
+
 def test_an_idle_cluster_writes_once_in_ten_seconds_though_it_renews_leases() -> None:
     sites = Sites()
     sites.seconds_to_start(sites.first)
@@ -121,8 +153,67 @@ def test_a_cluster_whose_first_snapshot_fails_is_not_linked_to_the_archive() -> 
         patch.setattr(sites.first.bucket, "put", refuse)
         sites.seconds_to_start(sites.first)
     assert "the bucket is full" in sites.said() and disks.link is None
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sites.second, "_free_address", lambda archiver: archiver.sleep(0))
+        sites.seconds_to_start(sites.second)  # it would be an empty cluster with the same identity
+    assert sites.second.claim is None and "has not finished its first snapshot" in sites.said()
     sites.seconds_to_start(sites.first)
     assert sites.events["resumed"] == 1 and disks.link is not None
+
+
+def test_whole_disks_that_never_had_the_archive_are_not_set_aside() -> None:
+    sites = Sites()
+    sites.seconds_to_start(sites.first)
+    sites.first.crash()
+    sites.second.disks = SimulatedDisks(sites.world, sites.first.disks.uuid, 0, EMPTY, ())
+    sites.seconds_to_start(sites.second)
+    assert "belong to no archive" in sites.said() and not sites.events["disks set aside"]
+
+
+def test_the_disks_of_a_later_run_rank_higher_also_after_a_move_that_they_have_not_seen() -> None:
+    sites = Sites()
+    sites.first.disks = moved = SimulatedDisks(sites.world, "uuid", 0, EMPTY, ())
+    moved.link = Link(url="/former", run=7, token="0", serial=7, archiver="", max_lag_s=5.0)
+    sites.first.has_moved = True
+    sites.seconds_to_start(sites.first)
+    sites.first.crash()
+    sites.seconds_to_start(sites.second)
+    assert [(it.link.run, it.link.serial) for it in (moved, sites.second.disks)] == [(1, 8), (2, 9)]
+
+
+@pytest.mark.parametrize("is_same_folder", [True, False])
+def test_a_move_closes_the_former_address_for_all_starts(is_same_folder: bool) -> None:
+    sites = Sites()
+    sites.seconds_to_start(sites.first)
+    present = sites.first.claim
+    if not is_same_folder:
+        present = replace(present, url="sim://present", token="1f")
+    archiver = sites.first.archivers[-1]
+    archiver.start(mark_moved(sites.first.bucket, present, archiver))
+    sites.run(20)
+    assert bool(sites.events["superseded"]) != is_same_folder
+    sites.second.has_moved = True
+    sites.seconds_to_start(sites.second)
+    assert ("has moved to sim://present" in sites.said()) != is_same_folder
+
+
+def test_snapshots_that_fail_leave_no_parts() -> None:
+    sites = Sites()
+    sites.seconds_to_start(sites.first)
+    sites.run(60)
+    archiver = sites.first.archivers[-1]
+    piece = archiver.piece
+
+    async def all_but_the_last(copy: int, number: int) -> BackupChunk:
+        if (found := await piece(copy, number)).final:
+            sites.events["copy failed"] += 1
+            raise Unavailable("the member has restarted")
+        return found
+
+    archiver.piece = all_but_the_last
+    sites.run(60)
+    copies = {name.split("-")[2] for name in sites.objects.contents if "part" in name}
+    assert sites.events["copy failed"] > 5 and 1 <= len(copies) <= 2
 
 
 def test_snapshots_go_on_if_the_bucket_refuses_deletions() -> None:

@@ -49,6 +49,8 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
     since: int  # the cluster's first run; earlier ones belong to a cluster that was destroyed
     hostname: str
     made_at: float  # seconds since 1970
+    serial: int = 0  # orders the disks of the cluster's runs, also across a move; see `Link`
+    adopted: bool = False  # the cluster had disks before it had this archive
     destroyed: bool = False  # a tombstone: the cluster has ended, and this run writes nothing
     moved_to: str = ""  # the cluster goes on at this address, and this run writes nothing
 

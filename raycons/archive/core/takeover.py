@@ -1,7 +1,7 @@
 """Begins a run: on whole disks, on the state in the archive, or as a new cluster.
 
     read the claims -> resume the members, which serve nobody yet -> wait for the owner to end
-        -> claim -> list -> do the disks include the archive's last entry?
+        -> claim -> wait for slow hosts -> list -> do the disks include the archive's last entry?
                yes: record the run on them, and write a `from`                      resumed
                no:  set them aside, load the archive into new members, snapshot     continued
                the archive never had data, and there are no disks                   created
@@ -40,6 +40,7 @@ from raycons.member.protocol import LogTail
 from raycons.member.serving.archiving import Link
 
 NOTHING = Position(0, 0, None)
+_MOVED = "raycons.ArchiveSettings({!r}, moved=True), or --archive-moved"
 
 
 class Request(NamedTuple):
@@ -132,19 +133,21 @@ class Started(NamedTuple):
 async def start_run(bucket: Bucket, request: Request, hosts: Hosts, runtime: Runtime) -> Started:
     """Make a cluster the owner of the archive. Raises ArchiveError, and what `hosts` raises."""
     claims = await read_claims(bucket)
-    _refuse_another(bucket.url, claims, request, None)
+    _refuse_address(bucket.url, claims.living, request)
     fallback = Fallback.NEVER
     if claims.living is not None and claims.begun:
         is_complete = (await read_heartbeat(bucket, claims.living)).complete
         fallback = Fallback.AT_ONCE if is_complete else Fallback.AFTER_A_WAIT
-    disks = await hosts.resume(fallback)
+    # Slow hosts are awaited last, so that the wait for the owner counts for both.
+    disks = await hosts.resume(Fallback.NEVER if fallback is Fallback.NEVER else Fallback.AT_ONCE)
     claim = await _acquire(bucket, request, disks, hosts, runtime)
     hosts.claimed(claim)
     writer = Writer(bucket, claim, runtime, request.sizes)
     try:
-        if disks is not None and not disks.is_whole:  # hosts may have returned during the wait
-            again = await hosts.resume(Fallback.AT_ONCE)
-            disks = again if again is not None and again.uuid == disks.uuid else disks
+        is_whole = disks is not None and disks.is_whole
+        if not is_whole and (disks is not None or fallback is Fallback.AFTER_A_WAIT):
+            disks = await hosts.resume(fallback) or disks  # also hosts that have joined meanwhile
+            _refuse_another(bucket.url, Claims(claim, claims.begun), request, disks)
         return await _begin(bucket, writer, disks, hosts)
     except ArchiveCorrupt:
         await writer.end()
@@ -174,10 +177,11 @@ async def _begin(bucket: Bucket, writer: Writer, disks: Disks | None, hosts: Hos
             # interrupted, and has skipped numbers which the archive does not show yet.
             await writer.begin(*members, chain if tail.compacted <= last.index else None, last)
             return Started(writer, Origin.RESUMED)
-        if disks.link is not None and disks.link.url != bucket.url:
-            raise ArchiveError(  # the runs of two archives cannot be compared
-                f"the disks of cluster {claim.cluster!r} belong to the archive {disks.link.url}, "
-                f"and lack something that {bucket.url} has: move them away to continue from that"
+        if disks.link is None or disks.link.url != bucket.url:
+            theirs = f"the archive {disks.link.url}" if disks.link else "no archive"
+            raise ArchiveError(  # so they may also have what this archive lacks
+                f"the disks of cluster {claim.cluster!r} belong to {theirs}, and lack something "
+                f"that {bucket.url} has: move them away to continue from that"
             )
     as_of = 0.0
     if chain is not None:
@@ -210,6 +214,7 @@ async def _acquire(
         owner = claims.living
         if owner is not None and not hosts.is_dead(owner):
             await wait_for_turn(bucket, owner, runtime, request.deadline, hosts.waits)
+        linked = disks.link.serial if disks and disks.link else 0
         # A claim repeats the identity of the one before, even if that run never had data: it may
         # begin at any moment until this claim is written.
         claim = Claim(
@@ -222,6 +227,8 @@ async def _acquire(
             since=owner.since if owner else claims.next_run,
             hostname=request.hostname,
             made_at=runtime.date(),
+            serial=max(claims.next_run, linked + 1, owner.serial + 1 if owner else 0),
+            adopted=owner.adopted if owner else disks is not None,
         )
         if await write_claim(bucket, claim):
             return claim
@@ -231,24 +238,38 @@ async def _acquire(
             )
 
 
-def _refuse_another(url: str, claims: Claims, request: Request, disks: Disks | None) -> None:
-    """Raise ArchiveError unless archive, request and disks are of one cluster."""
-    owner, name = claims.living, request.cluster
-    moved = f"raycons.ArchiveSettings({url!r}, moved=True), or --archive-moved"
+def _refuse_address(url: str, owner: Claim | None, request: Request) -> None:
+    """Raise ArchiveError unless this is the present address of the requested cluster's archive."""
+    name, moved = request.cluster, _MOVED.format(url)
     if owner is not None and owner.cluster != name:
         raise ArchiveError(
             f"the archive {url} belongs to cluster {owner.cluster!r}, not {name!r}: give each "
             f"cluster an address of its own; `raycons restore {url} --name {name}` makes a copy"
         )
-    if owner is not None and owner.moved_to and not request.moved:
-        raise ArchiveError(f"the archive {url} has moved to {owner.moved_to}: use that address")
+    if owner is not None and owner.moved_to not in ("", url):  # the cluster may be running there
+        raise ArchiveError(
+            f"the archive {url} has moved to {owner.moved_to}: use that address; to move it back, "
+            "first delete all objects at this one"
+        )
     if owner is not None and owner.url != url and not request.moved:
         raise ArchiveError(
             f"the archive {url} was written at {owner.url}. If it has moved, and no cluster will "
             f"use the old address again, start once with {moved}. If it is a copy, "
             f"`raycons restore {url} --name NAME` makes a cluster with an identity of its own"
         )
+
+
+def _refuse_another(url: str, claims: Claims, request: Request, disks: Disks | None) -> None:
+    """Raise ArchiveError unless archive, request and disks are of one cluster."""
+    owner, name, moved = claims.living, request.cluster, _MOVED.format(url)
+    _refuse_address(url, owner, request)
     if disks is None:
+        if owner is not None and owner.adopted and not claims.begun:
+            raise ArchiveError(  # nothing would stop that cluster, and this one would be empty
+                f"cluster {name!r} on {owner.hostname} has not finished its first snapshot in "
+                f"{url}: start it with the archive on its disks. If these are gone for good, "
+                f"`raycons down --name {name} --destroy --archive {url}` frees the address"
+            )
         return
     if owner is not None and disks.uuid not in ("", owner.uuid):
         raise ArchiveError(
@@ -303,6 +324,8 @@ async def mark_moved(former: Bucket, present: Claim, runtime: Runtime) -> None:
     for _ in range(ATTEMPTS):
         owner = (await read_claims(former)).living
         if owner is None or owner.uuid != present.uuid or owner.moved_to:
+            return
+        if owner.token == present.token:  # another name of the same folder
             return
         marker = replace(owner, run=owner.run + 1, token=f"{runtime.random():016x}")
         marker = replace(marker, hostname=present.hostname, made_at=present.made_at)

@@ -87,6 +87,7 @@ class Writer:
         self._store_bytes_then = 0  # at the last snapshot, or when this writer began
         self._lacks_entries = False  # the members' logs no longer have the next ones
         self._covered: Index | None = None  # by an archived snapshot, and still to be deleted
+        self._unused_parts: list[str] = []  # written, but no snapshot names them yet
         runtime.spawn(self._repeat("heartbeat", self._beat))
 
     def report(self) -> ArchiveReport:
@@ -275,7 +276,22 @@ class Writer:
 
     async def _write_snapshot(self) -> Position:
         """Write a snapshot of the present state, without the check; returns its last entry."""
-        run, uuid, copy = self.claim.run, self.claim.uuid, self._runtime.random()
+        await self._delete_unused_parts()
+        try:
+            return await self._write_copy(self._runtime.random())
+        except RayconsError:
+            with contextlib.suppress(ArchiveError):  # or before the next attempt
+                await self._delete_unused_parts()
+            raise
+
+    async def _delete_unused_parts(self) -> None:
+        """Otherwise failed attempts fill a folder's quota, and then no attempt can succeed."""
+        if self._unused_parts:
+            await self._bucket.delete(self._unused_parts)
+            self._unused_parts = []
+
+    async def _write_copy(self, copy: int) -> Position:
+        run, uuid = self.claim.run, self.claim.uuid
         piece = await self._source.piece(copy, 0)
         tail = await self._source.tail(piece.index, 1)
         last = Position(piece.index, *(tail.previous or (piece.term, None)))
@@ -284,6 +300,7 @@ class Writer:
             if sum(map(len, pieces)) >= self._sizes.object_bytes:
                 name = format.part_name(run, last.index, copy, parts)
                 content = format.encode(Part(name=name, uuid=uuid, pieces=tuple(pieces)))
+                self._unused_parts.append(name)
                 await self._put(name, content)
                 pieces, parts, size_bytes = [], parts + 1, size_bytes + len(content)
             number += 1
@@ -301,6 +318,7 @@ class Writer:
             pieces=tuple(pieces),
         )
         content = format.encode(snapshot)
+        self._unused_parts = []  # a write that fails may take effect nevertheless
         await self._put(name, content)
         self._snapshot_bytes = size_bytes + len(content)
         self._store_bytes = self._store_bytes_then = tail.store_bytes

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raycons.archive.running.messages import Progress, StartRequest
+from raycons.archive.running.messages import Ending, Progress, StartRequest
 from raycons.cluster.runtime.nodes import ON_HEAD
 from raycons.cluster.runtime.shipping import worker_runtime_env
 from raycons.member.runtime.lookup import translate_ray_error
@@ -40,12 +40,12 @@ class Archiver:
         """Whether it has no run, and starts none."""
         return self._process.is_idle
 
-    async def sync(self, timeout_s: float) -> str:
-        """Wait until all that is committed is archived; returns why it is not, or ""."""
+    async def sync(self, timeout_s: float) -> Ending:
+        """Wait until all that is committed is archived."""
         return await self._process.sync(timeout_s)
 
-    async def finish(self, timeout_s: float) -> str:
-        """End the run in order; returns why the archive lacks its last entries, or ""."""
+    async def finish(self, timeout_s: float) -> Ending:
+        """End the run in order."""
         return await self._process.finish(timeout_s)
 
     async def destroy(self, url: str, token: str | None, timeout_s: float) -> bool:

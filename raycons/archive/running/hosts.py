@@ -261,7 +261,7 @@ class RayHosts:
             url=claim.url,
             run=claim.run,
             token=claim.token,
-            serial=max(claim.run, before.serial + 1 if before else 0),
+            serial=max(claim.serial, before.serial + 1 if before else 0),
             archiver=str(ray.get_runtime_context().get_actor_id()),
             max_lag_s=archive.max_lag or (before.max_lag_s if before else MAX_LAG_S),
         )

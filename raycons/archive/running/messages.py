@@ -1,4 +1,4 @@
-"""What a program and an archiver tell each other during a start."""
+"""What a program and an archiver tell each other during a start, and at an end."""
 
 from __future__ import annotations
 
@@ -25,3 +25,10 @@ class Progress(NamedTuple):
     doing: str = ""  # follows the cluster's name; "": nothing worth a word
     done_bytes: int = 0
     total_bytes: int | None = None  # 0: unknown; None: it only waits
+
+
+class Ending(NamedTuple):
+    """Whether the archive has a cluster's last writes."""
+
+    blocked_reason: str = ""  # why it lacks them; "": it has all
+    is_superseded: bool = False  # it never gets them, because it has another owner

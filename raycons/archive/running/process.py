@@ -33,7 +33,7 @@ from raycons.archive.running.destruction import destroy_archive
 from raycons.archive.running.hosts import RayHosts, newest_link, open_source
 from raycons.archive.running.liveness import RunLiveness
 from raycons.archive.running.members import ClusterSource
-from raycons.archive.running.messages import Progress, StartRequest
+from raycons.archive.running.messages import Ending, Progress, StartRequest
 from raycons.archive.running.tasks import Tasks
 from raycons.archive.stores import reach_bucket
 from raycons.autostart import kill_programs
@@ -153,7 +153,7 @@ class ArchiverProcess:
         if disks is None or not disks.is_whole or not disks.link or disks.link.token != link.token:
             return False
         if archive.max_lag not in (None, link.max_lag_s):
-            run.source.link = replace(link, max_lag_s=archive.max_lag, serial=link.serial + 1)
+            run.source.link = replace(link, max_lag_s=archive.max_lag)
         return True
 
     async def _start(self, request: StartRequest, hosts: RayHosts, run: Run) -> Started:
@@ -246,24 +246,24 @@ class ArchiverProcess:
 
     # --- end --------------------------------------------------------------------------------------
 
-    async def sync(self, timeout_s: float) -> str:
-        """Wait until all that is committed is archived; returns why it is not, or ""."""
+    async def sync(self, timeout_s: float) -> Ending:
+        """Wait until all that is committed is archived."""
         deadline = boottime() + timeout_s
         while self._is_rejoining:
             if boottime() >= deadline:
-                return self._blocked_reason or "no leader answers"
+                return Ending(self._blocked_reason or "no leader answers")
             await asyncio.sleep(LOOK_S / 4)
         try:
             if self._run is not None and self._run.source is not None:
                 if (report := self._report(self._run)).state == ArchiveState.SUPERSEDED:
-                    return report.blocked_reason
+                    return Ending(report.blocked_reason, is_superseded=True)
                 await sync(self._run.source.client, max(LOOK_S, deadline - boottime()))
         except RayconsError as error:
-            return str(error)
-        return ""
+            return Ending(str(error))
+        return Ending()
 
-    async def finish(self, timeout_s: float) -> str:
-        """Stop the members' service, and archive the rest; returns why that failed, or ""."""
+    async def finish(self, timeout_s: float) -> Ending:
+        """Stop the members' service, and archive the rest."""
         deadline = boottime() + timeout_s
         async with self._turn:
             while self._is_rejoining and boottime() < deadline:
@@ -272,19 +272,21 @@ class ArchiverProcess:
             blocked_reason = (
                 (self._blocked_reason or "no leader answers") if self._is_rejoining else ""
             )
+            superseded = "" if self._is_rejoining else self._blocked_reason  # if it has no writer
             run, self._run, self._is_rejoining = self._run, None, False
             if run is None:
-                return blocked_reason
+                return Ending(blocked_reason)
             if run.writer is not None and run.source is not None:
                 run.writer.close()
                 run.source.hurry()
                 await run.source.report_once(run.writer.report)
-                if not await run.writer.flush(deadline) and not run.writer.superseded:
+                if not await run.writer.flush(deadline):
                     blocked_reason = run.writer.report().blocked_reason or "it is too slow"
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(run.writer.end(), max(LOOK_S, deadline - boottime()))
+                superseded = run.writer.superseded
             await run.close()
-            return blocked_reason
+            return Ending(superseded or blocked_reason, is_superseded=bool(superseded))
 
     async def destroy(self, url: str, token: str | None, timeout_s: float) -> bool:
         """See `destroy_archive`."""

@@ -102,6 +102,7 @@ class ArchiveRun(PhasedRun):
         last = self._sites[0]
         syncs = last.syncs + 30
         last.submit()
+        self.world.after(1.0, lambda _: last.submit())  # if it first had to free the address
         self._await("progress", lambda: last.syncs >= syncs, lambda: "no sync", PATIENCE_S)
         self._await("size-is-bounded", self._is_small, lambda: str(self._objects.listing()))
 

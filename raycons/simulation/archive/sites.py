@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections import Counter
 from collections.abc import Coroutine, Sequence
 from typing import Any
 
 import msgspec
 
-from raycons.archive.core.claims import Superseded
+from raycons.archive.core.claims import Superseded, read_claims
 from raycons.archive.core.format import Claim, Snapshot
 from raycons.archive.core.replay import Replay
 from raycons.archive.core.takeover import (
@@ -47,6 +48,7 @@ NAME = "sim"
 SIZES = Sizes(object_bytes=2000, log_bytes=3000, request_bytes=600)
 MAX_LAG_S = 15.0
 START_S = 40.0  # the timeout of a start
+SLOW_HOSTS_S = 20.0  # from its beginning, the longest wait for hosts with disks
 ARCHIVER, CLIENT = 1, 2
 
 
@@ -132,18 +134,21 @@ class Site:
         self.archivers: list[Archiver] = []  # the last is the present one
         self.name = NAME
         self.is_impatient = False  # it does not wait for the owner, which safety must not need
+        self.has_moved = False  # its starts say that the archive had another address
         self.wanted = 0
         self.syncs = 0  # that have returned
         self._auditor = auditor
         self._clients = Process(world)
         self._unconfirmed: dict[bytes, tuple[int, float]] = {}  # key -> its index, and its time
         self._written = 0
+        self._submitted_at = 0.0
 
     # --- what happens to a site -------------------------------------------------------------------
 
     def submit(self) -> None:
         """Start the cluster, unless it runs or starts."""
         if not self.archivers:
+            self._submitted_at = self.world.now
             self.archivers.append(archiver := Archiver(self))
             archiver.start(self._start(archiver))
 
@@ -170,8 +175,8 @@ class Site:
             self.archivers[-1].start(self._stop(self.archivers[-1], writer, destroys))
 
     async def _start(self, archiver: Archiver) -> None:
-        uuid = f"{archiver.random():x}"
-        request = Request(self.name, f"site {self.id}", uuid, self.world.now + START_S, sizes=SIZES)
+        uuid, deadline = f"{archiver.random():x}", self.world.now + START_S
+        request = Request(self.name, f"site {self.id}", uuid, deadline, self.has_moved, SIZES)
         try:
             started = await start_run(self.bucket, request, self, archiver)
         except RayconsError as error:
@@ -179,6 +184,8 @@ class Site:
             self.events[f"start refused: {type(error).__name__}"] += 1
             if "destroy" in str(error):  # as the message advises
                 self.disks = None
+            if "frees the address" in str(error):
+                await self._free_address(archiver)
             self.name = NAME
             self._end_soon(archiver)
             return
@@ -189,6 +196,12 @@ class Site:
         self._auditor.began(self.claim, self.disks.keys())
         archiver.start(archiver.report())
         self._clients.start(self._work(self.claim, self.disks))
+
+    async def _free_address(self, archiver: Archiver) -> None:
+        with contextlib.suppress(ArchiveError):
+            claims = await read_claims(self.bucket)
+            if claims.living is not None and not claims.begun:
+                await destroy(self.bucket, claims.living, "", archiver)
 
     async def _rejoin(self, archiver: Archiver) -> None:
         assert self.disks is not None and self.disks.link is not None
@@ -277,11 +290,13 @@ class Site:
 
     async def resume(self, fallback: Fallback) -> Disks | None:
         """See Hosts."""
-        await Pause(self.random.uniform(0.0, 1.0))
+        await Pause(self.random.uniform(0.0, 0.1 if self.disks is None else 1.0))
         if self.disks is None:
             return None
         if not self.disks.is_whole and fallback is Fallback.NEVER:
             raise MembersMissing("bring the hosts back, or destroy the cluster")
+        if not self.disks.is_whole and fallback is Fallback.AFTER_A_WAIT and not self.is_impatient:
+            await Pause(max(0.0, self._submitted_at + SLOW_HOSTS_S - self.world.now))
         self.disks.boot()
         return Disks(self.disks.uuid, self.disks.link, self.disks.is_whole)
 
@@ -346,8 +361,8 @@ class Site:
 
 
 def _link(claim: Claim) -> Link:
-    run = claim.run
-    return Link(url=URL, run=run, token=claim.token, serial=run, archiver="", max_lag_s=MAX_LAG_S)
+    run, token, serial = claim.run, claim.token, claim.serial
+    return Link(url=URL, run=run, token=token, serial=serial, archiver="", max_lag_s=MAX_LAG_S)
 
 
 def _is_answer(message: Any) -> bool:

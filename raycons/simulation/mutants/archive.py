@@ -83,7 +83,7 @@ def claim_of_a_rival_taken_for_own(patch: Patch) -> None:
 @mutant("another cluster is refused before it claims")
 def archive_of_another_cluster_claimed(patch: Patch) -> None:
     """A cluster of another name takes the archive over."""
-    patch.edit(takeover._refuse_another, "owner.cluster != name", "False")
+    patch.edit(takeover._refuse_address, "owner.cluster != name", "False")
 
 
 @mutant('"I cannot look" is not "there is nothing"', flapping_mounts)

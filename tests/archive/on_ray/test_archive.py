@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import os
 import pickle
+import re
 import shutil
 from pathlib import Path
 from typing import Any
@@ -16,9 +19,12 @@ import raycons
 from raycons import aio
 from raycons.archive.core import format
 from raycons.archive.running.actor import archiver_name
+from raycons.client import syncing
+from raycons.config import MIB
 from raycons.member.runtime.naming import NAMESPACE
 from tests.archive.on_ray.losses import away, kill_everything, lose_everything
 from tests.cluster.cluster_factory import ClusterFactory
+from tests.cluster.test_metrics import published
 from tests.waiting import eventually
 
 Capture = pytest.CaptureFixture[str]
@@ -80,8 +86,9 @@ def test_a_cluster_continues_from_its_archive_when_all_its_disks_are_gone(
 
 
 def test_an_archive_that_is_away_stops_writes_later_and_a_successor_stops_all_for_good(
-    cluster_factory: ClusterFactory, archive: Path, capsys: Capture
+    cluster_factory: ClusterFactory, archive: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(syncing, "ASK_S", 1.0)
     cluster = cluster_factory.start(replicas=1)
     kv = cluster.kv()
     kv.put("before", b"1")
@@ -117,6 +124,8 @@ def test_an_archive_that_is_away_stops_writes_later_and_a_successor_stops_all_fo
             call()
     with pytest.raises(raycons.ArchiveHeld, match="on another-host"):
         cluster_factory.start(archive=archive, timeout=1)
+    with pytest.warns(UserWarning, match="for good: a program on another-host"):
+        raycons.stop(cluster_factory.name)
     with pytest.warns(UserWarning, match="is kept"):
         raycons.stop(cluster_factory.name, destroy=True)
     assert list(archive.glob("*/snapshot-*"))
@@ -223,6 +232,56 @@ def test_a_restarted_archiver_and_new_members_go_on_with_the_run(
     assert cluster.status().archive.run == 1
     lose_everything(cluster_factory)
     assert len(cluster_factory.start(archive=archive).kv().range(prefix="")) == 3
+
+
+@pytest.mark.long  # Ray publishes every ten seconds
+def test_the_lag_and_its_cause_reach_rays_endpoint(
+    cluster_factory: ClusterFactory, archive: Path
+) -> None:
+    cluster = cluster_factory.start(archive=archive, replicas=1)
+
+    def value(name: str, label: str = "") -> float:
+        labels = rf'[^}}]*{label}[^}}]*cluster="{cluster.name}"[^}}]*'
+        pattern = rf"^ray_raycons_archive_{name}\{{{labels}\}} (\S+)$"
+        return sum(map(float, re.findall(pattern, published(), re.MULTILINE)))
+
+    with away(archive):
+        cluster.kv().put("a", b"1")
+        eventually(lambda: value("lag_s") > 5, within_s=60, what="the lag")
+        cause = 'cause="[^"]*(?:No such file|is missing)[^"]*"'
+        eventually(lambda: value("trouble", cause) == 1, within_s=60, what="its cause")
+    eventually(lambda: 0 < value("lag_s") < 5 and not value("trouble"), within_s=60, what="the end")
+
+
+def size_mib(archive: Path) -> float:
+    size_bytes = 0
+    for file in archive.glob("*/*"):
+        with contextlib.suppress(FileNotFoundError):
+            size_bytes += file.stat().st_size
+    return size_bytes / MIB
+
+
+@pytest.mark.long
+def test_the_archive_stays_within_three_times_the_data_while_that_changes_and_shrinks(
+    cluster_factory: ClusterFactory, archive: Path
+) -> None:
+    cluster = cluster_factory.start(archive=archive, replicas=1)
+    kv = cluster.kv()
+
+    def write(data_mib: int) -> int:
+        return max(kv.put(f"key/{n}", os.urandom(MIB // 4)) for n in range(4 * data_mib))
+
+    def settles(revision: int, limit_mib: int) -> None:
+        kv.compact(revision)
+        cluster.sync()
+        eventually(lambda: size_mib(archive) <= limit_mib, within_s=60, what=f"{limit_mib} MiB")
+
+    for _ in range(6):
+        settles(write(32), 3 * 32 + 20)
+    settles(write(256), 3 * 256 + 20)
+    assert size_mib(archive) > 256
+    kv.delete_range(prefix="key/")
+    settles(kv.put("last", b""), 128)  # a store does not free small amounts
 
 
 @pytest.mark.long
