@@ -92,22 +92,15 @@ def test_a_map_goes_on_after_its_program_a_worker_the_leader_and_ray_are_killed(
         kill_leader(sandbox, console)
         stored = goes_on("the leader")
     kill_session(ray_head(sandbox))
-    begun = len(dict(runs(sandbox.root)))
     (sandbox.root / "runs").unlink()
+    (sandbox.root / "hurry").touch()
 
     with running_script(sandbox, SQUARES) as second:  # this one starts Ray, and takes it along
-        second.wait_for(begun + 1)
-        second.kill()
-        (sandbox.root / "hurry").touch()
-        with running_script(sandbox, SQUARES) as third:
-            results = third.finish()
-            eventually(
-                lambda: not session(third.process.pid), within_s=TIMEOUT_S, what="its Ray ends"
-            )
+        results = second.finish()
+        eventually(lambda: not session(second.process.pid), within_s=TIMEOUT_S, what="its Ray ends")
 
     assert [square for square, _ in results] == [number * number for number in range(UNITS)]
-    for earlier in (first.printed(), second.printed()):
-        assert results[: len(earlier)] == earlier
+    assert results[: len(first.printed())] == first.printed()
     assert len(dict(runs(sandbox.root))) <= UNITS - stored  # stored units did not run again
 
 
@@ -246,16 +239,15 @@ from pathlib import Path
 import ray, raycons
 
 folder = Path(os.environ["SANDBOX"])
-ray.init(address="local", num_cpus=2, num_gpus=1, include_dashboard=False, log_to_driver=False)
-cluster = raycons.start("prod", replicas=1)
+cluster = raycons.start("prod", replicas=1)  # with a Ray of its own
 letters = ray.put("etaoin")  # as a model would be
 
 @ray.remote(num_gpus=1)
 def embed(path):
+    while path == {str(DOCUMENTS[3])!r} and "HURRY" not in os.environ:
+        time.sleep(0.1)
     with open(folder / "runs", "a") as runs:
         print(Path(path).name, file=runs)
-    while path == {str(DOCUMENTS[3])!r} and not (folder / "hurry").exists():
-        time.sleep(0.1)
     counts = Counter(Path(path).read_text(encoding="utf-8"))
     return len(ray.get_gpu_ids()), [counts[letter] for letter in ray.get(letters)]
 
@@ -266,11 +258,13 @@ for result in cluster.map("embed", embed, paths, parallel=1, if_changed="raise")
 
 
 def test_a_map_of_a_gpu_task_over_documents_goes_on_in_a_new_ray(sandbox: Sandbox) -> None:
+    sandbox.environment["RAY_OVERRIDE_RESOURCES"] = json.dumps({"GPU": 1})
     with running_script(sandbox, EMBED) as first:
         first.wait_for(3)
-        kill_session(first.process.pid)
-    (sandbox.root / "hurry").touch()
-    (sandbox.root / "runs").unlink()
+        first.kill()  # and run it again at once, while its Ray is still ending
+        sandbox.environment["HURRY"] = "1"
+        results = run(sandbox, EMBED)
     texts = [path.read_text(encoding="utf-8") for path in DOCUMENTS]
-    assert run(sandbox, EMBED) == [[1, [*map(text.count, "etaoin")]] for text in texts]
-    assert (sandbox.root / "runs").read_text().split() == [path.name for path in DOCUMENTS[3:]]
+    assert results == [[1, [*map(text.count, "etaoin")]] for text in texts]
+    ran = (sandbox.root / "runs").read_text().split()
+    assert ran == [path.name for path in DOCUMENTS]

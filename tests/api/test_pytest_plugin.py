@@ -20,6 +20,7 @@ LEFTOVERS = """
 import asyncio, time
 import psutil, pytest, ray, raycons
 from raycons import aio
+from raycons.api.testing import TemporaryCluster
 from raycons.member.runtime.naming import NAMESPACE, member_name
 from test_guide import Counter
 
@@ -70,6 +71,14 @@ def test_find_nothing(raycons_cluster):
     left["unit"].wait(30)
     assert [*cluster.map("hang", abs, [-1])] == [1]
     assert raycons.start("default").uuid == cluster.uuid
+
+def test_a_cluster_that_the_fixture_has_not_started_is_left_alone(raycons_cluster):
+    raycons_cluster.kv().put("precious", b"1")
+    another = TemporaryCluster("default")
+    with pytest.raises(raycons.ClusterExists, match="set raycons_name"):
+        another.connect()
+    another.close()
+    assert raycons_cluster.kv().get("precious") == b"1"
 """
 
 CHANGES = """
@@ -90,18 +99,6 @@ def test_change(raycons_cluster, change):
         child = "import raycons; raycons.connect('prod').kv().add('visits')"
         subprocess.run([sys.executable, "-c", child], check=True)
         assert raycons_cluster.kv().add("visits") == 3
-"""
-
-FOREIGN = """
-import pytest, ray, raycons
-
-def test_refusal(request):
-    ray.init(address="local", include_dashboard=False)
-    kv = raycons.start("default", replicas=1, storage="memory").kv()
-    kv.put("precious", b"1")
-    with pytest.raises(raycons.ClusterExists, match="set raycons_name"):
-        request.getfixturevalue("raycons_cluster")
-    assert kv.get("precious") == b"1"
 """
 
 
@@ -140,15 +137,10 @@ def test_each_test_gets_an_empty_cluster_in_the_same_processes(sandbox: Sandbox)
     page = (ROOT / "docs/guides/testing.md").read_text()
     (guide,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     sandbox.environment["RAY_ADDRESS"] = "127.0.0.1:1"  # the developer's own, which stays unused
-    assert passes(sandbox, test_leftovers=LEFTOVERS, test_guide=guide) == 4
+    assert passes(sandbox, test_leftovers=LEFTOVERS, test_guide=guide) == 5
 
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_test_may_stop_or_change_the_cluster(sandbox: Sandbox) -> None:
     assert passes(sandbox, "-o", "raycons_name=prod", test_changes=CHANGES) == 5
-
-
-@pytest.mark.timeout(300)
-def test_the_fixture_leaves_a_cluster_alone_that_it_has_not_started(sandbox: Sandbox) -> None:
-    assert passes(sandbox, test_foreign=FOREIGN) == 1

@@ -59,9 +59,10 @@ class Instance:
     def __call__(self, number):
         return unit(number)
 
+# Each death takes seconds. The class has the usual three, and the function as few as possible.
 found = {
     name: [repr(each) for each in cluster.map(name, code, range(4), errors="return")]
-    for name, code in (("function", unit), ("class", Instance))
+    for name, code in (("function", ray.remote(max_retries=0)(unit)), ("class", Instance))
 }
 try:
     ray.get(ray.remote(fill).remote())
