@@ -14,10 +14,12 @@ from models import ask
 
 import raycons
 
-url, prompts = sys.argv[1], Path(sys.argv[2]).read_text().splitlines()
+url, lines = sys.argv[1], Path(sys.argv[2]).read_text().splitlines()
+prompts = [*dict.fromkeys(filter(None, lines))]  # each key may occur only once
+calls = {"parallel": 1, "concurrency": 100}
 retries = {"at_most": 30, "attempts": 5, "delay": [1, 2, 4], "errors": "return"}
 
 cluster = raycons.start("examples")
-answers = cluster.map("ask", partial(ask, url), prompts, key=str, concurrency=100, **retries)
+answers = cluster.map("ask", partial(ask, url), prompts, key=str, **calls, **retries)
 for prompt, answer in zip(prompts, answers, strict=True):
     print(f"{prompt}: {answer}")

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from raycons import autostart
-from raycons.batches.storage.records import MADE
+from raycons.batches.storage.keys import MADE
 from raycons.machines.kv.keys import PAIR
 from raycons.machines.kv.queues import schedules
 from raycons.machines.kv.records import HEADER_BYTES

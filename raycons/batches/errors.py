@@ -42,7 +42,7 @@ async def first_errors(
 async def _first_failed(records: BatchRecords, selection: UnitSelection, limit: int) -> list[int]:
     summary, pages, _ = await count_results(records, selection)
     failing = sorted([*summary.failing, *(page for page, each in pages.items() if each.failed)])
-    states = await asyncio.gather(*map(records.page, failing[:limit]))
+    states = await asyncio.gather(*map(records.results.page, failing[:limit]))
     failed = (
         page * PAGE + offset
         for page, state in zip(failing, states, strict=False)
@@ -58,11 +58,11 @@ async def _errors_of(
     record, first_input, inputs = ResultRecord(0, []), 0, list[bytes]()
     for unit in units:
         if unit >= record.first + len(record.results):
-            record = await records.record_with(unit) or ResultRecord(0, [])
+            record = await records.results.record_with(unit) or ResultRecord(0, [])
         if not record.results or not (result := record.results[unit - record.first]).failed:
             continue  # it was retried meanwhile
         if unit >= first_input + len(inputs):
-            first_input, inputs = await records.inputs_with(unit)
+            first_input, inputs = await records.inputs.stored_with(unit)
         _, error, traceback = _TextOnly(io.BytesIO(await records.unpack(result.data))).load()
         pickled = inlined_value(inputs[unit - first_input]) or b""
         found.append(UnitError(selection.position(unit), pickled, error, traceback))

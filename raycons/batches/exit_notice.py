@@ -1,6 +1,7 @@
 """Says what becomes of the batches that a program leaves unfinished.
 
-Ctrl-C and `ray job stop` end only the program, and people expect them to free the GPUs.
+Ctrl-C and `ray job stop` end only the program, and people expect them to free the GPUs. A program
+whose Ray ends with it says nothing, but notes in the store that this end is no unit's fault.
 """
 
 from __future__ import annotations
@@ -11,10 +12,13 @@ import shlex
 import sys
 import time
 import weakref
-from concurrent.futures import Future
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future, wait
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Any, TypeVar
 
+from raycons.batches.running.jobs import this_job
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
@@ -23,6 +27,8 @@ from raycons.errors import BatchDeleted, RayconsError
 from raycons.exit_hooks import before_ray_ends, was_stopped
 from raycons.formatting import printable
 from raycons.member.runtime.lookup import started_ray_here
+
+T = TypeVar("T")
 
 MAX_BATCHES = 20  # the latest ones
 ANSWER_S = 1.0  # `ray job stop` kills a program after three seconds
@@ -61,7 +67,7 @@ def add(client: AsyncClient, cluster: str, id: str, spec: BatchSpec) -> None:
     _started[id] = _Started(weakref.ref(client), asyncio.get_running_loop(), notice(cluster, spec))
     for earlier in [*_started][:-MAX_BATCHES]:
         remove(earlier)
-    before_ray_ends(_print_all)
+    before_ray_ends(_at_exit)
 
 
 def remove(id: str) -> None:
@@ -81,12 +87,26 @@ def print_at_prompt(id: str) -> None:
         _print(started.line)
 
 
-def _print_all() -> None:
-    if (
-        not _started or in_worker() or started_ray_here()
-    ):  # then the work ends with this program's Ray
+def _at_exit() -> None:
+    if not _started or in_worker():
         return
-    asked = [(started, _ask(id, started)) for id, started in [*_started.items()]]
+    if started_ray_here():
+        _note_end_of_ray()
+    else:
+        _print_all()
+
+
+def _note_end_of_ray() -> None:
+    async def note(records: BatchRecords) -> None:
+        await records.runs.put_ended(job)
+
+    job = this_job()
+    notes = [_submit(note, id, started) for id, started in [*_started.items()]]
+    wait(filter(None, notes), ANSWER_S)
+
+
+def _print_all() -> None:
+    asked = [(each, _submit(_is_unfinished, id, each)) for id, each in [*_started.items()]]
     deadline = time.monotonic() + ANSWER_S
     for started, result in asked:
         is_unfinished = started.is_interrupted or was_stopped()  # unless the cluster knows better
@@ -97,18 +117,21 @@ def _print_all() -> None:
             _print(started.line)
 
 
-def _ask(id: str, started: _Started) -> Future[bool] | None:
+def _submit(
+    call: Callable[[BatchRecords], Coroutine[Any, Any, T]], id: str, started: _Started
+) -> Future[T] | None:
     client = started.client()
     if client is None or client.closed or not started.loop.is_running():
         return None
-    return asyncio.run_coroutine_threadsafe(_is_unfinished(client, id), started.loop)
+    return asyncio.run_coroutine_threadsafe(call(BatchRecords(client, id)), started.loop)
 
 
-async def _is_unfinished(client: AsyncClient, id: str) -> bool:
-    records = BatchRecords(client, id)
+async def _is_unfinished(records: BatchRecords) -> bool:
     try:
         _, spec = await records.read_spec()
-        return not spec.is_stopped and bool(await records.missing(await records.scheduled(spec)))
+        return not spec.is_stopped and bool(
+            await records.results.missing(await records.scheduled(spec))
+        )
     except BatchDeleted:
         return False
 

@@ -26,9 +26,9 @@ class FailedInput(NamedTuple):
 async def list_failures(records: BatchRecords, selection: UnitSelection) -> list[FailedInput]:
     """The inputs that have failed, in their order."""
     found: dict[int, UnitResult] = {}
-    for page, bitmap in (await records.pages()).items():
+    for page, bitmap in (await records.results.pages()).items():
         if failed := bitmap.failed & selection.pages.get(page, 0):
-            async for _, record in records.results_of(page):
+            async for _, record in records.results.records_of(page):
                 found |= {
                     unit: result
                     for unit, result in enumerate(record.results, record.first)
@@ -45,7 +45,7 @@ async def retry_failures(
     batches: BatchCatalog, records: BatchRecords, selection: UnitSelection
 ) -> int:
     """Have the failed units run again; returns the number of inputs whose unit this is."""
-    pages = await records.pages()
+    pages = await records.results.pages()
     count = sum((each.failed & selection.pages.get(n, 0)).bit_count() for n, each in pages.items())
     if count:
         until = await records.revision()
@@ -62,9 +62,9 @@ async def clear_failures(records: BatchRecords, until: int) -> None:
 
     Several processes can do it at the same time, and none removes what has failed since.
     """
-    for page, bitmap in (await records.pages()).items():
+    for page, bitmap in (await records.results.pages()).items():
         if bitmap.failed:
-            async for revision, record in records.results_of(page):
+            async for revision, record in records.results.records_of(page):
                 if revision <= until:
                     results = enumerate(record.results, record.first % PAGE)
                     failed = sum(1 << position for position, result in results if result.failed)
@@ -75,19 +75,19 @@ async def remove_results(
     records: BatchRecords, page: int, units: int, condition: Condition
 ) -> None:
     """Remove the results of these units of a page, as long as the condition holds."""
-    state = await records.page(page)
+    state = await records.results.page(page)
     if not state.bitmap.recorded & ~units:  # one write instead of one for each record
         long = [
             result.data
-            async for _, record in records.results_of(page)
+            async for _, record in records.results.records_of(page)
             for result in record.results
             if inlined_value(result.data) is None
         ]
-        if await records.clear(page, state, condition):
+        if await records.results.clear(page, state, condition):
             for packed in long:
                 await records.delete_large(packed)
             return
-    async for revision, record in records.results_of(page):
+    async for revision, record in records.results.records_of(page):
         if await _remove_from_record(records, page, record, revision, units, condition):
             for position, result in enumerate(record.results, record.first % PAGE):
                 if units >> position & 1:
@@ -111,11 +111,11 @@ async def _remove_from_record(
         ResultRecord(page * PAGE + start, record.results[start - first : end - first])
         for start, end in bitmap_ranges(whole & ~units)
     ]
-    state = await records.page(page)
+    state = await records.results.page(page)
     while True:
         recorded, failed = state.bitmap
         change = StoreResults(DoneBitmap(recorded & ~units, failed & ~units), parts)
-        is_done, now = await records.replace(
+        is_done, now = await records.results.replace(
             page, state, change, record.first, revision, *conditions
         )
         if is_done or now == state:  # or another process has released them

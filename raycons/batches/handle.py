@@ -249,7 +249,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
     async def _failed(self) -> list[FailedUnit]:
         found = []
         for position, unit, result in await list_failures(self._records, await self._selection()):
-            (packed,) = await self._records.inputs(unit, unit + 1)
+            (packed,) = await self._records.inputs.between(unit, unit + 1)
             value = decode_or_unreadable(await self._records.unpack(packed))
             error = decode_failure(await self._records.unpack(result.data))
             found.append(FailedUnit(position, value, error))

@@ -59,7 +59,7 @@ class LivenessCheck:
 
     async def _missing(self) -> dict[int, int]:
         """The sets of the inputs' units without a result, by page."""
-        return await self._records.missing(self.selection)
+        return await self._records.results.missing(self.selection)
 
 
 async def check_not_stopped(records: BatchRecords, spec: BatchSpec) -> None:

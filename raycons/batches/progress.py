@@ -77,16 +77,16 @@ async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progr
     blocked_reason = spec.paused or throughput.blocked_reason
     if not (spec.is_detached or spec.paused or await records.has_waiter()):
         blocked_reason = NO_WAITER
-    if blocked_reason or not throughput.units_per_s:
+    if blocked_reason:
         return counts._replace(trouble=blocked_reason)
-    left_s = (counts.total - recorded) / throughput.units_per_s
+    per_second = throughput.units_per_s
+    left_s = (counts.total - recorded) / per_second if per_second else None
     unit, age_s = throughput.straggler or (0, 0.0)
     if not age_s or not selection.units_in(unit // PAGE) >> unit % PAGE & 1:
-        return counts._replace(per_second=throughput.units_per_s, left_s=left_s)
+        return counts._replace(per_second=per_second, left_s=left_s)
     # The rate says nothing about a straggler, which may run as long again.
-    found = counts._replace(
-        per_second=throughput.units_per_s, left_s=left_s if left_s > age_s else None
-    )
+    left_s = left_s if left_s is not None and left_s > age_s else None
+    found = counts._replace(per_second=per_second, left_s=left_s)
     found.straggler = f"unit {selection.position(unit):,} has run for {format_duration(age_s)}"
     return found
 

@@ -8,7 +8,7 @@ a result is of the present version unless the record lists it. A change has two 
    a worker requires the revision of an unchanging record, so no result is stored from then on.
 2. `finish_code_change` lists the results that there are under the previous version, or removes them
    for `if_changed="redo"`, and clears the mark. A worker of an earlier version then drops its
-   results.
+   results. Checkpoints name their version; they are fenced and removed in the same way.
 
 Programs, schedulers and workers all do the second step if they find the mark. It is idempotent, and
 each of its writes requires the marked record. So any of them can die in it, or come late.
@@ -27,14 +27,17 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.checkpoint import Checkpoint
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.execution import StoreResults
 from raycons.batches.failures import remove_results
-from raycons.batches.storage.records import BatchRecords, PageState
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.result_records import PageState
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, InputsReplaced
 from raycons.errors import BatchDeleted
-from raycons.kv.transactions import Step
+from raycons.kv.transactions import Condition, Step
 from raycons.serialization.bytecode import PYTHON
 
 IfChanged = Literal["keep", "redo", "raise"]
@@ -94,10 +97,11 @@ class _VersionState(NamedTuple):
 
 
 class StaleResultCount(NamedTuple):
-    """How many inputs have a result of other code."""
+    """How many inputs have a result or a checkpoint of other code."""
 
     results: int = 0
     failures: int = 0
+    checkpoints: int = 0
 
     def describe(self, name: str) -> str:
         """The counts as text, for the batch of this name.
@@ -105,7 +109,7 @@ class StaleResultCount(NamedTuple):
         >>> print(StaleResultCount(1200, 1).describe("a"))
         the function of batch 'a' has changed: other code has computed 1,200 results and 1 failure
         """
-        counts = zip(self, ("result", "failure"), strict=True)
+        counts = zip(self, ("result", "failure", "checkpoint"), strict=True)
         counted = " and ".join(f"{n:,} {what}{'s' * (n > 1)}" for n, what in counts if n)
         return f"the function of batch {name!r} has changed: other code has computed {counted}"
 
@@ -144,11 +148,22 @@ class Provenance:
             with suppress(BatchDeleted):  # another change has just replaced the list
                 return cls(records, state, await _earlier_results(records, state))
 
-    async def count_stale(self, wanted: CodeVersion, selection: UnitSelection) -> StaleResultCount:
-        """Count the selected results that are not of this version."""
+    async def count_stale(
+        self, wanted: CodeVersion, selection: UnitSelection, if_changed: IfChanged = "keep"
+    ) -> StaleResultCount:
+        """Count the selected results of other versions, and checkpoints unless they are kept."""
+        stale = await self._count_stale_results(wanted, selection)
+        if if_changed == "keep":
+            return stale
+        units = await _stale_checkpoints(self._records, wanted, selection)
+        return stale._replace(checkpoints=len(units))
+
+    async def _count_stale_results(
+        self, wanted: CodeVersion, selection: UnitSelection
+    ) -> StaleResultCount:
         if self._present.matches(wanted) and not self._earlier:
             return StaleResultCount()
-        pages = await self._records.pages()
+        pages = await self._records.results.pages()
         listed = _with_unlisted_results(self._earlier, pages, self._present, self._state)
         stale = _units([each for each in listed if not each.version.matches(wanted)], pages)
         selected = [(each, selection.pages.get(page, 0)) for page, each in stale.items()]
@@ -202,17 +217,29 @@ class CodeVersionFence:
     async def store(
         self, page: int, before: PageState, change: StoreResults, steps: Iterable[Step] = ()
     ) -> tuple[bool, PageState]:
-        """See `BatchRecords.store`; also raises CodeChanged."""
-        records = self._records
-        conditions = [] if self._version is None else [records.has_code(self._revision)]
-        is_stored, now = await records.store(page, before, change, conditions, steps)
+        """See `ResultRecords.store`; also raises CodeChanged."""
+        results = self._records.results
+        is_stored, now = await results.store(page, before, change, self._conditions(), steps)
         if is_stored or now != before:  # otherwise the page was not the reason
             return is_stored, now
-        state = await _finished(records)
+        await self._renew()
+        return False, await results.page(page)
+
+    async def save(self, unit: int, checkpoint: Checkpoint, revision: int) -> bool:
+        """See `CheckpointRecords.put`; also raises CodeChanged."""
+        if await self._records.checkpoints.put(unit, checkpoint, revision, *self._conditions()):
+            return True
+        await self._renew()
+        return False
+
+    def _conditions(self) -> list[Condition]:
+        return [] if self._version is None else [self._records.has_code(self._revision)]
+
+    async def _renew(self) -> None:
+        state = await _finished(self._records)
         if self._version is not None and not self._version.matches(state.record.present):
             raise CodeChanged("the function has changed")
         self._revision = state.revision
-        return False, await records.page(page)
 
 
 async def finish_code_change(records: BatchRecords) -> None:
@@ -242,7 +269,7 @@ async def _read(records: BatchRecords) -> _VersionState:
 
 
 async def _finish(records: BatchRecords, state: _VersionState, previous: CodeVersion) -> None:
-    present, pages = state.record.present, await records.pages()
+    present, pages = state.record.present, await records.results.pages()
     listed = _with_unlisted_results(await _earlier_results(records, state), pages, previous, state)
     listed = [each for each in listed if not each.version.matches(present)]
     if state.record.redo:
@@ -250,8 +277,10 @@ async def _finish(records: BatchRecords, state: _VersionState, previous: CodeVer
         for page, stale in _units(listed, pages).items():
             if units := stale.recorded & selection.pages.get(page, 0):
                 await remove_results(records, page, units, records.has_code(state.revision))
+        for unit in await _stale_checkpoints(records, present, selection):
+            await records.checkpoints.delete(unit, records.has_code(state.revision))
         # A `retry` may have split a record meanwhile, whose parts were then passed over.
-        left = _units(listed, await records.pages())
+        left = _units(listed, await records.results.pages())
         if any(each.recorded & selection.pages.get(page, 0) for page, each in left.items()):
             return
         listed = [_without(each, selection.pages) for each in listed]
@@ -266,6 +295,18 @@ async def _finish(records: BatchRecords, state: _VersionState, previous: CodeVer
         state.described_at,
     )
     await records.delete_large(state.record.earlier if is_done else earlier)
+
+
+async def _stale_checkpoints(
+    records: BatchRecords, wanted: CodeVersion, selection: UnitSelection
+) -> list[int]:
+    """The selected units whose checkpoint another version has saved."""
+    return [
+        unit
+        async for unit, checkpoint in records.checkpoints.scan()
+        if selection.units_in(unit // PAGE) >> unit % PAGE & 1
+        and not msgspec.msgpack.decode(checkpoint.version, type=CodeVersion).matches(wanted)
+    ]
 
 
 async def _earlier_results(records: BatchRecords, state: _VersionState) -> list[_EarlierResults]:

@@ -31,11 +31,10 @@ from raycons.batches.provenance import (
     StaleResultCount,
     store_first_version,
 )
-from raycons.batches.running.jobs import in_same_ray
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import BatchRecords, Throughput, inline_value
 from raycons.batches.storage.selection import UnitSelection, encode, encode_first
-from raycons.batches.storage.spec import BatchSpec
+from raycons.batches.storage.spec import BatchSpec, in_same_ray
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, BatchDeleted
 
@@ -52,9 +51,7 @@ class Publisher:
         start_coordinator: Callable[[], Awaitable[None]],
     ) -> None:
         """`start_coordinator` is called before a spec names `wanted.job`, and there is work."""
-        self.stale = (
-            StaleResultCount()
-        )  # the results of other code that the batch keeps for these inputs
+        self.stale = StaleResultCount()  # what the batch keeps of other code, for these inputs
         self.has_begun = False  # whether the batch has this function and these options
         self._batches = BatchCatalog(client)
         self._wanted = wanted
@@ -98,7 +95,7 @@ class Publisher:
         while True:
             provenance = await Provenance.read(records)
             self.stale, before = (
-                await provenance.count_stale(version, selection),
+                await provenance.count_stale(version, selection, self._if_changed),
                 provenance.description,
             )
             if any(self.stale) and self._if_changed == "raise":
@@ -119,7 +116,7 @@ class Publisher:
         if self._if_changed == "raise":
             provenance = await Provenance.read(records)
             everything = UnitSelection([(0, provenance.description.total)])
-            stale = await provenance.count_stale(CodeVersion.of(self._wanted), everything)
+            stale = await provenance.count_stale(CodeVersion.of(self._wanted), everything, "raise")
             if any(stale) and not provenance.description.is_keyed:
                 self.stale = stale
                 raise self._has_stale()
@@ -129,7 +126,7 @@ class Publisher:
         provenance = await Provenance.read(records)
         if self._if_changed != "keep":  # only the whole list shows which results they are about
             stale = await provenance.count_stale(
-                CodeVersion.of(self._wanted), UnitSelection([(0, matcher.total)])
+                CodeVersion.of(self._wanted), UnitSelection([(0, matcher.total)]), self._if_changed
             )
             self._waits_for_end = any(stale)
         if not self._waits_for_end:
@@ -163,7 +160,7 @@ class Publisher:
 
         `selection` has the units that are wanted; None: some of them have no result.
         """
-        if selection is not None and not await records.missing(selection):
+        if selection is not None and not await records.results.missing(selection):
             return replace(spec, job=before.job)
         is_mended = spec.has_other_workers(before) or spec.has_other_code(before)
         if not is_mended and await runs_elsewhere(records, before, spec.job):

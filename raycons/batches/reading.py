@@ -109,8 +109,8 @@ class ResultReader(ABC):
     async def next_result_of(self, unit: int) -> UnitResult:
         """The next result of a unit whose result was removed after `next` had returned it."""
         assert self._wanted is not None
-        while (record := await self._records.record_with(unit)) is None:
-            if not await self._records.wait_for_result(unit):
+        while (record := await self._records.results.record_with(unit)) is None:
+            if not await self._records.results.wait_for(unit):
                 await self._wanted.liveness.check()
         return record.results[unit - record.first]
 
@@ -144,7 +144,7 @@ class OrderedReader(ResultReader):
                 return results
             unit = wanted.units[self._position]
             if not await self._fetch(wanted, unit):
-                if not await self._records.wait_for_result(unit):
+                if not await self._records.results.wait_for(unit):
                     await wanted.liveness.check()
         return []
 
@@ -162,9 +162,9 @@ class OrderedReader(ResultReader):
 
     async def _fetch(self, wanted: _PendingResults, unit: int) -> bool:
         """Fetch the result of a unit, and those beside it; returns whether there is one."""
-        records = await self._records.results_from(unit) if unit == self._end else []
+        records = await self._records.results.records_from(unit) if unit == self._end else []
         if not records:  # failed units that ran again may have their results in another record
-            record = await self._records.record_with(unit)
+            record = await self._records.results.record_with(unit)
             if record is None:
                 return False
             records = [record]
@@ -184,10 +184,10 @@ class AsCompletedReader(ResultReader):
 
     def __init__(self, records: BatchRecords, spec: BatchSpec) -> None:
         super().__init__(records, spec)
-        self._news = records.result_feed()
+        self._news = records.results.feed()
 
     async def _follow_inputs(self, wanted: _PendingResults) -> None:
-        self._news = self._records.result_feed()  # it has passed over the results of later inputs
+        self._news = self._records.results.feed()  # it has passed over the results of later inputs
         await super()._follow_inputs(wanted)
 
     async def _next(self, wanted: _PendingResults) -> ResultList:

@@ -50,7 +50,7 @@ async def running_units(
 
     `load` gets each pickled input; with `skips_long`, b"" for one that is stored in parts.
     """
-    statuses, throughput = await records.statuses(), await records.throughput()
+    statuses, throughput = await records.runs.statuses(), await records.throughput()
     _, spec = await records.read_spec()
     if spec.is_stopped:
         return []
@@ -67,7 +67,7 @@ async def running_units(
     first, inputs = 0, list[bytes]()
     for began_at, unit, number in sorted(calls[:limit], key=lambda call: call[1]):
         if not first <= unit < first + len(inputs):
-            first, inputs = await records.inputs_with(unit)
+            first, inputs = await records.inputs.stored_with(unit)
         status, age_s = statuses[number], max(now - began_at, 0.0)
         packed = inputs[unit - first]
         pickled = inlined_value(packed) or b"" if skips_long else await records.unpack(packed)

@@ -40,8 +40,9 @@ from raycons.batches.provenance import IfChanged, StaleResultCount, has_other_py
 from raycons.batches.publishing import Publisher
 from raycons.batches.running.coordinator import start_job_coordinator
 from raycons.batches.storage.catalogue import BatchCatalog
+from raycons.batches.storage.keys import READERS
 from raycons.batches.storage.leased_keys import LeasedKey
-from raycons.batches.storage.records import READERS, BatchRecords, inline_value
+from raycons.batches.storage.records import BatchRecords, inline_value
 from raycons.batches.storage.selection import UnitSelection, encode, encode_first
 from raycons.batches.storage.spec import BatchSpec
 from raycons.batches.waiting import Waiter
@@ -73,7 +74,7 @@ class BatchStarter:
         `cluster` is its name in Ray; "": it runs without Ray.
         """
         code = int.from_bytes(blake2b(function, digest_size=7).digest())
-        self._wanted = replace(spec, is_keyed=key is not None, code=code, if_changed=if_changed)
+        self._wanted = replace(spec, is_keyed=key is not None, code=code)
         self._client = client
         self._cluster = cluster
         self._batches = BatchCatalog(client)

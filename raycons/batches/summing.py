@@ -49,7 +49,7 @@ class ResultCounts(NamedTuple):
 
 async def count_results(records: BatchRecords, selection: UnitSelection) -> ResultCounts:
     """Count the results of the selected units; raises BatchDeleted."""
-    summary = await records.summary() if selection.total >= MIN_UNITS else PageSummary()
+    summary = await records.results.summary() if selection.total >= MIN_UNITS else PageSummary()
     while True:
         pages = await _other_pages(records, selection, summary)
         _, spec = await records.read_spec()  # last: the pages of a deleted batch look empty
@@ -81,7 +81,7 @@ class Summarizer:
             )
             summary = msgspec.structs.replace(summary, basis=_basis(spec, selection, summary.end))
             if summary != self._stored:
-                await self._records.put_summary(summary)
+                await self._records.results.put_summary(summary)
                 self._stored = summary
         except RayconsError:  # until the next update, readers read more pages
             pass
@@ -97,7 +97,7 @@ async def _other_pages(
 ) -> dict[int, DoneBitmap]:
     """The selected units of the pages that the summary lacks."""
     parts = await asyncio.gather(
-        *(records.pages(*gap) for gap in summary.gaps), records.pages(summary.end)
+        *(records.results.pages(*gap) for gap in summary.gaps), records.results.pages(summary.end)
     )
     return {
         page: each.within(selection.units_in(page)) for part in parts for page, each in part.items()

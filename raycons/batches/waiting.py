@@ -13,8 +13,8 @@ from raycons.batches import exit_notice
 from raycons.batches.running.coordinator import start_job_coordinator
 from raycons.batches.running.jobs import this_job
 from raycons.batches.running.prints import show_prints
+from raycons.batches.storage.keys import WAITERS
 from raycons.batches.storage.leased_keys import LeasedKey
-from raycons.batches.storage.records import WAITERS
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
 

@@ -18,7 +18,7 @@ import ray
 import raycons
 from raycons.autostart import NAMESPACE, ray_name
 from raycons.batches.running.coordinator import PROGRAM
-from raycons.batches.storage.records import DATA
+from raycons.batches.storage.keys import DATA
 from raycons.bench.placement import on_this_node
 from raycons.bench.runs import Progress, Spread, spread
 from raycons.cluster.runtime.nodes import ray_nodes

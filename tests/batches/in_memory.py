@@ -95,7 +95,7 @@ async def add_inputs(starting: BatchStarter, inputs: Iterable[Any]) -> None:
 
 def run_all(client: BlockingClient, id: str, total: int) -> None:
     """Run what is left of a batch, with one worker."""
-    pages = client.run(lambda client: BatchRecords(client, id).pages())
+    pages = client.run(lambda client: BatchRecords(client, id).results.pages())
     missing = UnitSelection([(0, total)]).without(
         {page: each.recorded for page, each in pages.items()}
     )
@@ -113,7 +113,7 @@ def results(client: BlockingClient, id: str) -> list[Any]:
     async def read(client: AsyncClient) -> list[Any]:
         records = BatchRecords(client, id)
         found: list[Any] = []
-        while some := await records.results_from(len(found)):
+        while some := await records.results.records_from(len(found)):
             for result in [result for record in some for result in record.results]:
                 decode = decode_failure if result.failed else decode_result
                 found.append(decode(await records.unpack(result.data)))

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import NamedTuple
 
-from raycons.batches.core.bitmaps import PAGE, offsets_of
+from raycons.batches.core.bitmaps import PAGE, bitmap_of, offsets_of
 from raycons.batches.core.blame import AttemptHistory, DeathCause, WorkerDeath
 from raycons.batches.core.checkpoint import Checkpoint, after_save
 from raycons.batches.core.done_bitmap import DoneBitmap
@@ -315,10 +315,8 @@ class Coordinator:
         if cause is None:
             planner.finished(run, RunReport(recorded, 0, 0, 0.0), now)
             return
-        offset = planner.suspect_of(run, recorded)
-        saved = None if offset is None else shelf.checkpoints.get(run.page * PAGE + offset)
-        has_saved = saved is not None and saved.is_new_in(run.number)
-        planner.died(run, recorded, WorkerDeath("killed", cause, has_saved), now)
+        saved = (at % PAGE for at, each in shelf.checkpoints.items() if each.is_new_in(run.number))
+        planner.died(run, recorded, WorkerDeath("killed", cause, bitmap_of(saved)), now)
 
 
 class World:

@@ -3,7 +3,7 @@
 They run the shipped code, over a real state machine. Messages take time, so a process can die with
 a write on its way, which then arrives late.
 
-    check_story(seed)       one random story, from which `test_model` tells some
+    check_seed(seed)       one random story, from which `test_model` tells some
 """
 
 from __future__ import annotations
@@ -29,8 +29,9 @@ from raycons.batches.reading import AsCompletedReader, OrderedReader, ResultRead
 from raycons.batches.running.scheduler import BatchScheduler, WorkerDied
 from raycons.batches.starting import BatchStarter
 from raycons.batches.storage.catalogue import BatchCatalog
+from raycons.batches.storage.keys import DATA, DRAFTS
 from raycons.batches.storage.outcomes import decode_failure, decode_result, encode_failure
-from raycons.batches.storage.records import DATA, DRAFTS, BatchRecords, inline_value, inlined_value
+from raycons.batches.storage.records import BatchRecords, inline_value, inlined_value
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.retrying import retry_until_served
 from raycons.client.settings import ClientSettings
@@ -174,23 +175,26 @@ async def work(process: Process, id: str, run: Run, spec: BatchSpec) -> RunRepor
     records, now = BatchRecords(process.client, id), time.monotonic
     fence = CodeVersionFence(records)
     _, code = await retry_until_served(fence.function)
-    page = await retry_until_served(partial(records.page, run.page))
+    page = await retry_until_served(partial(records.results.page, run.page))
     execution = RunExecution(run, page.bitmap, spec.run_options, now=now())
     while not execution.is_over:
         if status := execution.next_status(now()):
-            await retry_until_served(partial(records.put_status, run.number, status))
+            await retry_until_served(partial(records.runs.put_status, run.number, status))
         if execution.has_store(now()) and (change := execution.next_store()):
             try:
                 stored, page = await fence.store(run.page, page, change)
             except OutcomeUnknown:
-                stored, page = False, await retry_until_served(partial(records.page, run.page))
+                stored, page = (
+                    False,
+                    await retry_until_served(partial(records.results.page, run.page)),
+                )
             if stored:
                 execution.stored(change, now())
             else:
                 execution.store_rejected(page.bitmap)
         elif call := execution.next_call(now()):
             unit = run.page * PAGE + call.offsets[0]
-            (packed,) = await retry_until_served(partial(records.inputs, unit, unit + 1))
+            (packed,) = await retry_until_served(partial(records.inputs.between, unit, unit + 1))
             result = await process.world.answer(loads(inlined_value(packed) or b""), code)
             execution.returned(call, [result], now())
     return execution.report(0.0)
@@ -335,7 +339,7 @@ class World:
         found = await results(OrderedReader(records, spec))
         assert [each[:2] for each in found] == [(page, False) for page in self.pages]
         *_, stale = await self.start(client, self.pages, code, "keep")
-        assert stale == (sum(by != code for *_, by in found), 0)
+        assert stale == (sum(by != code for *_, by in found), 0, 0)
         await self.check(client, id)
 
     async def check(self, client: AsyncClient, id: str) -> None:
@@ -344,10 +348,12 @@ class World:
         kv, records = AsyncKv(client), BatchRecords(client, id)
         drafts = {entry.key.split(b"/")[3] async for entry in kv.scan(DRAFTS)}
         assert {entry.key.split(b"/")[3] async for entry in kv.scan(DATA)} <= {id.encode(), *drafts}
-        for page, bitmap in (await records.pages()).items():
+        for page, bitmap in (await records.results.pages()).items():
             recorded = failed = 0
-            async for _, record in records.results_of(page):
-                inputs = await records.inputs(record.first, record.first + len(record.results))
+            async for _, record in records.results.records_of(page):
+                inputs = await records.inputs.between(
+                    record.first, record.first + len(record.results)
+                )
                 for offset, result in enumerate(record.results, record.first % PAGE):
                     assert not recorded >> offset & 1, "a unit has two answers"
                     recorded |= 1 << offset
@@ -397,5 +403,5 @@ def check_seed(seed: int) -> None:
         try:
             runner.run(tell())
         except Exception as error:
-            error.add_note(f"to repeat it: check_story({seed})")
+            error.add_note(f"to repeat it: check_seed({seed})")
             raise

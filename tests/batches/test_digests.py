@@ -17,7 +17,9 @@ from raycons.batches.inputs.digests import InputHasher
 from raycons.batches.reading import AsCompletedReader, OrderedReader
 from raycons.batches.running.scheduler import BatchScheduler
 from raycons.batches.starting import BatchStarter
-from raycons.batches.storage.records import DATA, BatchRecords
+from raycons.batches.storage.input_records import InputRecords
+from raycons.batches.storage.keys import DATA
+from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec, InputsReplaced
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
@@ -114,7 +116,7 @@ def test_the_same_content_in_other_bytes_does_not_run_again() -> None:
 
 def test_a_start_writes_what_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
     stored: list[int] = []
-    original = BatchRecords.add_inputs
+    original = InputRecords.add
 
     async def add_inputs(
         self: BatchRecords, first: int, inputs: list[bytes], *rest: Any, **named: Any
@@ -122,7 +124,7 @@ def test_a_start_writes_what_has_changed(monkeypatch: pytest.MonkeyPatch) -> Non
         stored.append(len(inputs))
         return await original(self, first, inputs, *rest, **named)
 
-    monkeypatch.setattr(BatchRecords, "add_inputs", add_inputs)
+    monkeypatch.setattr(InputRecords, "add", add_inputs)
     pages = [(f"page {n}", n) for n in range(2500)]
     with in_memory_client() as client:
         first = client.run(lambda client: start(client, pages))
@@ -168,7 +170,7 @@ def test_programs_that_add_the_same_inputs_share_them() -> None:
 
 
 def test_readers_learn_that_their_inputs_have_vanished(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raycons.batches.storage.records.CHECK_S", 0.01)
+    monkeypatch.setattr("raycons.batches.storage.keys.CHECK_S", 0.01)
     pages = [(f"page {n}", n) for n in range(5)]
 
     async def scenario(client: AsyncClient) -> None:

@@ -14,8 +14,8 @@ from raycons.batches.running import dispatcher as module
 from raycons.batches.running.dispatcher import Dispatcher
 from raycons.batches.running.jobs import coordinator_number
 from raycons.batches.starting import BatchStarter
+from raycons.batches.storage.keys import WAITERS
 from raycons.batches.storage.leased_keys import LeasedKey
-from raycons.batches.storage.records import WAITERS
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
 from tests.batches.in_memory import add_inputs, in_memory_client, serialized_function
@@ -99,7 +99,7 @@ def test_a_later_program_takes_a_batch_only_if_that_interrupts_no_unit() -> None
 def test_a_program_that_waited_before_the_batch_was_tied_counts(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("raycons.batches.storage.records.CHECK_S", 0.01)
+    monkeypatch.setattr("raycons.batches.storage.keys.CHECK_S", 0.01)
 
     async def scenario(client: AsyncClient) -> None:
         batch: AsyncBatch[int] = AsyncBatch(client, "", *await start(client, "a"), ResultOptions())

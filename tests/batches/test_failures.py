@@ -54,7 +54,7 @@ def test_failed_units_run_again_and_no_others() -> None:
         run_all(client, id, TOTAL)
         assert failed(client, id) == sorted(bad)
         assert [client.run(lambda client: retry(client, id)) for _ in range(2)] == [len(bad), 0]
-        pages = client.run(lambda client: BatchRecords(client, id).pages())
+        pages = client.run(lambda client: BatchRecords(client, id).results.pages())
         assert pages[1] == DoneBitmap(range_bitmap(1, 9))
         again = {*bad}
         bad.intersection_update({7, 1009})

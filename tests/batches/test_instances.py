@@ -172,3 +172,16 @@ def test_a_run_in_its_last_calls_leaves_room_and_a_suspect_gets_an_actor_of_its_
         assert await other == 2
 
     asyncio.run(asyncio.wait_for(play(), 20))
+
+
+def test_a_slow_suspect_keeps_its_actor_to_itself_only_for_a_while(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(module, "DRAIN_S", 0.01)
+
+    async def play() -> None:
+        instances = ActorPool(Room(1), 1, room=3)
+        await instances.acquire(alone=True)
+        assert await asyncio.gather(instances.acquire(alone=True), instances.acquire()) == [1, 1]
+
+    asyncio.run(asyncio.wait_for(play(), 20))

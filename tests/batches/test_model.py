@@ -235,7 +235,7 @@ PLANTED_BUGS: dict[str, tuple[Any, str, str, Callable[[], None]]] = {
     ),
     "a death counts although the unit has saved": (
         AttemptHistory.blame,
-        "death.has_saved",
+        "death.saved >> offset & 1",
         "False",
         lambda: test_a_death_after_a_new_checkpoint_does_not_count(BATCH),
     ),

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raycons.batches.core.bitmaps import PAGE, range_bitmap, to_bytes
-from raycons.batches.core.blame import DeathCause, WorkerDeath
+from raycons.batches.core.blame import MAX_LOSSES, SUSPECT_LOSSES, DeathCause, WorkerDeath
 from raycons.batches.core.planner import (
     DRAIN_S,
     JITTER,
@@ -232,6 +232,18 @@ def test_the_loss_of_a_host_costs_no_attempt() -> None:
         planner.died(run, 0, WorkerDeath("preempted", DeathCause.LOST), 0.0)
 
 
+@pytest.mark.parametrize(("saved", "losses"), [(0, SUSPECT_LOSSES - 1), (0b1111, MAX_LOSSES)])
+def test_units_run_side_by_side_after_a_preemption(saved: int, losses: int) -> None:
+    planner = planned(4, slots=1, concurrency=4)
+    for _ in range(losses + 1):
+        runs = handed_out(planner)
+        assert sum(run.units for run in runs) == 0b1111
+        assert not any(map(planner.has_suspects, runs))
+        for run in runs:
+            planner.died(run, 0, WorkerDeath("preempted", DeathCause.LOST, saved), 0.0)
+    assert any(map(planner.has_suspects, handed_out(planner))) == (not saved)
+
+
 def test_runs_consist_of_whole_lists() -> None:
     planner = planned(100, slots=8, batch_size=32)
     assert [run.units.bit_count() for run in handed_out(planner)] == [32, 32, 32, 4]
@@ -267,4 +279,4 @@ def test_a_new_checkpoint_ends_a_row_of_losses() -> None:
     for count in range(1, 30):
         (run,) = handed_out(planner)
         assert not run.given_up
-        planner.died(run, 0, WorkerDeath("preempted", DeathCause.LOST, count % 5 == 0), 0.0)
+        planner.died(run, 0, WorkerDeath("preempted", DeathCause.LOST, int(count % 5 == 0)), 0.0)

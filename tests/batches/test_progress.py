@@ -27,6 +27,8 @@ def test_a_batch_runs_waits_is_cancelled_and_deleted() -> None:
         await records.put_throughput(Throughput(2.0))
         assert await progress_of(records, everything) == Progress(3, 1, 10, 2.0, 3.0)
         assert (await progress_of(records, UnitSelection([(1, 3)]))).finished
+        await records.put_throughput(Throughput(0.0, straggler=(5, 61.0)))  # no run has ended
+        assert (await progress_of(records, everything)).straggler == "unit 5 has run for 1:01"
         await records.put_throughput(Throughput(2.0, "no GPU"))
         assert await progress_of(records, everything) == Progress(3, 1, 10, trouble="no GPU")
         await batches.update(id, lambda each: msgspec.structs.replace(each, is_cancelled=True))
@@ -48,7 +50,7 @@ def test_full_disks_are_shown_although_they_accept_no_pace(monkeypatch: pytest.M
     async def story(client: AsyncClient) -> None:
         records, everything = BatchRecords(client, id), UnitSelection([(0, 10)])
         assert not (await progress_of(records, everything)).trouble
-        monkeypatch.setattr(records, "_write", refuse)
+        monkeypatch.setattr(records._keys, "write", refuse)
         await records.put_throughput(Throughput(2.0))
         assert "full" in (await progress_of(records, everything)).trouble
 

@@ -14,6 +14,7 @@ from raycons.batches import provenance
 from raycons.batches.bar import ProgressBar
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.execution import UnitResult, store_effect_for
+from raycons.batches.core.planner import Run
 from raycons.batches.failures import retry_failures
 from raycons.batches.provenance import (
     CodeChanged,
@@ -25,9 +26,12 @@ from raycons.batches.provenance import (
 )
 from raycons.batches.reading import OrderedReader
 from raycons.batches.results import Results
+from raycons.batches.running.checkpoints import Checkpoints
 from raycons.batches.starting import BatchStarter
 from raycons.batches.storage.catalogue import BatchCatalog
-from raycons.batches.storage.records import DATA, BatchRecords
+from raycons.batches.storage.keys import DATA
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.result_records import ResultRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
@@ -98,40 +102,40 @@ def program() -> Iterator[Program]:
 
 def test_every_start_counts_the_results_of_other_code(program: Program) -> None:
     inputs = range(PAGE + 10)
-    assert program.start("a", inputs) == (0, 0)
+    assert program.start("a", inputs) == (0, 0, 0)
     program.run(3)
-    assert program.start("a", inputs) == (0, 0)
-    assert [program.start("b", inputs) for _ in range(2)] == [(3, 0)] * 2
+    assert program.start("a", inputs) == (0, 0, 0)
+    assert [program.start("b", inputs) for _ in range(2)] == [(3, 0, 0)] * 2
     program.run(PAGE + 5)
-    assert program.start("b", inputs) == (3, 0)
-    assert program.start("c", inputs) == (PAGE + 5, 0)
-    assert program.start("a", inputs) == (PAGE + 2, 0)
+    assert program.start("b", inputs) == (3, 0, 0)
+    assert program.start("c", inputs) == (PAGE + 5, 0, 0)
+    assert program.start("a", inputs) == (PAGE + 2, 0, 0)
     assert program.run(PAGE + 10).count("a") == 8
-    assert program.start("b", inputs) == (8, 0)
+    assert program.start("b", inputs) == (8, 0, 0)
 
 
 def test_a_failure_of_other_code_counts_until_it_is_retried(program: Program) -> None:
     inputs = [1, "bad", 2]
     program.start("a", inputs)
     program.run(3)
-    assert program.start("b", inputs) == (2, 1)
+    assert program.start("b", inputs) == (2, 1, 0)
     program.retry(3)
     assert repr(program.run(3)) == "['a', ValueError('b'), 'a']"
-    assert program.start("b", inputs) == (2, 0)
-    assert program.start("mended", inputs) == (2, 1)
+    assert program.start("b", inputs) == (2, 0, 0)
+    assert program.start("mended", inputs) == (2, 1, 0)
     program.retry(3)
     assert program.run(3) == ["a", "mended", "a"]
-    assert program.start("a", inputs) == (1, 0)
+    assert program.start("a", inputs) == (1, 0, 0)
 
 
 def test_raise_changes_nothing(program: Program) -> None:
     program.start("a", range(3))
-    assert program.start("b", range(3), "raise") == (0, 0)  # there are no results yet
+    assert program.start("b", range(3), "raise") == (0, 0, 0)  # there are no results yet
     program.run(2)
     with pytest.raises(BadArgument, match=r"other code has computed 2 results\. .*redo"):
         program.start("c", range(3), "raise")
     assert program.run(3) == ["b"] * 3
-    assert program.start("b", range(3), "raise") == (0, 0)
+    assert program.start("b", range(3), "raise") == (0, 0, 0)
 
 
 def test_redo_removes_the_answers_of_other_code_with_their_parts(program: Program) -> None:
@@ -145,21 +149,23 @@ def test_redo_removes_the_answers_of_other_code_with_their_parts(program: Progra
         program.start("mended", inputs)
         program.run(len(inputs))
         assert program.client.run(parts) == 1
-        assert program.start("mended", inputs, "redo") == (0, 0)
-        assert program.call(BatchRecords.pages)[0].recorded.bit_count() == len(inputs) - 3
+        assert program.start("mended", inputs, "redo") == (0, 0, 0)
+        assert (
+            program.call(lambda it: it.results.pages())[0].recorded.bit_count() == len(inputs) - 3
+        )
         assert program.client.run(parts) == 0
         assert {each[:6] for each in program.run(len(inputs))} == {"mended"}
-        assert program.start("a", inputs) == (len(inputs), 0)
+        assert program.start("a", inputs) == (len(inputs), 0, 0)
         program.client.run(lambda client: BatchCatalog(client).delete("a", program.id))
 
 
 def test_only_the_present_inputs_count_and_run_again(program: Program) -> None:
     program.start("a", range(5), key=int)
     program.run(5)
-    assert program.start("b", [3, 1], key=int) == (2, 0)
-    assert program.start("b", [3, 1], "redo", key=int) == (0, 0)
+    assert program.start("b", [3, 1], key=int) == (2, 0, 0)
+    assert program.start("b", [3, 1], "redo", key=int) == (0, 0, 0)
     assert program.run(5) == ["a", "b", "a", "b", "a"]
-    assert program.start("b", range(5), key=int) == (3, 0)
+    assert program.start("b", range(5), key=int) == (3, 0, 0)
 
 
 @pytest.mark.parametrize("if_changed", ["keep", "redo"])
@@ -182,14 +188,14 @@ def test_a_change_survives_the_death_of_its_program_at_each_write(
             program.start("a", range(total))
             program.run(PAGE + 1)
             with monkeypatch.context() as patch:
-                for name in ("put_code", "store"):
-                    patch.setattr(BatchRecords, name, dying(getattr(BatchRecords, name)))
+                for kind, name in ((BatchRecords, "put_code"), (ResultRecords, "store")):
+                    patch.setattr(kind, name, dying(getattr(kind, name)))
                 with pytest.raises(Killed):
                     program.start("b", range(total), if_changed)
             program.call(finish_code_change)  # as the scheduler does
             kept = PAGE + 1 if if_changed == "keep" else 0
             assert program.run(total) == ["a"] * kept + ["b"] * (total - kept)
-            assert program.start("b", range(total)) == (kept, 0)
+            assert program.start("b", range(total)) == (kept, 0, 0)
 
 
 def test_a_process_that_finishes_a_redo_late_removes_nothing(
@@ -209,7 +215,7 @@ def test_a_process_that_finishes_a_redo_late_removes_nothing(
     program.run(3)
     program.client.run(lambda _: finish(*calls[0]))
     assert results(program.client, program.id) == ["b"] * 3
-    assert program.start("b", range(3)) == (0, 0)
+    assert program.start("b", range(3)) == (0, 0, 0)
 
 
 def test_a_worker_stores_only_while_its_function_is_the_present_one(program: Program) -> None:
@@ -219,7 +225,7 @@ def test_a_worker_stores_only_while_its_function_is_the_present_one(program: Pro
         return fence
 
     async def store(records: BatchRecords) -> None:
-        is_stored, page = False, await records.page(0)
+        is_stored, page = False, await records.results.page(0)
         answers = {page.bitmap.recorded.bit_length(): UnitResult(b"=" + pickle.dumps("a"))}
         while not is_stored:
             is_stored, page = await fence.store(0, page, store_effect_for(0, page.bitmap, answers))
@@ -227,22 +233,22 @@ def test_a_worker_stores_only_while_its_function_is_the_present_one(program: Pro
     program.start("a", range(3))
     fence = program.call(loaded)
     program.call(store)
-    assert program.start("b", range(3)) == (1, 0)
+    assert program.start("b", range(3)) == (1, 0, 0)
     with pytest.raises(CodeChanged):
         program.call(store)
-    assert program.start("a", range(3)) == (0, 0)
+    assert program.start("a", range(3)) == (0, 0, 0)
     program.call(store)
-    assert program.start("b", range(3)) == (2, 0)
+    assert program.start("b", range(3)) == (2, 0, 0)
 
 
 def test_a_batch_without_a_record_is_known_by_its_source(program: Program) -> None:
     for first_source, stale in (("", 0), ("edited", 2)):
         program.id = create_batch(program.client, "a", partial(label, "a"), range(4))
         program.run(2)
-        assert program.start("a", range(4), source=first_source) == (stale, 0)
+        assert program.start("a", range(4), source=first_source) == (stale, 0, 0)
         program.run(3)
-        assert program.start("b", range(4), source="other") == (3, 0)
-        assert program.start("a", range(4), source=first_source) == (stale, 0)
+        assert program.start("b", range(4), source="other") == (3, 0, 0)
+        assert program.start("a", range(4), source=first_source) == (stale, 0, 0)
         program.client.run(lambda client: BatchCatalog(client).delete("a", program.id))
 
 
@@ -254,9 +260,9 @@ def test_an_earlier_release_cancels_a_batch_or_changes_its_function(program: Pro
     program.start("a", range(4))
     program.run(2)
     change(is_cancelled=True)
-    assert program.start("a", range(4)) == (0, 0)
+    assert program.start("a", range(4)) == (0, 0, 0)
     change(source="edited")
-    assert program.start("a", range(4)) == (2, 0)  # any of them may be of its function
+    assert program.start("a", range(4)) == (2, 0, 0)  # any of them may be of its function
 
 
 def test_another_python_compares_the_text_and_the_data() -> None:
@@ -283,3 +289,26 @@ def test_a_reader_gets_the_new_result_if_a_redo_has_removed_a_long_one(program: 
     program.start("b", [1, "long"], "redo")
     program.run(2)
     assert program.client.run(lambda _: found.__anext__()) == "b" * 2000
+
+
+def test_checkpoints_of_other_code_are_kept_refused_or_deleted_for_good(program: Program) -> None:
+    async def worker(records: BatchRecords) -> Checkpoints:
+        fence = CodeVersionFence(records)
+        await fence.function()
+        return Checkpoints(records, Run(1, 0, 1, {}), BatchSpec("a", 1), fence, set())
+
+    program.start("a", [0])
+    old = program.call(worker)
+    program.call(lambda _: old.save(0, b"weights"))
+    with pytest.raises(BadArgument, match="other code has computed 1 checkpoint"):
+        program.start("b", [0], "raise")
+    program.call(lambda _: old.save(0, b"better weights"))  # the refusal has changed nothing
+    for if_changed, left in (("keep", b"better weights"), ("redo", None), ("keep", None)):
+        assert not any(program.start("b", [0], if_changed))  # type: ignore[arg-type]
+        with pytest.raises(CodeChanged):
+            program.call(lambda _: old.save(0, b"late"))
+        assert program.call(lambda _: old.load(0)) == left
+    new = program.call(worker)
+    program.call(lambda _: new.save(0, b"mended"))
+    program.start("b", [0], "redo")
+    assert program.call(lambda _: new.load(0)) == b"mended"

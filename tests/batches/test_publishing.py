@@ -20,6 +20,7 @@ from raycons.batches.reading import AsCompletedReader, OrderedReader
 from raycons.batches.running.scheduler import BatchScheduler
 from raycons.batches.starting import BatchStarter
 from raycons.batches.storage.catalogue import BatchCatalog
+from raycons.batches.storage.input_records import InputRecords
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
@@ -82,7 +83,7 @@ class Scene:
         records, spec = await self.batch()
         executor = await asyncio.to_thread(self._make_executor, records.id)
         task = asyncio.create_task(BatchScheduler(self.client, records.id, spec, executor).run())
-        while await records.missing(await records.scheduled(spec)):  # noqa: ASYNC110
+        while await records.results.missing(await records.scheduled(spec)):  # noqa: ASYNC110
             await asyncio.sleep(0.005)
         task.cancel()
 
@@ -280,6 +281,8 @@ def test_a_batch_can_be_given_keys_and_keeps_its_results(is_open: bool) -> None:
         await scene.run()
         with pytest.raises(BadArgument, match="fails on its stored input 0: ZeroDivisionError"):
             await scene.map([1], key=lambda number: 1 / number)
+        with pytest.raises(BadArgument, match="the same for its stored inputs 0 and 1100"):
+            await scene.map([1], key=lambda number: number % 1100)
         assert not (await scene.batch())[1].is_keyed
         inputs = [5000, *range(1199, 7, -1)]
         assert await scene.map(inputs, key=str) == [-n for n in inputs]
@@ -306,9 +309,9 @@ def test_a_map_that_is_refused_for_its_code_adds_no_keys() -> None:
 def test_the_next_program_finishes_the_keys_of_one_that_died(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    put_input_digests = BatchRecords.put_input_digests
+    put_input_digests = InputRecords.put_digests
 
-    async def only_the_first(records: BatchRecords, first: int, digests: bytes) -> None:
+    async def only_the_first(records: InputRecords, first: int, digests: bytes) -> None:
         if first:
             raise ConnectionAbortedError
         await put_input_digests(records, first, digests)
@@ -316,7 +319,7 @@ def test_the_next_program_finishes_the_keys_of_one_that_died(
     async def story(scene: Scene) -> None:
         await scene.map(range(2100))
         with monkeypatch.context() as patch:
-            patch.setattr(BatchRecords, "put_input_digests", only_the_first)
+            patch.setattr(InputRecords, "put_digests", only_the_first)
             with pytest.raises(ConnectionAbortedError):
                 await scene.map([], key=str)
         assert await scene.results() == [-n for n in range(2100)]

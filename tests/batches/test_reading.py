@@ -24,9 +24,9 @@ TEN = BatchSpec("squares", 10)
 
 async def store(records: BatchRecords, first: int, end: int, *failed: int) -> None:
     """Store the results of some units together."""
-    state = await records.page(0)
+    state = await records.results.page(0)
     results = {unit: UnitResult(b"=", unit in failed) for unit in range(first, end)}
-    assert (await records.store(0, state, store_effect_for(0, state.bitmap, results)))[0]
+    assert (await records.results.store(0, state, store_effect_for(0, state.bitmap, results)))[0]
 
 
 def test_a_reader_goes_on_in_the_middle_of_a_record() -> None:

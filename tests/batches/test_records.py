@@ -14,7 +14,9 @@ from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.execution import ResultRecord, StoreResults, UnitResult
 from raycons.batches.running import monitor
 from raycons.batches.storage.catalogue import BatchCatalog
-from raycons.batches.storage.records import DATA, ROOT, BatchRecords
+from raycons.batches.storage.keys import DATA, ROOT
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.result_records import ResultRecords
 from raycons.batches.storage.spec import BatchSpec, Deleted
 from raycons.client.shell import AsyncClient
 from raycons.errors import NoRoom
@@ -87,7 +89,7 @@ def test_the_end_of_a_worker_is_no_failure_of_its_unit() -> None:
 
 
 def test_answers_wait_for_room_on_the_disks(monkeypatch: pytest.MonkeyPatch) -> None:
-    refusals, original = [1, 2, 3], BatchRecords.store
+    refusals, original = [1, 2, 3], ResultRecords.store
 
     async def store(self: BatchRecords, *change: Any) -> Any:
         if refusals:
@@ -95,7 +97,7 @@ def test_answers_wait_for_room_on_the_disks(monkeypatch: pytest.MonkeyPatch) -> 
             raise NoRoom("the disks are full")
         return await original(self, *change)
 
-    monkeypatch.setattr(BatchRecords, "store", store)
+    monkeypatch.setattr(ResultRecords, "store", store)
     monkeypatch.setattr(monitor, "DISK_FULL_RETRY_S", 0.0)
     ran.clear()
     with in_memory_client() as client:
@@ -147,13 +149,13 @@ def test_nothing_is_written_for_a_deleted_batch() -> None:
     with in_memory_client() as client:
         id = create_batch(client, "squares", square, range(3))
         records = client.run(lambda client: _opened(client, id))
-        page = client.run(lambda _: records.page(0))
+        page = client.run(lambda _: records.results.page(0))
         assert client.run(lambda client: BatchCatalog(client).delete("squares", id))
         assert not client.run(lambda client: BatchCatalog(client).delete("squares", id))
         again = create_batch(client, "squares", square, range(3))
         late = StoreResults(DoneBitmap(1), [ResultRecord(0, [UnitResult(b"=late")])])
         with pytest.raises(Deleted):
-            client.run(lambda _: records.store(0, page, late))
+            client.run(lambda _: records.results.store(0, page, late))
         with pytest.raises(Deleted):
             client.run(lambda _: records.put_large(b"late"))
         assert results(client, again) == []
@@ -168,7 +170,7 @@ def test_a_unit_has_one_answer() -> None:
     with in_memory_client() as client:
         id = create_batch(client, "squares", square, range(3))
         records = client.run(lambda client: _opened(client, id))
-        before = client.run(lambda _: records.page(0))
+        before = client.run(lambda _: records.results.page(0))
         first = StoreResults(DoneBitmap(0b01), [ResultRecord(0, [UnitResult(b"=first")])])
         other = StoreResults(
             DoneBitmap(0b11), [ResultRecord(0, [UnitResult(b"=other"), UnitResult(b"=other")])]
@@ -184,11 +186,11 @@ def test_an_unfinished_batch_is_swept_away() -> None:
         batches, kv = BatchCatalog(client), AsyncKv(client)
         async with AsyncLease(client.coordinator.leases, 10.0, None) as lease:
             draft = await batches.begin_draft(lease)
-            await draft.add_inputs(0, [b"=1"], b"")
+            await draft.inputs.add(0, [b"=1"], b"")
             assert await batches.delete_abandoned_drafts() == 0
         assert await batches.delete_abandoned_drafts() == 1  # as after the end of its program
         with pytest.raises(Deleted):
-            await draft.add_inputs(1, [b"=2"], b"")
+            await draft.inputs.add(1, [b"=2"], b"")
         with pytest.raises(Deleted):
             await batches.commit_draft(draft, BatchSpec("late", 2))
         assert len(await kv.range(prefix=DATA + draft.id.encode())) == 0
@@ -205,7 +207,7 @@ async def _opened(client: AsyncClient, id: str) -> BatchRecords:
 
 
 async def _store(records, before, change, _client):  # type: ignore[no-untyped-def]
-    return await records.store(0, before, change)
+    return await records.results.store(0, before, change)
 
 
 async def loop_of(number: int) -> tuple[int, int]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -13,6 +14,7 @@ from raycons.batches.core.blame import MIN_DEATHS
 from raycons.batches.core.planner import Run, RunPlanner, RunReport
 from raycons.batches.core.runs import RunOptions
 from raycons.batches.failures import clear_failures
+from raycons.batches.progress import progress_of
 from raycons.batches.reading import AsCompletedReader, OrderedReader, ResultReader
 from raycons.batches.running import scheduler as module
 from raycons.batches.running.scheduler import BatchScheduler, UnattributedDeath, WorkerDied
@@ -20,6 +22,7 @@ from raycons.batches.running.worker import BatchWorker
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.plans import StoredPlans
 from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, Deleted
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
@@ -28,6 +31,8 @@ from tests.batches.in_memory import Killed, create_batch, in_memory_client, resu
 
 TOTAL = 40
 SQUARES = BatchSpec("squares", TOTAL)
+
+released = threading.Event()
 
 
 class Threads:
@@ -149,7 +154,7 @@ def test_readers_learn_why_a_batch_waits(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(module, "POLL_S", 0.01)
-    monkeypatch.setattr("raycons.batches.storage.records.CHECK_S", 0.01)
+    monkeypatch.setattr("raycons.batches.storage.keys.CHECK_S", 0.01)
 
     def never() -> None:
         raise ModuleNotFoundError("no module named 'torch'")
@@ -169,7 +174,7 @@ def test_a_cancelled_or_paused_batch_stops_until_it_goes_on(stopped: dict[str, A
     async def story(client: AsyncClient, records: BatchRecords, scheduler: BatchScheduler) -> None:
         scheduler.update(msgspec.structs.replace(SQUARES, **stopped))
         await asyncio.sleep(0.05)
-        assert await records.pages() == {}
+        assert await records.results.pages() == {}
         scheduler.update(SQUARES)
         await read(client, records, scheduler)
 
@@ -185,10 +190,10 @@ def test_a_pause_leaves_no_runs_that_the_next_coordinator_would_count_as_lost() 
         records, scheduler = BatchRecords(client, id), BatchScheduler(client, id, SQUARES, hanging)
         task = asyncio.create_task(scheduler.run())
         async with asyncio.timeout(20):
-            while not await records.plans():  # noqa: ASYNC110
+            while not await records.runs.plans():  # noqa: ASYNC110
                 await asyncio.sleep(0.005)
             scheduler.update(msgspec.structs.replace(SQUARES, paused="no program waits"))
-            while await records.plans():  # noqa: ASYNC110
+            while await records.runs.plans():  # noqa: ASYNC110
                 await asyncio.sleep(0.005)
         task.cancel()
 
@@ -256,7 +261,7 @@ def test_a_full_disk_is_shown_and_the_work_goes_on(monkeypatch: pytest.MonkeyPat
 
 
 def test_readers_of_a_deleted_batch_get_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raycons.batches.storage.records.CHECK_S", 0.05)
+    monkeypatch.setattr("raycons.batches.storage.keys.CHECK_S", 0.05)
 
     async def story(client: AsyncClient, records: BatchRecords, scheduler: BatchScheduler) -> None:
         readings = [
@@ -298,8 +303,8 @@ def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
                 await asyncio.sleep(0.01)
             assert len(scheduler._live._runs) == 2  # `parallel` is a limit
             scheduler.update(msgspec.structs.replace(SQUARES, attempts=2))
-            await records.wait_for_result(TOTAL - 1)
-            assert await records.pages()
+            await records.results.wait_for(TOTAL - 1)
+            assert await records.results.pages()
             executor.released.set()
             await read(client, records, scheduler)
         task.cancel()
@@ -359,16 +364,49 @@ def test_a_unit_is_given_up_although_each_death_ends_the_scheduler(death: type[W
         assert failed == [7]
 
 
-def test_the_runs_of_another_job_are_not_lost() -> None:
+def test_runs_are_lost_unless_a_program_explains_their_end() -> None:
     async def scenario(client: AsyncClient) -> None:
-        plans, planner = StoredPlans(BatchRecords(client, id)), RunPlanner(RunOptions(), slots=1)
+        async def are_lost(job: str) -> bool:
+            return (await StoredPlans(records, job).load(SQUARES))[0].runs == [run]
+
+        records, planner = BatchRecords(client, id), RunPlanner(RunOptions(), slots=1)
         planner.replan({0: 1}, RunOptions())
-        run = planner.next_run(0.0)
+        run, plans = planner.next_run(0.0), StoredPlans(records, "ray/1")
         await plans.store(planner, SQUARES)
-        assert (await plans.load(SQUARES))[0].runs == [run]
-        assert (await plans.load(msgspec.structs.replace(SQUARES, job="next")))[0].runs == []
+        await records.runs.put_ended("earlier ray/1")
+        assert [await are_lost(job) for job in ("ray/1", "ray/2", "next/1")] == [True, False, True]
+        await records.runs.put_ended("ray/1")
+        assert not await are_lost("next/1")
         assert await plans.load(msgspec.structs.replace(SQUARES, at_most_s=9.0)) == {}
 
     with in_memory_client() as client:
         id = create_batch(client, "squares", square, range(TOTAL))
+        client.run(scenario)
+
+
+def hangs_at_0(number: int) -> None:
+    """A unit."""
+    if not number:
+        released.wait(20)
+
+
+def test_a_straggler_is_named_although_no_run_has_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "POLL_S", 0.01)
+    monkeypatch.setattr("raycons.batches.running_units.STRAGGLER_S", 0.0)
+
+    async def scenario(client: AsyncClient) -> None:
+        records, everything = BatchRecords(client, id), UnitSelection([(0, TOTAL)])
+        _, spec = await records.read_spec()
+        task = asyncio.create_task(BatchScheduler(client, id, spec, executor).run())
+        async with asyncio.timeout(10):
+            while "unit 0 " not in (await progress_of(records, everything)).straggler:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+            released.set()
+            await units_of(OrderedReader(records, spec))
+        task.cancel()
+
+    with in_memory_client() as client:
+        id = create_batch(client, "a", hangs_at_0, range(TOTAL), concurrency=100)
+        executor = Threads(client, id, lambda: None)
+        executor.slots = lambda _: asyncio.sleep(0, 1)  # type: ignore[method-assign, assignment]
         client.run(scenario)

@@ -13,7 +13,7 @@ import pytest
 from raycons.batches import provenance
 from raycons.batches.inputs.digests import InputHasher
 from raycons.batches.starting import BatchStarter
-from raycons.batches.storage.records import DATA
+from raycons.batches.storage.keys import DATA
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient

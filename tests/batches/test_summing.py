@@ -38,7 +38,7 @@ SPEC = BatchSpec("large", 1)
 
 
 async def set_page(records: BatchRecords, page: int, bitmap: DoneBitmap) -> None:
-    await records.store(page, await records.page(page), StoreResults(bitmap, []))
+    await records.results.store(page, await records.results.page(page), StoreResults(bitmap, []))
 
 
 def with_pages(count: int, story: Callable[[AsyncClient, BatchRecords], Awaitable[Any]]) -> Any:
@@ -99,7 +99,8 @@ def test_a_scheduler_sums_its_pages_also_after_a_retry(monkeypatch: pytest.Monke
         scheduler = BatchScheduler(client, id, spec, executor)
         task, basis = asyncio.create_task(scheduler.run()), b""
         for _ in range(2):
-            while (found := await records.summary()).recorded < 2000 or found.basis == basis:  # noqa: ASYNC110
+            summary = records.results.summary
+            while (found := await summary()).recorded < 2000 or found.basis == basis:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
             basis = found.basis
             assert (await summing.count_results(records, selection)).summary.failing == (1,)
@@ -118,7 +119,7 @@ def test_a_scheduler_sums_its_pages_also_after_a_retry(monkeypatch: pytest.Monke
 def test_a_listing_of_running_units_can_leave_out_long_inputs() -> None:
     async def story(client: AsyncClient) -> None:
         records = BatchRecords(client, id)
-        await records.put_status(1, RunStatus(0, calls=[RunningCall([0, 1], 0.0)]))
+        await records.runs.put_status(1, RunStatus(0, calls=[RunningCall([0, 1], 0.0)]))
         batch = AsyncBatch[int](client, "prod", id, BatchSpec("a", 2), ResultOptions())
         assert [each.input for each in await batch.running(load=bool)] == [True, False]
         assert [len(each.input) for each in await batch.running()] == [1, 300_000]

@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -20,16 +21,13 @@ import raycons
 from raycons import aio
 from raycons.batches.core.bitmaps import range_bitmap
 from raycons.batches.core.planner import Run
-from raycons.batches.provenance import CodeVersion
 from raycons.batches.running.calls import frames_of_task, timeout_error
-from raycons.batches.running.checkpoints import Checkpoints
 from raycons.batches.running.worker import BatchWorker
 from raycons.batches.running_units import running_units
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.outcomes import describe_failure
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
-from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
 from raycons.serialization.pickles import loads
 from tests.batches.in_memory import create_batch, in_memory_client, results, run_all
@@ -119,7 +117,7 @@ def test_give_up_ends_the_attempts_and_retry_after_costs_none(client: BlockingCl
     id = create_batch(client, "a", hopeless_or_limited, range(2), attempts=5)
     report = BatchWorker(client, id).execute(Run(1, 0, 0b11, {1: 4}))
     assert (report.recorded, report.raised, seen) == (0b01, 0b10, [(0, 1), (1, 5)])
-    _, status = client.run(lambda it: BatchRecords(it, id).status(1))
+    _, status = client.run(lambda it: BatchRecords(it, id).runs.status(1))
     assert status is not None and status.postponed == {1: 7.0}
 
 
@@ -211,7 +209,7 @@ def test_while_a_unit_hangs_the_others_are_stored_and_it_is_visible(client: Bloc
     async def look(it: Any) -> Any:
         records = BatchRecords(it, id)
         async with asyncio.timeout(DEADLINE_S):
-            while not ((status := (await records.status(1))[1]) and status.given_back):  # noqa: ASYNC110
+            while not ((status := (await records.runs.status(1))[1]) and status.given_back):  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
         return await running_units(records, UnitSelection([(0, 5)]), loads)
 
@@ -252,7 +250,7 @@ def test_the_next_attempt_has_the_checkpoint_and_the_result_ends_it(
     run_all(client, id, 1)
     assert results(client, id) == [{"epoch": 3}]
     assert seen == [(0, 1, None), (0, 2, {"epoch": 1}), (0, 3, {"epoch": 2})]
-    assert client.run(lambda it: BatchRecords(it, id).checkpoint(0)) == (0, None)
+    assert client.run(lambda it: BatchRecords(it, id).checkpoints.get(0)) == (0, None)
 
 
 def test_only_a_single_unit_has_a_current_unit(client: BlockingClient) -> None:
@@ -262,38 +260,21 @@ def test_only_a_single_unit_has_a_current_unit(client: BlockingClient) -> None:
         raycons.current_unit()
 
 
-@pytest.mark.parametrize("if_changed", ["keep", "redo", "raise"])
-def test_a_checkpoint_of_other_code_follows_if_changed(
-    client: BlockingClient, if_changed: str
-) -> None:
-    id, spec = create_batch(client, "a", abs, [0]), BatchSpec("a", 1, if_changed=if_changed)
-
-    async def story(it: Any) -> None:
-        old, new = (
-            Checkpoints(BatchRecords(it, id), Run(1, 0, 1, {}), spec, CodeVersion(source), set())
-            for source in ("old", "new")
-        )
-        await old.save(0, b"weights")
-        if if_changed == "raise":
-            with pytest.raises(raycons.GiveUp, match="other code has saved the checkpoint"):
-                await new.load(0)
-        else:
-            assert await new.load(0) == (b"weights" if if_changed == "keep" else None)
-        assert await old.load(0) == b"weights"
-
-    client.run(story)
-
-
 class WithSession:
-    def __init__(self) -> None:
-        self.loop = asyncio.get_running_loop()
+    def __init__(self, get_loop: str) -> None:
+        self.loop = getattr(asyncio, get_loop)()
 
     async def __call__(self, number: int) -> bool:
         return self.loop is asyncio.get_running_loop()
 
 
-def test_an_instance_can_be_made_on_the_loop_of_its_calls(client: BlockingClient) -> None:
-    assert mapped(client, WithSession, 3, concurrency=2) == [True] * 3
+@pytest.mark.parametrize("get_loop", ["get_running_loop", "get_event_loop"])
+def test_an_instance_is_made_on_the_loop_of_its_calls(
+    client: BlockingClient, get_loop: str
+) -> None:
+    with ThreadPoolExecutor() as thread:  # as in an actor with `concurrency`
+        found = thread.submit(mapped, client, partial(WithSession, get_loop), 3, concurrency=2)
+    assert found.result() == [True] * 3
 
 
 async def blocks_for_a_while(number: int) -> int:

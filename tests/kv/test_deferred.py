@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raycons.batches.storage.catalogue import NAMES, BatchCatalog
-from raycons.batches.storage.records import DATA
+from raycons.batches.storage.keys import DATA
 from raycons.client.shell import AsyncClient
 from raycons.errors import OutcomeUnknown
 from raycons.kv import deferred

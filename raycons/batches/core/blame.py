@@ -8,7 +8,8 @@ Rules of this file
 - Another process may be the cause of a death, if it has filled the memory. Such a death costs no
   attempt. A unit that keeps dying so has its last try while no other unit of the batch runs.
 - The loss of a host or a coordinator costs no attempt, either. But a unit can be the cause of that,
-  so these losses have a high limit of their own, and the last ones count only if it ran alone.
+  so these losses have a high limit of their own. The first ones make no suspects, which would run
+  without `concurrency`; the last ones count only if the unit ran alone.
 - An attempt that has saved a new checkpoint has brought its unit forward. Its death does not count.
 """
 
@@ -20,13 +21,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from raycons.batches.core.bitmaps import from_bytes, offsets_of, to_bytes
+from raycons.batches.core.bitmaps import bitmap_of, from_bytes, offsets_of, to_bytes
 from raycons.batches.core.runs import OVERDUE
 
 # A unit whose workers die is given up after its attempts, but not before so many deaths: one or two
 # may have other reasons.
 MIN_DEATHS = 3
-LOSSES_IN_COMPANY = 7  # of hosts and coordinators, after which a unit runs alone
+SUSPECT_LOSSES = 3  # of hosts and coordinators, after which a unit is a suspect
+LOSSES_IN_COMPANY = 7  # after which it runs alone
 MAX_LOSSES = 10
 
 
@@ -44,7 +46,7 @@ class WorkerDeath(NamedTuple):
 
     reason: str
     cause: DeathCause = DeathCause.CRASH
-    has_saved: bool = False  # the unit that ran has saved a new checkpoint in this run
+    saved: int = 0  # the set of the units that have saved a new checkpoint in this run
 
 
 @dataclass
@@ -73,21 +75,26 @@ class AttemptHistory:
         if death.cause is DeathCause.OVERDUE:
             if self.count_try(offset) >= attempts:
                 self.given_up[offset] = OVERDUE
-        elif death.has_saved:  # so the earlier ends were no endless loop, either
+        elif death.saved >> offset & 1:
+            return
+        elif death.cause is not DeathCause.LOST:
+            self._count_death(offset, death, max_deaths or max(attempts, MIN_DEATHS))
+        elif self.losses[offset] >= MAX_LOSSES:
+            self.given_up[offset] = death.reason
+
+    def count_loss(self, units: int) -> int:
+        """These units may have been running at a loss; returns those that are suspects now."""
+        counts = {offset: _count(self.losses, offset) for offset in offsets_of(units)}
+        self.alone |= bitmap_of(at for at, count in counts.items() if count >= LOSSES_IN_COMPANY)
+        return bitmap_of(at for at, count in counts.items() if count >= SUSPECT_LOSSES)
+
+    def acquit(self, units: int) -> None:
+        """These units have saved something new, so their earlier ends were no endless loop."""
+        for offset in offsets_of(units):
             self.losses.pop(offset, None)
             self.shared_deaths.pop(offset, None)
-            self.alone &= ~(1 << offset)
-        elif death.cause is DeathCause.LOST:
-            self._count_loss(offset, death)
-        else:
-            self._count_death(offset, death, max_deaths or max(attempts, MIN_DEATHS))
-
-    def _count_loss(self, offset: int, death: WorkerDeath) -> None:
-        losses = _count(self.losses, offset)
-        if losses >= MAX_LOSSES:
-            self.given_up[offset] = death.reason
-        elif losses >= LOSSES_IN_COMPANY:
-            self.alone |= 1 << offset
+        self._keep_suspects(~units)
+        self.alone &= ~units
 
     def _count_death(self, offset: int, death: WorkerDeath, allowed: int) -> None:
         is_certain = death.cause is DeathCause.CRASH or self.alone >> offset & 1

@@ -100,6 +100,7 @@ class RunExecution:
         self._failures = 0
         self._is_stuck = False
         self._took_s: list[float] = []  # the duration of each unit's attempt
+        self._durations = Durations()  # of the first of them: a quick run needs no histogram
         self._worked_s = 0.0  # in calls that have ended
         self._unit_s = 0.0  # see `RunStatus`
         self._began_at = self._stored_at = now
@@ -330,11 +331,9 @@ class RunExecution:
 
     def status(self) -> RunStatus:
         """All that has happened so far."""
-        tries, durations = self._run.tries, None
-        if self.is_over:
-            durations = Durations()
-            for took_s in self._took_s:
-                durations.add(took_s)
+        tries, durations = self._run.tries, self._durations
+        for took_s in self._took_s[durations.count :]:
+            durations.add(took_s)
         return RunStatus(
             self._run.page,
             calls=[RunningCall(call.offsets, call.began_at) for call in self._calls],
@@ -346,7 +345,7 @@ class RunExecution:
             raised=[*self._raised],
             postponed=dict(self._postponed),
             overdue=[*self._overdue],
-            durations=durations,
+            durations=Durations({**durations.counts}),
         )
 
     def report(self, took_s: float) -> RunReport:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.durations import Durations
 from raycons.batches.core.planner import Run
 from raycons.batches.core.runs import RunStatus, heartbeat_s
 
@@ -81,6 +82,14 @@ class LiveRuns:
     def was_silent(self, run: Run) -> bool:
         """Whether `take_silent` has returned this run, and no status has come since."""
         return run.number in self._runs and self._runs[run.number].is_silent
+
+    def with_durations(self, ended: Durations) -> Durations:
+        """The durations of ended runs, and of these: a run with a straggler may never end."""
+        together = Durations({**ended.counts})
+        for live in self._runs.values():
+            if live.status is not None:
+                together.merge(live.status.durations)
+        return together
 
     def straggler(self, epoch_s: float, least_age_s: float) -> tuple[int, float] | None:
         """The unit that has run longest at this time, and its age; None: none is so old."""

@@ -308,9 +308,13 @@ class RunPlanner:
         left = self._end(run, recorded)
         if not left:
             return
-        self._halve(page, left)
+        history, suspects = self._histories[page], left & ~death.saved
+        history.acquit(left & death.saved)
+        if death.cause is DeathCause.LOST:
+            suspects = history.count_loss(suspects if offset is None else suspects & 1 << offset)
+        self._halve(page, suspects)
         if offset is not None and not run.given_up:
-            history, unit = self._histories[page], 1 << offset
+            unit = 1 << offset
             history.blame(offset, death, attempts=options.attempts, max_deaths=options.max_deaths)
             is_delayed = death.cause is not DeathCause.LOST and offset not in history.given_up
             delay_s = self._delay_after(history.tries.get(offset, 1)) if is_delayed else 0.0
@@ -318,7 +322,7 @@ class RunPlanner:
                 self._drains_until = now + delay_s + DRAIN_S
             self._delay(page, [(offset, delay_s)], now)
             left &= ~unit
-        self._make_ready(page, left)
+        self._make_ready(page, left, again=left)
 
     def _end(self, run: Run, recorded: int) -> int | None:
         """Note the end of a run; returns its units without a result. None: it had ended."""

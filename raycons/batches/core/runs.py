@@ -71,4 +71,4 @@ class RunStatus(msgspec.Struct, frozen=True, array_like=True):
     postponed: dict[int, float] = {}  # the seconds of each RetryAfter, by offset
     overdue: list[int] = []  # the offsets of units whose common call exceeded `at_most`
     is_stuck: bool = False  # a call exceeded `at_most`, and only the end of its process stops it
-    durations: Durations | None = None  # in the last status
+    durations: Durations = msgspec.field(default_factory=Durations)

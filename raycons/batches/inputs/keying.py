@@ -28,24 +28,26 @@ from raycons.serialization.pickles import loads
 async def add_keys(records: BatchRecords, key: Callable[[Any], object]) -> None:
     """Give each unit the key of its input, unless it has one. Raises BatchDeleted.
 
-    If `key` fails on a stored input, it raises BadArgument before it has changed anything.
+    If `key` fails on a stored input, or gives two the same key, it raises BadArgument before it has
+    changed anything: after a correction of `key`, no input would be known.
     """
     while True:
         revision, spec = await records.read_spec()
-        if spec.is_keyed and not await records.lacks_keys():
+        if spec.is_keyed and not await records.inputs.lacks_keys():
             return
         keyed = await _keyed_digests(records, key)
         if spec.is_keyed:
             break
+        _check_distinct(keyed)
         selection = inline_value(encode_first(spec.total))
         spec = msgspec.structs.replace(spec, is_keyed=True, selection=selection)
-        if await records.begin_keys(spec, revision):
+        if await records.inputs.begin_keys(spec, revision):
             # Until then, another program may have added inputs.
             keyed |= await _keyed_digests(records, key, max(keyed, default=0))
             break
     for first, digests in keyed.items():
-        await records.put_input_digests(first, digests)
-    await records.end_keys()
+        await records.inputs.put_digests(first, digests)
+    await records.inputs.end_keys()
 
 
 async def _keyed_digests(
@@ -53,8 +55,8 @@ async def _keyed_digests(
 ) -> dict[int, bytes]:
     """The records of digests from unit `first` on that lack keys, with them; by first unit."""
     keyed = {}
-    async for digests in records.input_digests(first):
-        _, inputs = await records.inputs_with(first)
+    async for digests in records.inputs.digests(first):
+        _, inputs = await records.inputs.stored_with(first)
         if len(digests) == len(inputs) * DIGEST_BYTES:
             pickles = [await records.unpack(each) for each in inputs]
             keys = await asyncio.to_thread(_keys_of, pickles, first, key)  # the user's may block
@@ -62,6 +64,19 @@ async def _keyed_digests(
             keyed[first] = b"".join(map(bytes.__add__, contents, keys))
         first += len(inputs)
     return keyed
+
+
+def _check_distinct(keyed: dict[int, bytes]) -> None:
+    """Equal inputs pass: no `key` could part them, and the next list may have only one."""
+    seen: dict[bytes, tuple[int, bytes]] = {}
+    for first, digests in keyed.items():
+        for unit, (content, key) in enumerate(split_digests(digests, is_keyed=True), first):
+            earlier, its_content = seen.setdefault(key, (unit, content))
+            if its_content != content:
+                raise BadArgument(
+                    "the batch began without key=, which is the same for its stored inputs "
+                    f"{earlier} and {unit}. Give a key that differs for all inputs"
+                )
 
 
 def _keys_of(pickles: Sequence[bytes], first: int, key: Callable[[Any], object]) -> list[bytes]:

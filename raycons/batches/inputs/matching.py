@@ -16,7 +16,8 @@ from raycons.batches.inputs.digests import (
     split_digests,
 )
 from raycons.batches.inputs.equality import first_difference, is_same
-from raycons.batches.storage.records import BatchRecords, KeysAdded
+from raycons.batches.storage.input_records import KeysAdded
+from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec, refusal
 from raycons.errors import BadArgument
 from raycons.formatting import brief
@@ -39,8 +40,8 @@ class _NewInput(NamedTuple):
 async def stored_inputs(records: BatchRecords, *, is_keyed: bool) -> AsyncIterator[DigestedInput]:
     """The inputs of all units of a batch."""
     unit = 0
-    async for digests in records.input_digests(0):
-        _, inputs = await records.inputs_with(unit)
+    async for digests in records.inputs.digests(0):
+        _, inputs = await records.inputs.stored_with(unit)
         input_digests = split_digests(digests, is_keyed=is_keyed)
         for (content, key), packed in zip(input_digests, inputs, strict=True):
             yield DigestedInput(key, content, await records.unpack(packed))
@@ -94,7 +95,7 @@ class InputMatcher:
 
     async def begin(self) -> None:
         """Learn which units the batch has; repeat this for those that other programs add."""
-        async for digests in self._records.input_digests(self._input_digests.total):
+        async for digests in self._records.inputs.digests(self._input_digests.total):
             self._input_digests.add(digests)
 
     async def add_inputs(self, inputs: Iterable[DigestedInput]) -> None:
@@ -109,7 +110,7 @@ class InputMatcher:
                 await self._add(each, position)
             elif self._has_other_python:
                 await self._restore_pickle(unit, each.pickled)
-        await self._records.replace_inputs(self._renewed)
+        await self._records.inputs.replace(self._renewed)
         self._renewed = {}
 
     async def end(self) -> None:
@@ -138,7 +139,7 @@ class InputMatcher:
         digests = digests_of([each.input for each in self._new])
         packed = [each.packed for each in self._new]
         try:
-            if not await self._records.add_inputs(first, packed, digests, is_keyed=self._is_keyed):
+            if not await self._records.inputs.add(first, packed, digests, is_keyed=self._is_keyed):
                 return False
         except KeysAdded:
             raise self._has_keys() from None
@@ -194,7 +195,7 @@ class InputMatcher:
         """The input of a unit."""
         first, inputs = self._read
         if not first <= unit < first + len(inputs):
-            self._read = first, inputs = await self._records.inputs_with(unit)
+            self._read = first, inputs = await self._records.inputs.stored_with(unit)
         return await self._records.unpack(inputs[unit - first])
 
     def _too_many(self, pickled: bytes) -> BadArgument:

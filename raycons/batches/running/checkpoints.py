@@ -16,29 +16,28 @@ from typing import Any
 import msgspec
 
 from raycons.batches.core.bitmaps import PAGE
-from raycons.batches.core.checkpoint import Checkpoint, after_save
+from raycons.batches.core.checkpoint import after_save
 from raycons.batches.core.planner import Run
-from raycons.batches.provenance import CodeVersion
+from raycons.batches.provenance import CodeVersionFence
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.retrying import retry_until_served
-from raycons.errors import BadArgument, GiveUp, ValueTooLarge
+from raycons.errors import BadArgument, ValueTooLarge
 from raycons.serialization.pickles import dumps, loads
 
 HEAD_BYTES = 500  # of a stored checkpoint, besides its value
 
 
-async def _read(records: BatchRecords, unit: int) -> tuple[int, Checkpoint | None]:
-    revision, data = await records.checkpoint(unit)
-    return revision, None if data is None else msgspec.msgpack.decode(data, type=Checkpoint)
-
-
-async def has_saved(records: BatchRecords, run: Run, offset: int) -> bool:
-    """Whether the unit at this offset has saved something new in this run."""
-    _, stored = await _read(records, run.page * PAGE + offset)
-    return stored is not None and stored.is_new_in(run.number)
+async def saved_in(records: BatchRecords, run: Run) -> int:
+    """The set of the units that have saved something new in this run."""
+    first, saved = run.page * PAGE, 0
+    for unit in await records.checkpoints.units(first, first + PAGE):
+        if run.units >> unit - first & 1:
+            _, stored = await records.checkpoints.get(unit)
+            saved |= (stored is not None and stored.is_new_in(run.number)) << unit - first
+    return saved
 
 
 class Checkpoints:
@@ -49,39 +48,27 @@ class Checkpoints:
         records: BatchRecords,
         run: Run,
         spec: BatchSpec,
-        version: CodeVersion,
+        fence: CodeVersionFence,
         present: set[int],
     ) -> None:
-        """The run has this `version` of the code; `present` are the units that had one at first."""
+        """`present` are the units that had one at first."""
         self.records, self.run, self.spec = records, run, spec
         self.present = present
-        self._version = version
+        self._fence = fence
 
     async def load(self, unit: int) -> bytes | None:
-        """The pickled checkpoint of a unit; None: it has none. Follows `if_changed`."""
-        _, stored = await _read(self.records, unit)
-        if stored is None:
-            return None
-        saved_by = msgspec.msgpack.decode(stored.version, type=CodeVersion)
-        if self.spec.if_changed == "keep" or saved_by.matches(self._version):
-            return stored.value
-        if self.spec.if_changed == "raise":
-            raise GiveUp(
-                'other code has saved the checkpoint of this unit: pass if_changed="redo" to begin '
-                'anew, or "keep" to go on from it, and then call retry()'
-            )
-        return None
+        """The pickled checkpoint of a unit; None: it has none."""
+        _, stored = await self.records.checkpoints.get(unit)
+        return None if stored is None else stored.value
 
     async def save(self, unit: int, value: bytes) -> None:
-        """Store a checkpoint, unless a later run has stored one. Can be repeated."""
+        """Store a checkpoint, unless a later run has. Can be repeated; raises CodeChanged."""
         self.present.add(unit)
-        version = msgspec.msgpack.encode(self._version)
+        version = msgspec.msgpack.encode(self._fence.version)
         while True:
-            revision, before = await _read(self.records, unit)
+            revision, before = await self.records.checkpoints.get(unit)
             after = after_save(before, value, self.run.number, version)
-            if after is None:
-                return
-            if await self.records.put_checkpoint(unit, msgspec.msgpack.encode(after), revision):
+            if after is None or await self._fence.save(unit, after, revision):
                 return
 
 

@@ -20,12 +20,12 @@ from typing import Any
 
 from raycons.autostart import run_actor, running_programs, start_program
 from raycons.batches.running.dispatcher import Dispatcher
-from raycons.batches.running.jobs import coordinator_number, has_started, in_same_ray, this_job
+from raycons.batches.running.jobs import coordinator_number, has_started, this_job
 from raycons.batches.running.ray_options import OOM_RETRIES_VARIABLE
 from raycons.batches.running.scheduler import BatchScheduler
 from raycons.batches.running.tasks import RayExecutor
 from raycons.batches.storage.catalogue import BatchCatalog
-from raycons.batches.storage.spec import BatchSpec
+from raycons.batches.storage.spec import BatchSpec, in_same_ray
 from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
 from raycons.cluster.joining import open_connection
@@ -70,7 +70,7 @@ class CoordinatorLoop:
         """Schedule batches; returns if this is the coordinator of a job, and it is not needed."""
 
         def make_scheduler(id: str, spec: BatchSpec) -> BatchScheduler:
-            return BatchScheduler(client, id, spec, RayExecutor(self._cluster, id))
+            return BatchScheduler(client, id, spec, RayExecutor(self._cluster, id), this_job())
 
         if self._job:
             self._dispatcher = Dispatcher(client, self._job, make_scheduler, None)
@@ -154,6 +154,7 @@ def coordinator_class() -> type:
             """See `CoordinatorLoop.expect_work`."""
             self._conducting.expect_work()
 
+    MarkedCoordinator.__qualname__ = "BatchCoordinator"  # in Ray's dashboard
     return MarkedCoordinator
 
 

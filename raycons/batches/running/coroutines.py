@@ -25,15 +25,23 @@ class SharedEventLoop:
         self._changed = threading.Condition()
         self._is_running = False
 
+    def make_current(self) -> None:
+        """Have `asyncio.get_event_loop` return it in this thread, also while it does not run."""
+        with self._changed:
+            asyncio.set_event_loop(self._made())
+
+    def _made(self) -> asyncio.AbstractEventLoop:
+        if self._loop is None:
+            self._loop = asyncio.new_event_loop()
+            self._loop.set_default_executor(ThreadPoolExecutor(MAX_THREADS))
+            weakref.finalize(self, self._loop.close)
+        return self._loop
+
     def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         """What the coroutine returns or raises. Those of several threads run concurrently."""
         outcome: Future[Any] = Future()
         with self._changed:
-            if self._loop is None:
-                self._loop = asyncio.new_event_loop()
-                self._loop.set_default_executor(ThreadPoolExecutor(MAX_THREADS))
-                weakref.finalize(self, self._loop.close)
-            loop = self._loop
+            loop = self._made()
             ended = asyncio.run_coroutine_threadsafe(self._await(coroutine, outcome), loop)
             self._changed.wait_for(lambda: outcome.done() or not self._is_running)
             is_mine = not outcome.done()

@@ -17,7 +17,8 @@ import msgspec
 from raycons.batches.progress import NO_WAITER
 from raycons.batches.running.jobs import coordinator_number
 from raycons.batches.running.scheduler import BatchScheduler
-from raycons.batches.storage.records import MADE, WAITERS, BatchRecords
+from raycons.batches.storage.keys import MADE, WAITERS
+from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, Compacted
@@ -82,7 +83,7 @@ class Dispatcher:
                 with suppress(BadArgument):  # it was deleted, or has other inputs
                     if spec.is_growing and await records.has_reader():
                         return True
-                    if await records.missing(await records.scheduled(spec)):
+                    if await records.results.missing(await records.scheduled(spec)):
                         return True
         return False
 

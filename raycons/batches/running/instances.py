@@ -43,7 +43,7 @@ class ActorPool:
         self._room = room
         self._runs: Counter[Any] = Counter()  # by actor
         self._ending: Counter[Any] = Counter()  # those of them that take no room
-        self._reserved: set[Any] = set()  # actors whose run has to be the only one
+        self._reserved: dict[Any, TimerHandle] = {}  # actors whose run is to be the only one
         self._ready: dict[Any, float] = {}  # actors with an instance, and how long they may be idle
         self._free: dict[Any, TimerHandle] = {}  # those without a run
         self._starting: dict[Any, Task[None]] = {}
@@ -53,8 +53,9 @@ class ActorPool:
         self._is_retired = False
 
     async def acquire(self, *, alone: bool = False) -> Any:
-        """An actor with room for a run; `alone`: one without other runs, unless none becomes free.
+        """An actor with room for a run; `alone`: one without other runs.
 
+        No run waits longer than DRAIN_S for that, or because of it: a unit may run for hours.
         Raises what kept the last one from starting if there is none.
         """
         loop = asyncio.get_running_loop()
@@ -86,7 +87,8 @@ class ActorPool:
         if actor in self._ready:
             self._runs[actor] -= 1
             self._ending[actor] -= has_made_room
-            self._reserved.discard(actor)
+            if not self._runs[actor]:
+                self._unreserve(actor)
             self._assign_runs(actor)
 
     def _accept_company(self, waiting: Future[Any]) -> None:
@@ -95,6 +97,22 @@ class ActorPool:
             self._waiting.appendleft(waiting)
             for actor in [*self._ready]:
                 self._assign_runs(actor)
+
+    def _reserve(self, actor: Any) -> None:
+        loop = asyncio.get_running_loop()
+        self._reserved[actor] = loop.call_later(DRAIN_S, self._end_reservation, actor)
+
+    def _unreserve(self, actor: Any) -> None:
+        if timer := self._reserved.pop(actor, None):
+            timer.cancel()
+
+    def _end_reservation(self, actor: Any) -> None:
+        """Its run has shown that it does not kill at once. The next suspect may join it."""
+        del self._reserved[actor]
+        while self._waiting_alone and self._has_room(actor):
+            if self._assign(actor, self._waiting_alone.popleft()):
+                self._reserve(actor)
+        self._assign_runs(actor)
 
     def _start_another(self) -> None:
         wanted = min(len(self._waiting) + len(self._waiting_alone), self.most - len(self._ready))
@@ -107,7 +125,7 @@ class ActorPool:
         """Give an actor the waiting runs for which it has room."""
         while self._waiting_alone and not self._runs[actor]:
             if self._assign(actor, self._waiting_alone.popleft()):
-                self._reserved.add(actor)
+                self._reserve(actor)
         while self._waiting and self._has_room(actor):
             self._assign(actor, self._waiting.popleft())
         if self._runs[actor] or actor in self._free:
@@ -138,7 +156,7 @@ class ActorPool:
             self._free.pop(actor, None)
             self._runs.pop(actor, None)
             self._ending.pop(actor, None)
-            self._reserved.discard(actor)
+            self._unreserve(actor)
             self._actors.kill(actor)
             self._start_another()
 

@@ -23,15 +23,6 @@ def this_job() -> str:
     return f"{node.cluster_id.hex() if node else ''}/{ray.get_runtime_context().get_job_id()}"
 
 
-def in_same_ray(job: str, other: str) -> bool:
-    """Whether two jobs may be of one Ray. Each Ray numbers its jobs from the start.
-
-    >>> in_same_ray("a/01", "a/02"), in_same_ray("a/01", "b/01"), in_same_ray("", "b/01")
-    (True, False, True)
-    """
-    return len({each.partition("/")[0] for each in (job, other)} - {""}) < 2
-
-
 def has_started(job: str, actor: Any) -> bool:
     """Whether an actor of this Ray belongs to a job: its id ends with the job's."""
     return bool(actor._actor_id.hex().endswith(job.partition("/")[2]))

@@ -25,7 +25,8 @@ from raycons.batches.core.planner import RunReport
 from raycons.batches.core.runs import RunningCall, RunStatus
 from raycons.batches.provenance import CodeVersionFence
 from raycons.batches.running.checkpoints import Checkpoints
-from raycons.batches.storage.records import PageState, inlined_value
+from raycons.batches.storage.records import inlined_value
+from raycons.batches.storage.result_records import PageState
 from raycons.client.retrying import retry_until_served
 from raycons.errors import NoRoom, OutcomeUnknown
 
@@ -158,11 +159,11 @@ class Monitor:
         return is_stored
 
     async def _try_store(self, change: StoreResults, finished: list[int]) -> tuple[bool, PageState]:
-        steps = [*map(self._records.checkpoint_deletion, finished)]
+        steps = [*map(self._records.checkpoints.deletion, finished)]
         try:
             return await self._fence.store(self._run.page, self._page, change, steps)
         except OutcomeUnknown:  # the page shows whether it was stored
-            return False, await self._records.page(self._run.page)
+            return False, await self._records.results.page(self._run.page)
 
     async def _packed(self, record: ResultRecord) -> ResultRecord:
         """The record, in which parts that were stored separately stand for the long results."""
@@ -189,7 +190,7 @@ class Monitor:
         epoch = time.time() - time.monotonic()
         calls = [RunningCall(offsets, epoch + began_at) for offsets, began_at in status.calls]
         status = replace(status, calls=calls, host=socket.gethostname(), pid=os.getpid())
-        await retry_while_full(partial(self._records.put_status, self._run.number, status))
+        await retry_while_full(partial(self._records.runs.put_status, self._run.number, status))
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = self._loop.create_task(self._guarded(work))

@@ -24,7 +24,7 @@ from raycons.batches.failures import clear_failures
 from raycons.batches.pauses import pause
 from raycons.batches.progress import RateMeter
 from raycons.batches.provenance import CodeVersion, Provenance, finish_code_change
-from raycons.batches.running.checkpoints import has_saved
+from raycons.batches.running.checkpoints import saved_in
 from raycons.batches.running.worker import InitFailed
 from raycons.batches.running_units import straggler_age_s
 from raycons.batches.storage.plans import StoredPlans
@@ -103,13 +103,16 @@ class Executor(Protocol):
 class BatchScheduler:
     """Schedules the units of one batch."""
 
-    def __init__(self, client: AsyncClient, id: str, spec: BatchSpec, executor: Executor) -> None:
+    def __init__(
+        self, client: AsyncClient, id: str, spec: BatchSpec, executor: Executor, job: str = ""
+    ) -> None:
+        """`job` is the Ray job of the coordinator."""
         self.blocked_reason = ""  # why no unit can run now
         self._client = client
         self._records = BatchRecords(client, id)
         self._spec = spec
         self._executor = executor
-        self._plans = StoredPlans(self._records)
+        self._plans = StoredPlans(self._records, job)
         self._summarizer = Summarizer(self._records)
         self._planner: RunPlanner | None = None  # while there is work
         self._interrupted: RunPlanner | None = None  # by a pause or a cancel, and not yet stored
@@ -197,7 +200,7 @@ class BatchScheduler:
             self._earlier_failures = (await retry_until_served(count)).failures
         # Look again at the end: an older run may have reported a failure that was released since.
         while self._is_current(spec):
-            pages = await retry_until_served(records.pages)
+            pages = await retry_until_served(records.results.pages)
             missing = selection.without({page: each.recorded for page, each in pages.items()})
             self._failed = {}
             for page, bitmap in pages.items():
@@ -217,8 +220,8 @@ class BatchScheduler:
     async def _begin_planning(self, missing: dict[int, int], spec: BatchSpec) -> None:
         """Make a planner that knows what the last one has stored, unless there is no work."""
         if not missing:
-            if numbers := await retry_until_served(self._records.statuses):
-                await retry_until_served(partial(self._records.put_plans, {}, numbers))
+            if numbers := await retry_until_served(self._records.runs.statuses):
+                await retry_until_served(partial(self._records.runs.put_plans, {}, numbers))
             return
         last_number, plans = await self._plans.begin(), await self._plans.load(spec)
         if not self._has_planned:
@@ -297,7 +300,7 @@ class BatchScheduler:
         status, spec = None, self._spec
         if report.raised or report.took_s + report.overhead_s >= STATUS_S or self._live.knows(run):
             status = await self._read_status(planner, run)
-        if status is not None and status.durations is not None:
+        if status is not None:
             self._durations.merge(status.durations)
         elif report.executed:  # quickly, so the mean is good enough
             calls = -(-report.executed // spec.run_options.units_per_call)
@@ -316,11 +319,8 @@ class BatchScheduler:
         if isinstance(end, WorkerDied):
             name = printable(self._spec.name)
             log.warning("event=worker-died batch=%s reason=%s", name, end)
-            offset = planner.suspect_of(run, recorded)
-            is_new = offset is not None and await retry_until_served(
-                partial(has_saved, self._records, run, offset)
-            )
-            planner.died(run, recorded, WorkerDeath(str(end), end.cause, is_new), time.monotonic())
+            saved = await retry_until_served(partial(saved_in, self._records, run))
+            planner.died(run, recorded, WorkerDeath(str(end), end.cause, saved), time.monotonic())
         elif isinstance(end, WorkerKilled) and self._live.was_silent(run):
             cause = DeathCause.SHARED if end.is_shared else DeathCause.OVERDUE
             planner.died(run, recorded, WorkerDeath("it was silent", cause), time.monotonic())
@@ -329,7 +329,7 @@ class BatchScheduler:
 
     async def _read_page(self, page: int) -> int:
         """The units of a page with a result."""
-        bitmap = (await retry_until_served(partial(self._records.page, page))).bitmap
+        bitmap = (await retry_until_served(partial(self._records.results.page, page))).bitmap
         self._count_failed(page, bitmap.failed)
         return bitmap.recorded
 
@@ -355,12 +355,12 @@ class BatchScheduler:
     async def _follow_statuses(self, planner: RunPlanner) -> None:
         while True:
             try:
-                await self._records.follow_statuses(partial(self._take_status, planner))
+                await self._records.runs.follow_statuses(partial(self._take_status, planner))
             except RayconsError:  # the runs report it, too
                 await asyncio.sleep(MIN_BACKOFF_S)
 
     async def _read_status(self, planner: RunPlanner, run: Run) -> RunStatus | None:
-        revision, status = await retry_until_served(partial(self._records.status, run.number))
+        revision, status = await retry_until_served(partial(self._records.runs.status, run.number))
         if status is not None:
             planner.progressed(run, status, time.monotonic())
             self._take_status(planner, run.number, revision, status)
@@ -386,7 +386,7 @@ class BatchScheduler:
         """Enforce `at_most` for a call that lets no other thread of its worker run."""
         asked_at, is_prompt = time.monotonic(), False
         with suppress(RayconsError):
-            await self._records.begin_planning()  # any write: the worker could have made one, too
+            await self._records.runs.begin_planning()  # any write, as the worker could have made
             await self._read_status(planner, run)
             is_prompt = time.monotonic() - asked_at < PROMPT_S
         if not is_prompt:
@@ -427,11 +427,12 @@ class BatchScheduler:
         if now - self._told_at < POLL_S or (self._telling and not self._telling.done()):
             return
         self._told_at = now
+        durations = self._live.with_durations(self._durations)
         throughput = Throughput(
             self._rate_meter.units_per_s(now),
             self.blocked_reason or self._executor.shortage,
-            self._durations,
-            self._live.straggler(time.time(), straggler_age_s(self._durations)),
+            durations,
+            self._live.straggler(time.time(), straggler_age_s(durations)),
         )
         self._telling = asyncio.create_task(self._put_throughput(throughput))
 

@@ -260,7 +260,7 @@ class RayExecutor:
         if len(together := [each for each in self._placed.values() if each.worker is actor]) > 1:
             for each in together:
                 each.is_shared = True
-        method = actor.carry_out.options(name=worker_name(spec))
+        method = actor.__call__.options(name=worker_name(spec))
         try:
             report: RunReport = await _await_result(method.remote(*self._arguments(spec), run))
         except (WorkerDied, RayError):
@@ -370,6 +370,9 @@ def _remote_instance(name: str = "") -> Any:
 
         def __repr__(self) -> str:
             return self._name
+
+        def __call__(self, *arguments: Any) -> RunReport:  # Ray's dashboard shows this name
+            return self.carry_out(*arguments)
 
         def node(self) -> str:
             return ray.get_runtime_context().get_node_id()

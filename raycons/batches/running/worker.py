@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
 import threading
 import time
@@ -159,9 +160,9 @@ class BatchWorker:
         offset = lowest_bits(run.units, 1).bit_length() - 1
         first, end = run.page * PAGE + offset, run.page * PAGE + run.units.bit_length()
         page, inputs, saved, (_, spec) = await asyncio.gather(
-            records.page(run.page),
-            records.inputs(first, end),
-            records.with_checkpoints(first, end),
+            records.results.page(run.page),
+            records.inputs.between(first, end),
+            records.checkpoints.units(first, end),
             records.read_spec(),
         )
         batch_size = (spec.batch_size or 1) if loaded.function.takes_lists else 0
@@ -175,7 +176,7 @@ class BatchWorker:
             now=time.monotonic(),
             record_bytes=records.record_bytes,
         )
-        checkpoints = Checkpoints(records, run, spec, loaded.fence.version, saved)
+        checkpoints = Checkpoints(records, run, spec, loaded.fence, saved)
         check = partial(_check_before_storing, loaded.references)
         monitor = Monitor(execution, page, checkpoints, loaded.fence, check, self._watchdog.look)
         self._watchdog.monitors.add(monitor)
@@ -200,12 +201,15 @@ class BatchWorker:
         return self._client.run(lambda _: retry_while_full(call))
 
 
-def _instance_of(kind: Callable[[], Any], loop: SharedEventLoop) -> Any:
+def _instance_of(kind: Any, loop: SharedEventLoop) -> Any:
     """An instance of the user's class; raises InitFailed."""
 
     async def on_loop() -> Any:
         return kind()
 
+    own_class: Any = kind.func if isinstance(kind, partial) else kind
+    if inspect.iscoroutinefunction(own_class.__call__):
+        loop.make_current()
     try:
         try:
             return kind()  # first without the loop, on which it could not call `asyncio.run`

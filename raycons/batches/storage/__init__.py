@@ -1,12 +1,17 @@
 """The data of batches in the key-value store.
 
-catalogue     the batches of a cluster, by name
-spec          the function and the options of a batch
-records       its inputs and results
-encoding      their stored form
-outcomes      what a unit returned or raised, as bytes
-selection     the units that a list of inputs selects
-leased_keys   the programs that read its inputs, or wait for it
-result_feed   results in the order in which workers store them
-plans         attempts, deaths and runs, for the next scheduler
+catalogue            the batches of a cluster, by name
+spec                 the function and the options of a batch
+keys                 the keys of its data
+records              reads and writes them, with the next four
+input_records        its inputs
+result_records       its results
+run_records          the plans and statuses of its runs
+checkpoint_records   the checkpoints of its units
+encoding             the stored form of inputs and results
+outcomes             what a unit returned or raised, as bytes
+selection            the units that a list of inputs selects
+leased_keys          the programs that read its inputs, or wait for it
+result_feed          results in the order in which workers store them
+plans                attempts, deaths and runs, for the next scheduler
 """

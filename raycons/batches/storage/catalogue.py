@@ -15,7 +15,8 @@ from contextlib import suppress
 
 import msgspec
 
-from raycons.batches.storage.records import DATA, DRAFTS, MADE, ROOT, BatchRecords
+from raycons.batches.storage.keys import DATA, DRAFTS, MADE, ROOT
+from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.names import quoted
 from raycons.client.shell import AsyncClient

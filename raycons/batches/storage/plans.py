@@ -4,6 +4,9 @@ raycons/batches/data/ID/plans/PAGE    the history of the page's units, and its r
 
 A scheduler stores them before a run begins, because a unit can take the scheduler with it. They
 count for one version of the batch: other code, other options and `retry` begin anew.
+
+The next scheduler counts the stored runs as lost, unless their end has another explanation: the
+batch has moved to another job of the same Ray, or a program has ended its own Ray, as after Ctrl-C.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from raycons.batches.core.bitmaps import from_bytes, to_bytes
 from raycons.batches.core.blame import AttemptHistory
 from raycons.batches.core.planner import PagePlan, Run, RunPlanner
 from raycons.batches.storage.records import BatchRecords
-from raycons.batches.storage.spec import BatchSpec
+from raycons.batches.storage.spec import BatchSpec, in_same_ray
 from raycons.client.retrying import retry_until_served
 
 RUNS_PER_PLANNER = 1 << 32
@@ -29,59 +32,66 @@ class _StoredDeaths(msgspec.Struct, frozen=True, array_like=True):
     version: bytes
     history: bytes
     runs: list[tuple[bytes, bytes, bool, str]]  # see `Run`
-    job: str  # see `BatchSpec`
+    job: str  # of the coordinator; see `jobs`
 
 
 class StoredPlans:
     """The stored plans of one batch."""
 
-    def __init__(self, records: BatchRecords) -> None:
+    def __init__(self, records: BatchRecords, job: str = "") -> None:
         self.ended: set[int] = set()  # the numbers of runs whose statuses are to be deleted
         self._records = records
+        self._job = job
         self._storing = asyncio.Lock()
 
     async def begin(self) -> int:
         """The number after which the runs of a new planner follow, those of any earlier one."""
-        return await retry_until_served(self._records.begin_planning) * RUNS_PER_PLANNER
+        return await retry_until_served(self._records.runs.begin_planning) * RUNS_PER_PLANNER
 
     async def load(self, spec: BatchSpec) -> dict[int, PagePlan]:
         """The plans under this version of the batch, by page."""
         found = {}
-        for page, data in (await retry_until_served(self._records.plans)).items():
+        for page, data in (await retry_until_served(self._records.runs.plans)).items():
             stored = msgspec.msgpack.decode(data, type=_StoredDeaths)
             if stored.version == _version(spec):
+                is_explained = bool(stored.runs) and await self._is_explained(stored.job)
                 runs = [
                     Run(from_bytes(number), page, from_bytes(units), {}, careful, given_up)
                     for number, units, careful, given_up in stored.runs
-                    if stored.job == spec.job  # a program that is started again explains their end
+                    if not is_explained
                 ]
                 found[page] = PagePlan(AttemptHistory.decode(stored.history), runs)
         return found
+
+    async def _is_explained(self, job: str) -> bool:
+        """Whether the end of the runs that this job's coordinator has stored was no loss."""
+        if in_same_ray(job, self._job):
+            return job != self._job
+        ended = await retry_until_served(self._records.runs.ended)
+        return bool(ended) and in_same_ray(job, ended)
 
     async def store(self, planner: RunPlanner, spec: BatchSpec) -> None:
         """Store the pages that the planner has changed; calls at the same time share a write."""
         async with self._storing:
             while planner.changed or self.ended:
                 pages, ended = sorted(planner.changed)[:PAGES_AT_ONCE], [*self.ended]
-                plans = {page: _encode(planner.plan_of(page), spec) for page in pages}
+                plans = {page: _encode(planner.plan_of(page), spec, self._job) for page in pages}
                 planner.changed.difference_update(pages)
                 try:
-                    await retry_until_served(partial(self._records.put_plans, plans, ended))
+                    await retry_until_served(partial(self._records.runs.put_plans, plans, ended))
                 except BaseException:
                     planner.changed.update(pages)
                     raise
                 self.ended.difference_update(ended)
 
 
-def _encode(plan: PagePlan, spec: BatchSpec) -> bytes | None:
+def _encode(plan: PagePlan, spec: BatchSpec, job: str) -> bytes | None:
     if plan == (AttemptHistory(), []):
         return None
     runs = [
         (to_bytes(run.number), to_bytes(run.units), run.careful, run.given_up) for run in plan.runs
     ]
-    return msgspec.msgpack.encode(
-        _StoredDeaths(_version(spec), plan.history.encode(), runs, spec.job)
-    )
+    return msgspec.msgpack.encode(_StoredDeaths(_version(spec), plan.history.encode(), runs, job))
 
 
 def _version(spec: BatchSpec) -> bytes:

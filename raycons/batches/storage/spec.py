@@ -42,7 +42,6 @@ class BatchSpec(msgspec.Struct, frozen=True):
     ahead: tuple[int, int] = (0, 0)  # from, and before: units that run without being selected
     job: str = ""  # the Ray job of its units; see `jobs`
     is_detached: bool = True  # whether it runs while no program waits for it
-    if_changed: str = "keep"  # of the last `map`, for the checkpoints of other code
 
     def has_other_code(self, before: BatchSpec) -> bool:
         """Whether the function has changed since that spec."""
@@ -74,6 +73,15 @@ class BatchSpec(msgspec.Struct, frozen=True):
     def is_stopped(self) -> bool:
         """Whether no unit may run."""
         return self.is_cancelled or bool(self.paused)
+
+
+def in_same_ray(job: str, other: str) -> bool:
+    """Whether two jobs may be of one Ray. Each Ray numbers its jobs from the start.
+
+    >>> in_same_ray("a/01", "a/02"), in_same_ray("a/01", "b/01"), in_same_ray("", "b/01")
+    (True, False, True)
+    """
+    return len({each.partition("/")[0] for each in (job, other)} - {""}) < 2
 
 
 # The former names, which pickles use.

@@ -130,7 +130,7 @@ def test_a_class_that_cannot_begin_pauses_its_batch_until_a_helper_is_mended(
 ) -> None:
     helper, tries = tmp_path / "weights.py", tmp_path / "tries"
     helper.write_text("def load():\n    raise KeyError('no such model')\n")
-    monkeypatch.setattr("raycons.batches.storage.records.CHECK_S", 0.2)
+    monkeypatch.setattr("raycons.batches.storage.keys.CHECK_S", 0.2)
     monkeypatch.syspath_prepend(tmp_path)
     weights = importlib.import_module("weights")
 

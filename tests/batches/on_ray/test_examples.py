@@ -120,7 +120,7 @@ def test_only_new_and_edited_documents_are_embedded(run: Run, tmp_path: Path) ->
 
 def test_a_flaky_api_is_asked_until_it_answers(run: Run, site: str, tmp_path: Path) -> None:
     prompts = ["busy 429 429", "broken 500", "bad 400", *(f"q{n}" for n in range(30))]
-    (tmp_path / "prompts").write_text("\n".join(prompts))
+    (tmp_path / "prompts").write_text("\n".join([*prompts, "", "", "q0"]))
     results = [f"{each}: {each.upper()}" for each in prompts]
     results[2] = "bad 400: refused with status 400"
     for _ in range(2):

@@ -18,7 +18,7 @@ import raycons
 from raycons.api.blocking import Cluster
 from raycons.autostart import kill_program, run_actor, running_programs
 from raycons.batches.running.coordinator import PROGRAM
-from raycons.batches.storage.records import DATA, DRAFTS
+from raycons.batches.storage.keys import DATA, DRAFTS
 from tests.waiting import eventually
 
 DEADLINE_S = 120.0
