@@ -42,5 +42,9 @@ def raycons_cluster(_raycons_temporary: TemporaryCluster) -> Iterator[Cluster]:
 
     Its data, locks, schedules, maps and durable actors end with the test.
     """
-    yield _raycons_temporary.connect()
+    cluster = _raycons_temporary.connect()
+    with pytest.MonkeyPatch.context() as patch:
+        if address := _raycons_temporary.private_address:  # child processes find it no other way
+            patch.setenv("RAY_ADDRESS", address)
+        yield cluster
     _raycons_temporary.reset()

@@ -59,6 +59,11 @@ class TemporaryCluster:
         self._ray = ray_connection_id()
         return cluster
 
+    @property
+    def private_address(self) -> str:
+        """The address of the Ray that was started for the cluster; "": it uses another one."""
+        return str(ray.get_runtime_context().gcs_address) if self._own_ray == self._ray else ""
+
     def reset(self) -> None:
         """End all that the cluster runs and stores; if a test has changed its members, stop it."""
         is_empty = False
