@@ -38,7 +38,7 @@ _AFTER_INTERNAL = INTERNAL[:-1] + b"0"  # "0" comes after "/"
 
 def converted(values: Iterable[Any], kind: type[D]) -> list[D]:
     """Documents with the attributes of the same names."""
-    names = [field.name for field in msgspec.structs.fields(kind)]  # type: ignore[arg-type]
+    names = kind.__struct_fields__  # type: ignore[attr-defined]
     return [kind(**{name: getattr(each, name) for name in names}) for each in values]
 
 

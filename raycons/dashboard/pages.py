@@ -71,5 +71,6 @@ def _templates() -> jinja2.Environment:
 
 def _printable(value: object) -> object:
     """Escape what would reorder the text around it, or cannot be encoded."""
-    is_plain = isinstance(value, str) and not isinstance(value, Markup)
-    return printable_lines(str(value)) if is_plain else value
+    if isinstance(value, Markup) or not isinstance(value, str) or value.isprintable():
+        return value
+    return printable_lines(value)
