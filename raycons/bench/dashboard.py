@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 import statistics
 import sys
@@ -47,8 +48,8 @@ class DashboardReport(msgspec.Struct, frozen=True, kw_only=True):
     slowest_ms: float  # of all requests for views
     median_ms: float
     writes_per_second: int  # the median of the rounds without a page
-    with_pages: float  # the median share of that rate with ten pages
-    shares: list[float]  # of each round
+    with_pages: float  # the geometric mean of the rounds' shares of that rate with ten pages
+    standard_error: float | None  # of that mean; None after a single round
     core_without_pages: float  # the share of one core that the dashboard's process takes
     core_with_pages: float
 
@@ -107,7 +108,7 @@ async def dashboard_report(
             order = (0, PAGES) if number % 2 else (PAGES, 0)
             rates.append({pages: await rate(pages) for pages in order})
             step(number + 1)
-    shares = [round(each[PAGES] / each[0], 3) for each in rates]
+    logs = [math.log(each[PAGES] / each[0]) for each in rates]
     return DashboardReport(
         units=units,
         items=items,
@@ -117,8 +118,8 @@ async def dashboard_report(
         slowest_ms=round(1e3 * max(times)[0], 1),
         median_ms=round(1e3 * statistics.median(each for each, _ in times), 1),
         writes_per_second=round(statistics.median(each[0] for each in rates)),
-        with_pages=round(statistics.median(shares), 3),
-        shares=shares,
+        with_pages=round(math.exp(statistics.mean(logs)), 3),
+        standard_error=round(statistics.stdev(logs) / rounds**0.5, 3) if rounds > 1 else None,
         core_without_pages=round(statistics.mean(cores[0]), 3),
         core_with_pages=round(statistics.mean(cores[PAGES]), 3),
     )

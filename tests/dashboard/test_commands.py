@@ -42,4 +42,4 @@ def test_the_bench_runs_at_its_smallest(sandbox: Sandbox) -> None:
     report = sandbox.json(
         "bench", "dashboard", "--units", "10", "--seconds", "0.2", "--rounds", "1"
     )
-    assert (report["items"], report["queues"], len(report["shares"])) == (5, 1, 1)
+    assert (report["items"], report["queues"], report["standard_error"]) == (5, 1, None)

@@ -25,9 +25,9 @@ if TYPE_CHECKING:
     help="Of a batch. There are as many keys, half as many items, and a queue for each 500.",
 )
 @click.option(
-    "--seconds", type=click.FloatRange(min=0.1), default=3, show_default=True, help="Of each load."
+    "--seconds", type=click.FloatRange(min=0.1), default=1, show_default=True, help="Of each load."
 )
-@click.option("--rounds", type=click.IntRange(min=1), default=10, show_default=True)
+@click.option("--rounds", type=click.IntRange(min=1), default=60, show_default=True)
 @cluster_options
 @format_option
 def dashboard(units: int, seconds: float, rounds: int, place: BenchTarget, form: Format) -> None:
