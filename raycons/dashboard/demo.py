@@ -61,7 +61,8 @@ class Budget:
 
 
 async def _begin(cluster: AsyncCluster) -> None:
-    await cluster.map("squares", lambda n: n * n, range(5000))
+    async for _ in await cluster.map("squares", lambda n: n * n, range(5000), bar=False):
+        pass  # so that its burst is over before the charts begin
     paths = [f"reports/{number:05}.pdf" for number in range(DOCUMENTS)]
     await cluster.map("embed", embed, paths, parallel=1, concurrency=12)
     await cluster.queue("thumbnails").put_all(f"photos/{number}.jpg" for number in range(240))

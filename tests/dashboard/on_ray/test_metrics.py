@@ -8,7 +8,7 @@ import pytest
 
 from raycons import Cluster
 from tests.api.test_work_metrics import RULES
-from tests.cluster.test_metrics import published
+from tests.cluster.test_metrics import NAMES, published
 from tests.waiting import eventually
 
 
@@ -26,7 +26,8 @@ def test_lengths_ages_and_progress_reach_rays_endpoint(cluster: Cluster) -> None
     assert value("queue_oldest_seconds") == value("queue_idle_seconds") > 0
 
     used = {name for rule in RULES for name in re.findall(r"ray_raycons_\w+", rule["expr"])}
-    used.remove("ray_raycons_archive_lag_s")  # see the test of an archive that lags
+    # Other tests show these: they need an archive, or an event such as a snapshot.
+    used -= {"ray_raycons_archive_lag_s", *(f"ray_{name}" for name in NAMES)}
     eventually(
         lambda: used <= {*re.findall(r"^\w+", published(), re.MULTILINE)},
         within_s=90,
