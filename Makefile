@@ -36,7 +36,7 @@ export RAY_USAGE_STATS_ENABLED := 0
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo test test-full newest-ray lower-bounds kubernetes benchmark notebooks docs
-.PHONY: check format clean
+.PHONY: pictures check format clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -100,6 +100,7 @@ FEATURES := tests/test_promises.py tests/test_readme.py::test_the_python_blocks_
 	tests/test_protocols.py tests/cli/test_commands.py tests/cli/test_main.py tests/cli/test_output.py \
 	tests/cli/test_etcd.py tests/queues/test_rules.py tests/store tests/databases/test_docs.py \
 	tests/cluster/test_metrics.py tests/dashboard/on_ray/test_browser.py \
+	tests/archive/test_stores.py tests/system/test_both.py \
 	tests/cli/test_batch_programs.py::test_a_notebook_shows_the_progress_in_the_cell_that_waits \
 	tests/bench/test_peers.py::test_a_peer_answers_what_was_written_and_is_measured
 
@@ -123,6 +124,9 @@ benchmark: $(STAMP) ## time the pieces, save the figures, compare them with the 
 
 notebooks: setup ## execute the notebooks in place, and leave out where they ran
 	$(BIN)/python -m tests.notebooks.refresh
+
+pictures: setup ## make the pictures of the README anew: the dashboard, and a chart of failovers
+	$(BIN)/python -m tests.dashboard.pictures docs/images
 
 docs: $(STAMP) ## the manual and the API reference as one site with search, in build/docs
 	@$(PINNED) '.[dev-docs]'

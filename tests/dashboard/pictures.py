@@ -1,0 +1,45 @@
+"""Makes the pictures of the README: `python -m tests.dashboard.pictures FOLDER`."""
+
+from __future__ import annotations
+
+import sys
+import time
+from contextlib import closing
+from pathlib import Path
+
+from tests.browser import Browser
+from tests.cli.sandbox import Sandbox
+from tests.dashboard.served import Served
+
+WATCHED_S = 48  # fills the charts
+CHART = "figure:has(svg[aria-label^='What the wait consists of'])"
+
+
+def failover(sandbox: Sandbox, browser: Browser) -> bytes:
+    """A chart of the benchmarks' report."""
+    results = sandbox.root / "results"
+    for arguments in (("bench", "suite", "--only", "election", "--out"), ("report",)):
+        sandbox.run(*arguments, str(results), timeout_s=900).check_returncode()
+    browser.show_as(1120, "light", height=2000, scale=1.5)
+    browser.open(results / "report.html")
+    return browser.screenshot(CHART)
+
+
+def dashboard(sandbox: Sandbox, browser: Browser) -> bytes:
+    """The overview of the demo."""
+    with Served("demo", "--dashboard", environment=sandbox.environment) as served:
+        browser.show_as(1240, "light", height=800, scale=1.5)
+        browser.open(served.url)
+        time.sleep(WATCHED_S)
+        return browser.screenshot()
+
+
+def main(folder: Path) -> None:
+    folder.mkdir(exist_ok=True)
+    with closing(Sandbox()) as sandbox, Browser(sandbox.root) as browser:
+        for take in (failover, dashboard):
+            (folder / f"{take.__name__}.png").write_bytes(take(sandbox, browser))
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))
