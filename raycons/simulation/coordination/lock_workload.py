@@ -14,6 +14,7 @@ from raycons.client.claims.claim_request import ClaimRequest
 from raycons.client.claims.claim_session import ClaimHandle, ignore
 from raycons.client.claims.leases import ClientLease
 from raycons.errors import OutcomeUnknown
+from raycons.machines.kv.claim_records import Sharing
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import Put, Txn
 from raycons.machines.kv.coordination import FencedWrite, Increment, Incremented, PutAttached
@@ -132,6 +133,7 @@ class LockCaller:
             most=random.choice([1, 1, 3]),
             attempts=random.choice([0, 0, 1, 2, 2]),
             delays_us=random.choice([(), (), (20_000, 300_000)]),
+            sharing=random.choice([*Sharing]),
         )
         self._request_claim(QUEUE, claim)
 

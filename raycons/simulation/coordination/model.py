@@ -20,7 +20,7 @@ from typing import Any, Protocol
 import msgspec
 
 from raycons.machines.contract import Command
-from raycons.machines.kv.claims import ClaimId
+from raycons.machines.kv.claims import LOST, OVERDUE, ClaimId
 from raycons.machines.kv.commands import (
     Compact,
     Failed,
@@ -256,7 +256,7 @@ class CoordinationOracle(Oracle):
         )
         ended = [now.claims[claim] for claim in sorted(now.claims) if claim[0] == id]
         now.lapsed |= {claim.token: claim for claim in ended if claim.token}
-        self._remove_claims([claim.id for claim in ended])
+        self._remove_claims([claim.id for claim in ended], error=LOST)
         del now.leases[id]
 
     def _expire_leases(self) -> Revoked:
@@ -274,7 +274,7 @@ class CoordinationOracle(Oracle):
             and claim.since_us + claim.wanted.at_most_us < time_us
         )
         self.counts["claims overdue"] += len(overdue)
-        self._remove_claims(overdue)
+        self._remove_claims(overdue, error=OVERDUE)
         keys = sorted((end, key) for key, (_, end) in now.attachments.items() if 0 < end < time_us)
         self._delete_keys([key for _, key in keys])
         return Revoked(self.revision, bool(over or overdue or keys))
@@ -326,14 +326,18 @@ class CoordinationOracle(Oracle):
         name = former.wanted.name
         queue = now.names.setdefault(name, [])
         granted = [claim for claim in queue if claim.token]
-        item = None if former.item is None else now.lines[name].undo_give_back(former.item.item_id)
+        item = former.item and now.lines[name].undo_give_back(
+            former.item.item_id, was_excused=former.is_excused(LOST)
+        )
         full = sum(claim.units for claim in granted) + former.units > former.capacity > 0
         if full or (former.item and not item):
             if not queue:
                 del now.names[name]
             return ClaimState(0, False)
         self.revision += 1
-        resumed = ModelClaim(id, former.wanted, self._time_us, self.revision, item)
+        resumed = ModelClaim(
+            id, former.wanted, self._time_us, self.revision, item, former.is_in_list
+        )
         queue.insert(len(granted), resumed)
         now.claims[id] = resumed
         self._tokens[name] = self.granted[id] = self.revision
@@ -341,7 +345,7 @@ class CoordinationOracle(Oracle):
         return ClaimState(resumed.token, False, item)
 
     def _remove_claims(
-        self, ids: list[ClaimId], released: bool = False, done: bool = False
+        self, ids: list[ClaimId], released: bool = False, done: bool = False, error: str = ""
     ) -> None:
         """Remove all of these claims before any waiter gets what they held."""
         removed = [self._now.claims.pop(id) for id in ids]
@@ -354,7 +358,7 @@ class CoordinationOracle(Oracle):
                     if released
                     else self._lease_checker.on_claim_revoked
                 )(claim.id)
-            self._end_item(claim, done=done)
+            self._end_item(claim, error, done=done)
         for name in dict.fromkeys(claim.wanted.name for claim in removed):
             self._grant(name)
             if not self._now.names[name]:
@@ -368,7 +372,7 @@ class CoordinationOracle(Oracle):
             self.counts["items postponed"] += after_us > 0
             claim.item = None
 
-    def _end_item(self, claim: ModelClaim, *, done: bool) -> None:
+    def _end_item(self, claim: ModelClaim, error: str, *, done: bool) -> None:
         if claim.item is None:
             return
         assert isinstance(claim.wanted, Take)
@@ -376,6 +380,9 @@ class CoordinationOracle(Oracle):
         if done:
             del line.items[claim.item.item_id]
             self.counts["items done"] += 1
+        elif claim.is_excused(error):
+            line.excuse(claim.item.item_id)
+            self.counts["items excused"] += 1
         else:
             stage = line.give_back(claim.item.item_id, claim.wanted, self._time_us)
             self.counts["items returned"] += 1

@@ -167,8 +167,9 @@ class QueueOracle(CoordinationOracle):
         first = self._now.claims.get(id)
         if first is None or first.item is None:
             return False
-        free = self._now.lines[first.wanted.name].first_free(self._time_us)
-        if free is None or free.deliveries or first.item.deliveries:
+        line = self._now.lines[first.wanted.name]
+        free = line.first_free(self._time_us)
+        if free is None or free.has_returned or line.items[first.item.item_id].has_returned:
             return False
         assert isinstance(first.wanted, Take)
         first.wanted = replace(first.wanted, most_deliveries=limit)
@@ -179,7 +180,9 @@ class QueueOracle(CoordinationOracle):
         now, id = self._now, (wanted.lease, wanted.number)
         is_new = id not in now.claims
         first = self._claim(wanted)
-        if isinstance(first, Failed) or first.item is None or (is_new and first.item.deliveries):
+        if isinstance(first, Failed) or first.item is None:
+            return first
+        if is_new and now.lines[wanted.name].items[first.item.item_id].has_returned:
             return first
         beside, limit = [], int(wanted.most_deliveries == 1)
         for step in range(1, wanted.most):
@@ -191,6 +194,7 @@ class QueueOracle(CoordinationOracle):
             ):
                 now.released.discard((wanted.lease, number))  # only the first is remembered
                 self._claim(replace(wanted, number=number, most_deliveries=limit))
+                now.claims[id].is_in_list = now.claims[wanted.lease, number].is_in_list = True
             other = now.claims.get((wanted.lease, number))
             if other is None or other.item is None or other.token != first.token + step:
                 break
@@ -207,7 +211,9 @@ class QueueOracle(CoordinationOracle):
         for claim in (now.claims[id] for id in found if isinstance(asked, RejectItems)):
             assert isinstance(claim.wanted, Take)
             claim.wanted = replace(claim.wanted, most_deliveries=1)
-        self._remove_claims(found, released=True, done=asked.ending is Disposition.DONE)
+        self._remove_claims(
+            found, released=True, done=asked.ending is Disposition.DONE, error=asked.error
+        )
         now.released.update(ids)
         return ItemsFinished(tuple(sorted(number for _, number in {*ids} - {*found})))
 

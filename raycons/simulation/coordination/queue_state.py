@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from raycons.machines.kv.coordination import Item, QueueLength, Take
-from raycons.machines.kv.queues.messages import ItemState, TakeMany
+from raycons.machines.kv.queues.messages import MAX_EXCUSED, ItemState, TakeMany
 
 
 @dataclass
@@ -21,11 +21,18 @@ class ModelItem:
     key: bytes = b""
     keeps_result: bool = False
     deliveries: int = 0
+    excused: int = 0
     stage: ItemState = ItemState.FREE
+
+    @property
+    def has_returned(self) -> bool:
+        """Whether it was taken before."""
+        return self.deliveries + self.excused > 0
 
     def as_delivered(self) -> Item:
         """The item as a claim gets it."""
-        return Item(self.item_id, self.deliveries, self.value, self.tick_us, self.keeps_result)
+        flags = self.keeps_result, self.excused >= MAX_EXCUSED
+        return Item(self.item_id, self.deliveries, self.value, self.tick_us, *flags)
 
 
 @dataclass
@@ -73,12 +80,18 @@ class ModelQueue:
             work.stage = ItemState.DEAD_LETTER
         return work.stage
 
-    def undo_give_back(self, item_id: int) -> Item | None:
-        """Undo `give_back`; None if the item is not there."""
+    def excuse(self, item_id: int) -> None:
+        """Return an item to its place without an attempt."""
+        work = self.items[item_id]
+        work.stage, work.excused = ItemState.FREE, work.excused + 1
+
+    def undo_give_back(self, item_id: int, *, was_excused: bool) -> Item | None:
+        """Undo `give_back` or `excuse`; None if the item is not there."""
         work = self.items.get(item_id)
         if work is None:
             return None
-        work.stage, work.deliveries = ItemState.TAKEN, max(0, work.deliveries - 1)
+        work.stage, work.excused = ItemState.TAKEN, work.excused - was_excused
+        work.deliveries = max(0, work.deliveries - (not was_excused))
         return work.as_delivered()
 
     def retry_or_discard(self, chosen: list[ModelItem], *, retry: bool) -> int:
@@ -90,7 +103,7 @@ class ModelQueue:
         )
         settled = [work for work in chosen if work.stage in stages]
         for work in settled:
-            work.stage, work.deliveries = ItemState.FREE, 0
+            work.stage, work.deliveries, work.excused = ItemState.FREE, 0, 0
             if not retry:
                 self._drop(work)
         return len(settled)

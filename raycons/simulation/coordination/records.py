@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from dataclasses import dataclass, field
 
-from raycons.machines.kv.claims import ClaimId
+from raycons.machines.kv.claims import LOST, OVERDUE, ClaimId
 from raycons.machines.kv.coordination import Claim, Item, Take
+from raycons.machines.kv.queues.messages import TakeShared
 from raycons.simulation.coordination.queue_state import ModelQueue
 
 
@@ -29,6 +30,15 @@ class ModelClaim:
     since_us: int
     token: int = 0
     item: Item | None = None
+    is_in_list: bool = False  # its item was taken together with others
+
+    def is_excused(self, error: str) -> bool:
+        """Whether the return of its item with this error counts as no attempt."""
+        if not isinstance(self.wanted, TakeShared) or self.item is None or self.item.is_suspect:
+            return False
+        if self.is_in_list:
+            return error in (LOST, OVERDUE)
+        return error == LOST and self.wanted.is_concurrent
 
     @property
     def units(self) -> int:

@@ -191,6 +191,12 @@ def priority_lost_in_a_return(patch: Patch) -> None:
     patch.edit(QueueTable.requeue, "item.error = error", "item.error, item.priority = error, 0")
 
 
+@mutant("a death is blamed on an item only if it ran alone", worlds.shared_queue)
+def neighbour_charged_for_a_death(patch: Patch) -> None:
+    """The end of a lease costs each of its items an attempt."""
+    patch.edit(ClaimTable.end, "_is_excused(held, error)", "_is_excused(held, error) and not lapse")
+
+
 @mutant("a paused queue grants no item", worlds.shared_queue)
 def item_granted_in_a_pause(patch: Patch) -> None:
     """A paused queue still gives its items to workers."""
