@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.cli.sandbox import TIMEOUT_S, Sandbox
+from tests.cli.user_programs import running_script
 from tests.cluster.test_nodes import run, run_until_killed
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
@@ -71,3 +73,22 @@ def test_a_batch_survives_everything(tmp_path: Path) -> None:
     assert len(times) == TOTAL
     # Six deaths, each of which repeats at most a second or two of the work of three workers.
     assert sum(times.values()) - TOTAL < 6 * 3 * 2 / 0.02
+
+
+INTERRUPTED = """
+import json, signal, time
+import raycons
+
+cluster = raycons.start("prod", replicas=1)
+print(json.dumps([entry.name.rpartition("/")[2] for entry in cluster.kv().scan(prefix="raycons/")]))
+batch = cluster.map("slow", time.sleep, [600])
+signal.signal(signal.SIGINT, signal.default_int_handler)  # also if the tests ignore it
+signal.raise_signal(signal.SIGINT)
+"""
+
+
+def test_ctrl_c_notes_that_the_end_of_its_own_ray_is_no_loss(sandbox: Sandbox) -> None:
+    for is_second in (False, True):
+        with running_script(sandbox, INTERRUPTED) as program:
+            assert ("ended" in program.wait_for(1)[0]) == is_second
+            program.process.wait(TIMEOUT_S)
