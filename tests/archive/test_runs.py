@@ -225,3 +225,25 @@ def test_snapshots_go_on_if_the_bucket_refuses_deletions() -> None:
     sites.seconds_to_start(sites.first)
     sites.run(30)
     assert sum("snapshot" in name for name in sites.objects.contents) > 2
+
+
+def test_snapshots_go_on_if_the_parts_of_a_failed_one_cannot_be_deleted() -> None:
+    async def refuse(names: object) -> None:
+        raise ArchiveError("objects are locked")
+
+    async def fail_once(copy: int, number: int) -> BackupChunk:
+        if (found := await piece(copy, number)).final:
+            archiver.piece = piece
+            raise Unavailable("the member has restarted")
+        return found
+
+    sites = Sites()
+    sites.first.bucket.delete = refuse
+    sites.seconds_to_start(sites.first)
+    sites.run(60)
+    archiver = sites.first.archivers[-1]
+    piece, archiver.piece = archiver.piece, fail_once
+    before = sum("snapshot" in name for name in sites.objects.contents)
+    sites.run(120)
+    assert archiver.piece is piece
+    assert sum("snapshot" in name for name in sites.objects.contents) > before

@@ -280,15 +280,15 @@ class Writer:
         try:
             return await self._write_copy(self._runtime.random())
         except RayconsError:
-            with contextlib.suppress(ArchiveError):  # or before the next attempt
-                await self._delete_unused_parts()
+            await self._delete_unused_parts()
             raise
 
     async def _delete_unused_parts(self) -> None:
         """Otherwise failed attempts fill a folder's quota, and then no attempt can succeed."""
         if self._unused_parts:
-            await self._bucket.delete(self._unused_parts)
-            self._unused_parts = []
+            with contextlib.suppress(ArchiveError):  # if the bucket refuses that, snapshots go on
+                await self._bucket.delete(self._unused_parts)
+                self._unused_parts = []
 
     async def _write_copy(self, copy: int) -> Position:
         run, uuid = self.claim.run, self.claim.uuid
