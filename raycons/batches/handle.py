@@ -14,7 +14,8 @@ import asyncio
 import sys
 import time
 import warnings
-from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Sized
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Sequence, Sized
+from collections.abc import Set as AbstractSet
 from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar, get_args
 
@@ -365,7 +366,10 @@ async def begin_storing_inputs(
         if client.has_archive:
             wanted = msgspec.structs.replace(wanted, environment=environment)
     wanted = msgspec.structs.replace(wanted, job=this_job(), is_detached=bool(detached))
-    starting = BatchStarter(client, wanted, code, key, if_changed, limit=limit, cluster=cluster)
+    listed = inputs if isinstance(inputs, Sequence | AbstractSet) else ()
+    starting = BatchStarter(
+        client, wanted, code, key, if_changed, limit=limit, cluster=cluster, listed=listed
+    )
     await starting.begin()
     starting.publish_from(FIRST_OF_LIST_S if isinstance(inputs, Sized) else FIRST_OF_ITERATOR_S)
     return starting

@@ -23,7 +23,7 @@ import asyncio
 import math
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from hashlib import blake2b
 from typing import Any
@@ -68,10 +68,12 @@ class BatchStarter:
         *,
         limit: InputLimit | None = None,
         cluster: str = "",
+        listed: Iterable[Any] = (),
     ) -> None:
         """`spec` lacks the number of inputs; see `cluster.map` for `key` and `if_changed`.
 
-        `cluster` is its name in Ray; "": it runs without Ray.
+        `cluster` is its name in Ray; "": it runs without Ray. `listed` are the inputs, if they can
+        be read twice: see `add_keys`.
         """
         code = int.from_bytes(blake2b(function, digest_size=7).digest())
         self._wanted = replace(spec, is_keyed=key is not None, code=code)
@@ -82,6 +84,7 @@ class BatchStarter:
             client, self._wanted, function, if_changed, self._start_coordinator
         )
         self._key = key
+        self._listed = listed
         self._hasher = InputHasher(key)
         self._limit = limit or InputLimit()
         self._added: deque[DigestedInput] = deque()  # by the program's thread
@@ -264,7 +267,7 @@ class BatchStarter:
             with suppress(BatchDeleted):
                 if self._key is not None:
                     await self._publisher.check_before_keys(records)
-                    await add_keys(records, self._key)
+                    await add_keys(records, self._key, self._listed)
                 matcher = InputMatcher(
                     records,
                     is_keyed=self._wanted.is_keyed,

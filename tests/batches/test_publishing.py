@@ -283,6 +283,8 @@ def test_a_batch_can_be_given_keys_and_keeps_its_results(is_open: bool) -> None:
             await scene.map([1], key=lambda number: 1 / number)
         with pytest.raises(BadArgument, match="the same for its stored inputs 0 and 1100"):
             await scene.map([1], key=lambda number: number % 1100)
+        with pytest.raises(BadArgument, match="inputs 0 and 1 have the same key"):
+            await scene.map([1, -1], key=abs, listed=[1, -1])
         assert not (await scene.batch())[1].is_keyed
         inputs = [5000, *range(1199, 7, -1)]
         assert await scene.map(inputs, key=str) == [-n for n in inputs]

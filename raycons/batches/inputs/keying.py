@@ -13,23 +13,26 @@ A program that finds the mark repeats the last two steps. Units and results stay
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import msgspec
 
-from raycons.batches.inputs.digests import DIGEST_BYTES, key_digest, split_digests
+from raycons.batches.inputs.digests import DIGEST_BYTES, InputHasher, key_digest, split_digests
 from raycons.batches.storage.records import BatchRecords, inline_value
 from raycons.batches.storage.selection import encode_first
 from raycons.errors import BadArgument
 from raycons.serialization.pickles import loads
 
 
-async def add_keys(records: BatchRecords, key: Callable[[Any], object]) -> None:
+async def add_keys(
+    records: BatchRecords, key: Callable[[Any], object], inputs: Iterable[Any] = ()
+) -> None:
     """Give each unit the key of its input, unless it has one. Raises BatchDeleted.
 
-    If `key` fails on a stored input, or gives two the same key, it raises BadArgument before it has
-    changed anything: after a correction of `key`, no input would be known.
+    If `key` fails on a stored input or on one of the new `inputs`, or gives two the same key, this
+    raises before it has changed anything: after a correction of `key`, no input would be known.
     """
     while True:
         revision, spec = await records.read_spec()
@@ -39,6 +42,7 @@ async def add_keys(records: BatchRecords, key: Callable[[Any], object]) -> None:
         if spec.is_keyed:
             break
         _check_distinct(keyed)
+        await asyncio.to_thread(deque, map(InputHasher(key).digest_input, inputs), 0)
         selection = inline_value(encode_first(spec.total))
         spec = msgspec.structs.replace(spec, is_keyed=True, selection=selection)
         if await records.inputs.begin_keys(spec, revision):
