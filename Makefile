@@ -35,7 +35,7 @@ unexport RAY_ADDRESS RAYCONS_ARCHIVE
 export RAY_USAGE_STATS_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test test-full newest-ray lower-bounds kubernetes benchmark notebooks docs
+.PHONY: figures help setup demo test test-full newest-ray lower-bounds kubernetes benchmark notebooks docs
 .PHONY: pictures check format clean
 
 help: ## this list
@@ -124,6 +124,9 @@ benchmark: $(STAMP) ## time the pieces, save the figures, compare them with the 
 
 notebooks: setup ## execute the notebooks in place, and leave out where they ran
 	$(BIN)/python -m tests.notebooks.refresh
+
+figures: setup ## measure the manual's tables anew, or those in ONLY; needs Redis and a quiet host
+	$(BIN)/python -m tools.figures $(ONLY)
 
 pictures: setup ## make the pictures of the README anew: the dashboard, and a chart of failovers
 	$(BIN)/python -m tests.dashboard.pictures docs/images

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import re
 from random import Random
+from typing import Any
 
 import pytest
 
+from raycons.bench.queues import QueueReport
+from raycons.bench.runs import Spread
 from raycons.bench.suite.profiles import plan_of
 from raycons.simulation import scenario
 from raycons.simulation.caspaxos.scenario import draw_register_scenario
 from raycons.simulation.coordination.scenario import SHARE_OF_SEEDS as SHARING_SEEDS
 from raycons.simulation.processes import read_levels
 from tests.deploy import commands
+from tools.figures.pages import has_table, table_text, with_table
+from tools.figures.tables import TABLES
 
 from .pages import PAGES, compare, prose, quoted, read, rows
 
@@ -34,6 +39,24 @@ def test_the_readme_has_the_headline_figures_of_the_page_on_measuring() -> None:
 def test_the_commands_of_the_headline_figures_exist() -> None:
     for row in rows(read(MEASURING), "headline"):
         commands.check(*quoted(row[2]))
+
+
+def test_make_figures_has_a_place_for_each_table() -> None:
+    assert [name for name in TABLES if not has_table(read(MEASURING), name)] == []
+
+
+def test_make_figures_replaces_a_table_and_nothing_else() -> None:
+    def bench(kind: Any, arguments: str) -> Any:
+        commands.check(f"raycons bench {arguments}")
+        rate = Spread(12_345, 9_876, 13_000)
+        return QueueReport(
+            items_per_second=rate, workers=8, batch=1, items=1, value_bytes=1, rounds=3
+        )
+
+    page = "a\n<!-- figures: queues -->\n<!-- end -->\n<!-- figures: maps -->\nb\n<!-- end -->"
+    written = with_table(page, "queues", table_text("queues", bench, "today"))
+    assert [row[1] for row in rows(written, "taken at once")] == ["12,300 (9,880 to 13,000)"] * 2
+    assert re.sub(r"(?s)\n\| taken.*today\.\n", "", written) == page
 
 
 @pytest.mark.parametrize("page", [page for page in PAGES if page != MEASURING])

@@ -1,0 +1,66 @@
+"""Runs `raycons bench`, and keeps each report, so that an interrupted measurement goes on."""
+
+from __future__ import annotations
+
+import datetime
+import platform
+import re
+import subprocess
+import sys
+import sysconfig
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+
+T = TypeVar("T")
+
+ROOT = Path(__file__).parents[2]
+
+
+class Benches:
+    """The reports of this commit's package, with this interpreter."""
+
+    def __init__(self) -> None:
+        if _git("status", "--porcelain", "raycons"):
+            raise SystemExit("commit your changes in raycons/ first: the tables name their commit")
+        commit = _git("log", "-1", "--format=%h", "--", "raycons")
+        python = interpreter()
+        self.origin = f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d}, commit {commit}, {python}"
+        self._folder = ROOT / "build" / "figures" / _file_name(f"{commit} {python}")
+
+    def __call__(self, kind: type[T], arguments: str) -> T:
+        """The report of `raycons bench` with these arguments."""
+        file = self._folder / f"{_file_name(arguments)}.json"
+        if not file.exists():
+            print(f"raycons bench {arguments}", file=sys.stderr)
+            command = [sys.executable, "-m", "raycons.cli", "bench", *arguments.split()]
+            done = subprocess.run(
+                [*command, "--format", "json"], stdout=subprocess.PIPE, cwd=ROOT, check=False
+            )
+            if done.returncode:
+                raise SystemExit("that has failed; the next `make figures` goes on with it")
+            self._folder.mkdir(parents=True, exist_ok=True)
+            file.write_bytes(done.stdout)
+        return msgspec.json.decode(file.read_bytes(), type=kind)
+
+
+def interpreter() -> str:
+    """This Python. A build that is optimized by a profile is up to a third quicker."""
+    names = ("CONFIG_ARGS", "PY_CORE_CFLAGS", "CFLAGS")
+    flags = " ".join(str(sysconfig.get_config_var(name)) for name in names)
+    if sys.base_prefix == "/usr":  # distributions optimize in a step that these flags do not show
+        build = f"of {platform.freedesktop_os_release()['NAME'].split()[0]}"
+    elif "--enable-optimizations" in flags or "-fprofile-use" in flags:
+        build = "with optimizations"
+    else:
+        build = "without optimizations"
+    return f"{platform.python_implementation()} {platform.python_version()} {build}"
+
+
+def _git(*arguments: str) -> str:
+    return subprocess.check_output(["git", *arguments], cwd=ROOT, text=True).strip()
+
+
+def _file_name(text: str) -> str:
+    return re.sub(r"[^\w.]+", "-", text)

@@ -1,0 +1,48 @@
+"""Writes tables into the manual, each between `<!-- figures: NAME -->` and `<!-- end -->`."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from typing import TypeVar
+
+from tools.figures.tables import TABLES, Bench
+
+T = TypeVar("T")
+
+LINE_CHARACTERS = 120
+
+_MARKED = r"(?s)(?<=<!-- figures: {} -->\n).*?(?=<!-- end -->)"
+_HEADLINE = re.compile(r"^\| headline \|.*\n(?:\|.*\n)+", re.MULTILINE)
+
+
+def table_text(name: str, bench: Bench, origin: str) -> str:
+    """A table in Markdown, and below it the commands that it does not name, and its origin."""
+    commands: dict[str, None] = {}
+
+    def noted(kind: type[T], arguments: str) -> T:
+        commands[f"`raycons bench {arguments}`"] = None
+        return bench(kind, arguments)
+
+    heading, *rows = (f"| {' | '.join(row)} |\n" for row in TABLES[name](noted))
+    table = heading + "|---" * (heading.count("|") - 1) + "|\n" + "".join(rows)
+    parts = [command for command in commands if command not in table]
+    caption = "; ".join([*parts, origin]) + "."
+    lines = textwrap.wrap(caption, LINE_CHARACTERS, break_on_hyphens=False)
+    return "\n" + table + "\n" + "\n".join(lines) + "\n"
+
+
+def has_table(page: str, name: str) -> bool:
+    """Whether the text of a page has the marks of this table."""
+    return re.search(_MARKED.format(name), page) is not None
+
+
+def with_table(page: str, name: str, table: str) -> str:
+    """The text of a page with this table between its marks, if it has them."""
+    return re.sub(_MARKED.format(name), lambda _: table, page, count=1)
+
+
+def with_headline(readme: str, page: str) -> str:
+    """The text of the README with the headline of the page about measuring."""
+    [table] = _HEADLINE.findall(page)
+    return _HEADLINE.sub(lambda _: table, readme)
