@@ -213,7 +213,7 @@ def test_the_class_of_many_objects_is_examined_once(monkeypatch: pytest.MonkeyPa
 PROGRAM = """
 import dataclasses, json, pathlib
 import jsonschema
-import helpers, tools.jobs
+import helpers, stages.jobs
 from helpers import clean
 from raycons.batches.code.fingerprint import fingerprint
 
@@ -234,7 +234,7 @@ def late(page):
 
 functions = {
     "own": own, "late": late, "imported": clean, "attribute": lambda page: helpers.label(page),
-    "registered": helpers.handle, "relative": tools.jobs.late,
+    "registered": helpers.handle, "relative": stages.jobs.late,
 }
 print(json.dumps({name: fingerprint(each) for name, each in functions.items()}))
 """
@@ -273,13 +273,13 @@ FILES = {
     "helpers": HELPERS,
     "settings": "PREFIX = 'a' + '/'",
     "lazy": "K = 10",
-    "tools/jobs": "def late(page):\n from . import limits\n return limits.K",
-    "tools/limits": "K = 10",
+    "stages/jobs": "def late(page):\n from . import limits\n return limits.K",
+    "stages/limits": "K = 10",
 }
 
 
 def fingerprints(folder: Path, seed: int, edits: dict[str, str]) -> dict[str, str]:
-    (folder / "tools").mkdir(parents=True)
+    (folder / "stages").mkdir(parents=True)
     for name, text in FILES.items():
         for old, new in edits.items():
             text = text.replace(old, new)

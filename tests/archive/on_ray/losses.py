@@ -8,8 +8,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import ray
+from ray._private import state
 
 from raycons.store.host import default_root
+from raycons.system.processes import has_ended
 from tests.cluster.cluster_factory import ClusterFactory
 from tests.waiting import eventually
 
@@ -21,10 +23,14 @@ def actors_of(name: str) -> list[dict[str, str]]:
 
 def kill_everything(factory: ClusterFactory) -> None:
     """End all actors of the cluster for good, the archiver first."""
+    ours = (it for it in state.actors().values() if it["Name"].startswith(f"{factory.name}/"))
+    pids = [it["Pid"] for it in ours if it["State"] == "ALIVE"]
     for each in sorted(actors_of(factory.name), key=lambda it: "archiver" not in it["name"]):
         with contextlib.suppress(ValueError):
             ray.kill(ray.get_actor(each["name"], namespace=each["namespace"]))
     eventually(lambda: not actors_of(factory.name), within_s=30, what="the actors have ended")
+    # Ray releases a name before the process has ended, which still writes to its store meanwhile.
+    eventually(lambda: all(map(has_ended, pids)), within_s=30, what="their processes have ended")
 
 
 def lose_everything(factory: ClusterFactory) -> None:
