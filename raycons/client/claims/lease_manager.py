@@ -11,6 +11,7 @@ import sys
 import weakref
 from asyncio import Future
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -106,8 +107,11 @@ class LeaseManager:
             self._loop.call_soon(then, error)
             return
         self._under_way.add(done)
-        done.add_done_callback(self._under_way.discard)
-        done.add_done_callback(lambda done: then(_outcome(done)))
+        done.add_done_callback(partial(self._answered, then))
+
+    def _answered(self, then: Callback, done: Future[Any]) -> None:
+        self._under_way.discard(done)
+        then(_outcome(done))
 
     def ask(self, question: Question, then: Callback) -> None:
         """See LeaseEnvironment."""

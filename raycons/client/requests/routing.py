@@ -35,6 +35,7 @@ class Router:
         self._missed: set[PeerId] = set()  # not found by the last search: they may have moved
         self.held_until = 0.0  # the end of the back-off: no probes and no calls to a leader before
         self._versions: dict[PeerId, int] = {}  # the newest command format of each connected member
+        self._newest = 0  # the greatest of these: each claim asks for it several times
         self._random = random
         self._settings = settings
         self._backoff_s = settings.first_backoff_s
@@ -58,9 +59,8 @@ class Router:
     @property
     def version(self) -> int | None:
         """The newest format of commands that the group accepts, or NO_LOG; None: unknown."""
-        newest = max((self._versions.get(id, 0) for id in self.connected), default=0)
-        if newest >= COORDINATION:
-            return newest  # members with a lower version have not seen the upgrade yet
+        if self._newest >= COORDINATION:
+            return self._newest  # members with a lower version have not seen the upgrade yet
         return self._versions.get(self.reachable_leader)
 
     @property
@@ -116,6 +116,7 @@ class Router:
     def update_leader(self, sender: PeerId, news: LeaderHint) -> bool:
         """Handle a member's news of the leader; returns whether commands now go elsewhere."""
         self._versions[sender] = news.version
+        self._update_newest()
         if news.term < self.term:
             if self.reachable_leader == NO_MEMBER:  # the sender may be the only member in reach
                 self._merge_addresses(sender, addresses(news))
@@ -133,6 +134,9 @@ class Router:
             return False
         self.release()
         return True
+
+    def _update_newest(self) -> None:
+        self._newest = max((self._versions.get(id, 0) for id in self.connected), default=0)
 
     def _merge_addresses(self, sender: PeerId, listed: dict[PeerId, Address]) -> None:
         listed = self._connection_targets(listed)
@@ -168,6 +172,7 @@ class Router:
         If no connected member is known to lead, ask `member` at once, before the others.
         """
         self.connected[member] = None
+        self._update_newest()
         self._missed.discard(member)
         self._silent_until.pop(member, None)
         if self.reachable_leader in (NO_MEMBER, member):
@@ -180,6 +185,7 @@ class Router:
             return  # it was never connected, so this is no news about the leader
         del self.connected[member]
         self._versions.pop(member, None)
+        self._update_newest()
         if self.leader == member:
             self._switch_to(NO_MEMBER)
             self.release()  # a live member may already know the next leader
