@@ -343,6 +343,9 @@ class Replica(Protocol):
     def durable(self, number: WriteNumber, now: float) -> None:
         """Write `number` and all before it are on disk."""
 
+    def all_connected(self, now: float) -> None:
+        """This replica has connections to all others. Optional: it only hastens a first election."""
+
     def connection_lost(self, peer: ReplicaId, now: float) -> None:
         """The last live connection to `peer` closed, and not by this side."""
 

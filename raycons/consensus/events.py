@@ -43,6 +43,11 @@ class ReplicaEvents(ConfigurationChanges, ReadRequests):
             return Refusal("overloaded", self.id)
         return self.append_as_leader(EntryKind.COMMAND, data, now, machine, version)
 
+    def all_connected(self, now: float) -> None:
+        """A new group has no leader to wait for, so its first proposer asks for pre-votes now."""
+        if self.term == 0 and self.id == min(self.configuration.proposers, default=0):
+            self.election_deadline = min(self.election_deadline, now)
+
     def tick(self, now: float) -> None:
         """A deadline may have passed."""
         if self.role == "leader":

@@ -38,6 +38,9 @@ class GroupEngine(Protocol):
     def update_addresses(self, addresses: Addresses) -> None:
         """The members' current addresses."""
 
+    def all_connected(self, now: float) -> None:
+        """This member has connections to all others of its configuration."""
+
     def connection_lost(self, peer: ReplicaId, now: float) -> None:
         """The last connection to `peer` ended, and this member did not close it."""
 

@@ -200,6 +200,10 @@ class Engine:
         """See GroupEngine: the member sends them to its clients."""
         self._service.update_addresses(addresses)
 
+    def all_connected(self, now: float) -> None:
+        """See GroupEngine."""
+        self.replica.all_connected(now)
+
     def connection_lost(self, peer: ReplicaId, now: float) -> None:
         """See GroupEngine."""
         self.replica.connection_lost(peer, now)

@@ -81,6 +81,9 @@ class ProxyEngine:
     def update_addresses(self, addresses: Addresses) -> None:
         """See GroupEngine."""
 
+    def all_connected(self, now: float) -> None:
+        """See GroupEngine: a proxy does not campaign."""
+
     def connection_lost(self, peer: ReplicaId, now: float) -> None:
         """See GroupEngine: the leader repeats lost messages."""
 

@@ -122,6 +122,7 @@ class EngineRunner:
     def start(self, transport: MemberTransport) -> None:
         """Take part in the group, through `transport`."""
         self._transport = transport
+        self._report_all_connected()  # if it is the only member
         self._end_turn()
 
     async def stop(self) -> None:
@@ -210,7 +211,13 @@ class EngineRunner:
             self._syncer.request(self._asked_sync)  # the same number again, for the peer's record
         if self._peers.addresses.get(peer) != before:
             self._refresh_addresses()
+        self._report_all_connected()
         self._schedule_turn()
+
+    def _report_all_connected(self) -> None:
+        others = self.engine.configuration.ids - {self._greeting.id}
+        if others <= self._connected and not self._stopped:
+            self._call_engine(self.engine.all_connected, boottime())
 
     def lost(self, peer: PeerId) -> None:
         """The last connection to `peer` ended, and this member did not close it."""

@@ -18,6 +18,7 @@ from raycons.consensus.raft.messages import (
     Appended,
     Heartbeat,
     HeartbeatReply,
+    PreVote,
     PreVoteReply,
     VoteReply,
 )
@@ -77,7 +78,7 @@ def greeting(id: PeerId, nonce: int, *, cluster: str = "c", incarnation: int = 1
 class Rig:
     """A shell around a real engine, in memory, as replica 1."""
 
-    def __init__(self, voters: int) -> None:
+    def __init__(self, voters: int, raft: RaftSettings = RAFT) -> None:
         self.store = MemoryStore()
         peers = tuple(Peer(id, 100 + id, Role.VOTER) for id in range(1, voters + 1))
         first = Configuration(peers=peers, next_id=voters + 1, reserved=())
@@ -89,7 +90,7 @@ class Rig:
             greeting=greeting(1, 101),
             store=self.store,
             make_machine=lambda state: SessionTable(KeyValueMachine(state), state),
-            raft=RAFT,
+            raft=raft,
             member=MemberSettings(),
             durable_store=False,
             failed=self.failures.append,
@@ -126,6 +127,32 @@ def test_a_command_goes_in_and_its_answer_comes_out() -> None:
         assert leaders[-1].leader == 1
         assert leaders[-1].addresses == ((1, "10.0.0.1", 4001),)
         assert len(rig.shell.meter.commit_s) == 1
+        await rig.shell.stop()
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("term", [0, 1])
+def test_only_a_new_group_elects_without_waiting_for_a_timeout(term: int) -> None:
+    async def run() -> None:
+        rig = Rig(voters=3, raft=RaftSettings(election_timeout_s=60))
+        if term:
+            rig.shell.received(2, GROUP, Heartbeat(term, (0, 0), 1, 1))
+        asked = []
+        for peer in (2, 3):
+            rig.shell.connected(peer, greeting(peer, 100 + peer))
+            await asyncio.sleep(0.05)
+            asked.append([to for to, message in rig.wire.sent if type(message) is PreVote])
+        assert asked == [[], [] if term else [2, 3]]
+        await rig.shell.stop()
+
+    asyncio.run(run())
+
+
+def test_a_new_group_of_one_elects_at_its_start() -> None:
+    async def run() -> None:
+        rig = Rig(voters=1, raft=RaftSettings(election_timeout_s=60))
+        await wait_until(lambda: rig.shell.engine.is_leader, seconds=10)
         await rig.shell.stop()
 
     asyncio.run(run())

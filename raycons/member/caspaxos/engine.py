@@ -227,6 +227,9 @@ class RegisterEngine:
         """See GroupEngine."""
         self._service.update_addresses(addresses)
 
+    def all_connected(self, now: float) -> None:
+        """See GroupEngine: there is no leader to elect."""
+
     def connection_lost(self, peer: ReplicaId, now: float) -> None:
         """See GroupEngine: requests to the peer are repeated after their timeout."""
 
