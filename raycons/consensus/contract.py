@@ -344,7 +344,7 @@ class Replica(Protocol):
         """Write `number` and all before it are on disk."""
 
     def all_connected(self, now: float) -> None:
-        """This replica has connections to all others. Optional: it only hastens a first election."""
+        """This replica has connections to all others; this only hastens the first election."""
 
     def connection_lost(self, peer: ReplicaId, now: float) -> None:
         """The last live connection to `peer` closed, and not by this side."""

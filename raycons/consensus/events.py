@@ -44,8 +44,15 @@ class ReplicaEvents(ConfigurationChanges, ReadRequests):
         return self.append_as_leader(EntryKind.COMMAND, data, now, machine, version)
 
     def all_connected(self, now: float) -> None:
-        """A new group has no leader to wait for, so its first proposer asks for pre-votes now."""
-        if self.term == 0 and self.id == min(self.configuration.proposers, default=0):
+        """A new group has no leader to wait for, so one of its proposers asks for pre-votes now.
+
+        Nonces are random, so the leaders of many groups do not gather on one host.
+        """
+        if self.term or self.promised_not_to_vote(now):
+            return
+        proposers = (it for it in self.configuration.peers if it.id in self.configuration.proposers)
+        _, first = min(((peer.nonce, peer.id) for peer in proposers), default=(0, 0))
+        if first == self.id:
             self.election_deadline = min(self.election_deadline, now)
 
     def tick(self, now: float) -> None:

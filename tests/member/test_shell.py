@@ -18,7 +18,6 @@ from raycons.consensus.raft.messages import (
     Appended,
     Heartbeat,
     HeartbeatReply,
-    PreVote,
     PreVoteReply,
     VoteReply,
 )
@@ -76,18 +75,20 @@ def greeting(id: PeerId, nonce: int, *, cluster: str = "c", incarnation: int = 1
 
 
 class Rig:
-    """A shell around a real engine, in memory, as replica 1."""
+    """A shell around a real engine, in memory."""
 
-    def __init__(self, voters: int, raft: RaftSettings = RAFT) -> None:
+    def __init__(
+        self, voters: int, raft: RaftSettings = RAFT, protocol: str = "raft", id: PeerId = 1
+    ) -> None:
         self.store = MemoryStore()
         peers = tuple(Peer(id, 100 + id, Role.VOTER) for id in range(1, voters + 1))
         first = Configuration(peers=peers, next_id=voters + 1, reserved=())
-        bootstrap(self.store, GROUP, 1, 101, first)
+        bootstrap(self.store, GROUP, id, 100 + id, first, protocol)
         self.failures: list[BaseException] = []
         self.retirements: list[str] = []
         self.wire = Wire()
         self.shell = EngineRunner(
-            greeting=greeting(1, 101),
+            greeting=greeting(id, 100 + id),
             store=self.store,
             make_machine=lambda state: SessionTable(KeyValueMachine(state), state),
             raft=raft,
@@ -132,18 +133,29 @@ def test_a_command_goes_in_and_its_answer_comes_out() -> None:
     asyncio.run(run())
 
 
-@pytest.mark.parametrize("term", [0, 1])
-def test_only_a_new_group_elects_without_waiting_for_a_timeout(term: int) -> None:
+@pytest.mark.parametrize(
+    ("protocol", "id", "term", "asks"),
+    [
+        ("raft", 1, 0, [2, 3]),
+        ("multipaxos", 1, 0, [2, 3]),
+        ("raft", 2, 0, []),
+        ("multipaxos", 3, 0, []),
+        ("raft", 1, 1, []),
+    ],
+)
+def test_one_member_of_a_new_group_campaigns_once_it_reaches_all(
+    protocol: str, id: PeerId, term: int, asks: list[PeerId]
+) -> None:
     async def run() -> None:
-        rig = Rig(voters=3, raft=RaftSettings(election_timeout_s=60))
+        rig = Rig(3, RaftSettings(election_timeout_s=60), protocol, id)
         if term:
             rig.shell.received(2, GROUP, Heartbeat(term, (0, 0), 1, 1))
         asked = []
-        for peer in (2, 3):
+        for peer in {1, 2, 3} - {id}:
             rig.shell.connected(peer, greeting(peer, 100 + peer))
             await asyncio.sleep(0.05)
-            asked.append([to for to, message in rig.wire.sent if type(message) is PreVote])
-        assert asked == [[], [] if term else [2, 3]]
+            asked.append([to for to, it in rig.wire.sent if type(it) is not HeartbeatReply])
+        assert asked == [[], asks]
         await rig.shell.stop()
 
     asyncio.run(run())
