@@ -46,7 +46,7 @@ def test_make_figures_has_a_place_for_each_table() -> None:
 
 
 def test_make_figures_replaces_a_table_and_nothing_else() -> None:
-    def bench(kind: Any, arguments: str) -> Any:
+    def bench(kind: Any, arguments: str, turn: int = 1) -> Any:
         commands.check(f"raycons bench {arguments}")
         rate = Spread(12_345, 9_876, 13_000)
         return QueueReport(

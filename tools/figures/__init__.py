@@ -1,6 +1,10 @@
 """`make figures`: measures the manual's figures, and writes its tables.
 
-benches    runs the commands, each once for a state of the code
-tables     the commands and rows of each table
-pages      writes the tables between their marks
+benches       runs the commands, each once for a state of the code
+tables        the list of all tables, which these three make:
+comparisons   beside other systems and protocols
+features      of single features
+printed       of what pytest prints
+cells         how a figure is written
+pages         writes the tables between their marks
 """

@@ -9,9 +9,11 @@ import subprocess
 import sys
 import sysconfig
 from pathlib import Path
-from typing import TypeVar
+from typing import TypeVar, cast
 
 import msgspec
+
+from tools.figures.cells import command
 
 T = TypeVar("T")
 
@@ -29,19 +31,24 @@ class Benches:
         self.origin = f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d}, commit {commit}, {python}"
         self._folder = ROOT / "build" / "figures" / _file_name(f"{commit} {python}")
 
-    def __call__(self, kind: type[T], arguments: str) -> T:
-        """The report of `raycons bench` with these arguments."""
-        file = self._folder / f"{_file_name(arguments)}.json"
+    def __call__(self, kind: type[T], arguments: str, turn: int = 1) -> T:
+        """See Bench."""
+        file = self._folder / _file_name(f"{arguments} {turn}")
         if not file.exists():
-            print(f"raycons bench {arguments}", file=sys.stderr)
-            command = [sys.executable, "-m", "raycons.cli", "bench", *arguments.split()]
+            print(command(arguments).strip("`"), file=sys.stderr)
+            words = arguments.split()
+            if kind is not str:
+                words = ["raycons.cli", "bench", *words, "--format", "json"]
             done = subprocess.run(
-                [*command, "--format", "json"], stdout=subprocess.PIPE, cwd=ROOT, check=False
+                [sys.executable, "-m", *words], stdout=subprocess.PIPE, cwd=ROOT, check=False
             )
             if done.returncode:
+                sys.stderr.buffer.write(done.stdout)
                 raise SystemExit("that has failed; the next `make figures` goes on with it")
             self._folder.mkdir(parents=True, exist_ok=True)
             file.write_bytes(done.stdout)
+        if kind is str:
+            return cast(T, file.read_text())
         return msgspec.json.decode(file.read_bytes(), type=kind)
 
 

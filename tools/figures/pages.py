@@ -6,11 +6,13 @@ import re
 import textwrap
 from typing import TypeVar
 
-from tools.figures.tables import TABLES, Bench
+from tools.figures.cells import Bench, command
+from tools.figures.tables import TABLES
 
 T = TypeVar("T")
 
 LINE_CHARACTERS = 120
+MAX_COMMANDS = 5  # the text beside a table of more commands describes them
 
 _MARKED = r"(?s)(?<=<!-- figures: {} -->\n).*?(?=<!-- end -->)"
 _HEADLINE = re.compile(r"^\| headline \|.*\n(?:\|.*\n)+", re.MULTILINE)
@@ -20,13 +22,13 @@ def table_text(name: str, bench: Bench, origin: str) -> str:
     """A table in Markdown, and below it the commands that it does not name, and its origin."""
     commands: dict[str, None] = {}
 
-    def noted(kind: type[T], arguments: str) -> T:
-        commands[f"`raycons bench {arguments}`"] = None
-        return bench(kind, arguments)
+    def noted(kind: type[T], arguments: str, turn: int = 1) -> T:
+        commands[command(arguments)] = None
+        return bench(kind, arguments, turn)
 
     heading, *rows = (f"| {' | '.join(row)} |\n" for row in TABLES[name](noted))
     table = heading + "|---" * (heading.count("|") - 1) + "|\n" + "".join(rows)
-    parts = [command for command in commands if command not in table]
+    parts = [each for each in commands if each not in table and len(commands) <= MAX_COMMANDS]
     caption = "; ".join([*parts, origin]) + "."
     lines = textwrap.wrap(caption, LINE_CHARACTERS, break_on_hyphens=False)
     return "\n" + table + "\n" + "\n".join(lines) + "\n"

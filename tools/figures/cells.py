@@ -1,0 +1,63 @@
+"""What all tables share: how they get their reports, and how they write a figure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Protocol, TypeVar
+
+from raycons.bench.runs import Spread
+
+T = TypeVar("T")
+
+Rows = Iterator[Sequence[str]]
+
+
+class Bench(Protocol):
+    """Runs `raycons bench`, or pytest if the arguments begin with that word."""
+
+    def __call__(self, kind: type[T], arguments: str, turn: int = 1) -> T:
+        """The command's report, or with `str` its output; each `turn` is a run of its own."""
+
+
+def number(value: float | None) -> str:
+    """Three digits, or two decimals below 1.
+
+    >>> [number(each) for each in (42_712, 14.25, 2, 0.583, None)]
+    ['42,700', '14.2', '2', '0.58', '']
+    """
+    if value is None:
+        return ""
+    if 0 < abs(value) < 1:
+        return f"{value:.2f}"
+    rounded = float(f"{value:.3g}")
+    return f"{rounded:,.0f}" if abs(rounded) >= 100 else f"{rounded:g}"
+
+
+def median(figure: Spread | None) -> str:
+    """The median alone."""
+    return number(None if figure is None else figure.median)
+
+
+def ranged(figure: Spread | None) -> str:
+    """The median, and in brackets the least and the greatest."""
+    if figure is None or figure.min == figure.max:
+        return median(figure)
+    return f"{median(figure)} ({number(figure.min)} to {number(figure.max)})"
+
+
+def command(arguments: str) -> str:
+    """The command, as the manual quotes it."""
+    return f"`{arguments}`" if arguments.startswith("pytest ") else f"`raycons bench {arguments}`"
+
+
+def printed(pattern: str, output: str) -> list[str]:
+    """The figures that a test has printed where the pattern has `#`.
+
+    >>> printed("first # s; median # s", "first 6.1 s; median 0.342 s")
+    ['6.1', '0.34']
+    """
+    found = re.search(pattern.replace("#", r"([\d.]+)"), output)
+    if found is None:
+        raise SystemExit(f"the test has not printed {pattern!r}, but:\n{output}")
+    return [number(float(each)) for each in found.groups()]

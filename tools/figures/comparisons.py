@@ -1,0 +1,143 @@
+"""The tables that compare with other systems, and the protocols with each other."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from raycons.bench.elections import ElectionsReport
+from raycons.bench.maps import MapReport
+from raycons.bench.runs import ClusterLoadReport, FailoverReport, spread
+from raycons.bench.starts import StartTime
+from raycons.cli.bench.peers import PeerReport, Row
+from tools.figures.cells import Bench, Rows, command, median, number, ranged
+
+PROCESSES = "compare --peers redis,etcd --processes 1,16,64 --seconds 1 --rounds 3"
+WRITES = "compare --peers redis,etcd,bound --clients 1,64,256 --seconds 1 --rounds 5"
+READS = "compare --peers redis,etcd --operation read --clients 1,64,256 --seconds 1 --rounds 3"
+MAP = "map --units 100000 --rounds 3"
+FAILOVER = "failover --fault kill --trials 20"
+
+OURS, GATEWAY, BOUND = "raycons, Raft", "raycons, etcd's protocol", "the physical bound"
+
+
+def loads(report: PeerReport) -> dict[tuple[str, int], dict[str, Row]]:
+    """The rows of each operation and number of callers, by their system."""
+    if problems := [f"{row.subject}: {row.problem}" for row in report.rows if row.problem]:
+        raise SystemExit(f"{problems[0]}; then delete the report in build/figures")
+    found: dict[tuple[str, int], dict[str, Row]] = {}
+    for row in report.rows:
+        found.setdefault((row.operation, row.clients), {})[row.subject] = row
+    return found
+
+
+def headline(bench: Bench) -> Rows:
+    """The figures of the README."""
+
+    def compared(arguments: str, operation: str, callers: int) -> tuple[str, str]:
+        rows = loads(bench(PeerReport, arguments))[operation, callers]
+        etcd, redis = (median(rows[peer].throughput_ratio) for peer in ("etcd", "Redis"))
+        rate = median(rows[OURS].operations_per_second)
+        return f"{rate} a second: {etcd} times etcd, {redis} times Redis", command(arguments)
+
+    yield "headline", "figure", "command"
+    rate = f"{median(bench(MapReport, MAP).units_per_second)} a second"
+    yield "`cluster.map` over 100,000 inputs, with a function that does nothing", rate, command(MAP)
+    yield "writes by 16 processes, each with a blocking call", *compared(PROCESSES, "write", 16)
+    yield "writes by 64 coroutines of one process", *compared(WRITES, "write", 64)
+    yield "linearizable reads by 64 coroutines of one process", *compared(READS, "read", 64)
+    lone = loads(bench(PeerReport, PROCESSES))["write", 1][OURS].p50_ms
+    yield "a write while nothing else runs, median", f"{median(lone)} ms", command(PROCESSES)
+    failover = f"{number(bench(FailoverReport, FAILOVER).failover_ms.p50)} ms"
+    yield "`kill -9` of the leader until the next write, median", failover, command(FAILOVER)
+
+
+def _beside(report: PeerReport, peers: Sequence[str]) -> Rows:
+    for (operation, callers), rows in loads(report).items():
+        ours = ranged(rows[OURS].operations_per_second), median(rows[OURS].p50_ms)
+        ratios = (ranged(rows[peer].throughput_ratio) if peer in rows else "" for peer in peers)
+        yield operation, str(callers), *ours, *ratios
+
+
+def processes(bench: Bench) -> Rows:
+    """Blocking processes."""
+    yield "operation", "processes", "a second", "median, ms", "times etcd", "times Redis"
+    yield from _beside(bench(PeerReport, PROCESSES), ("etcd", "Redis"))
+
+
+def coroutines(bench: Bench) -> Rows:
+    """Coroutines of one process."""
+    yield "operation", "clients", "a second", "median, ms", "times etcd", "times Redis", "of bound"
+    for arguments in (WRITES, READS):
+        yield from _beside(bench(PeerReport, arguments), ("etcd", "Redis", BOUND))
+
+
+def gateway(bench: Bench) -> Rows:
+    """A gateway and etcd."""
+    yield "operation", "clients", "a gateway, a second", "etcd, a second", "times etcd"
+    watches = "compare --peers etcd --operation watch --clients 1,256 --seconds 1 --rounds 3"
+    for arguments in (WRITES, READS, watches):
+        for (operation, clients), rows in loads(bench(PeerReport, arguments)).items():
+            rates = (median(rows[each].operations_per_second) for each in (GATEWAY, "etcd"))
+            # Without raycons' own client in a load, etcd's row has the ratio.
+            ratio = rows[GATEWAY if OURS in rows else "etcd"].throughput_ratio
+            yield operation, str(clients), *rates, ranged(ratio)
+    report = bench(PeerReport, "compare --peers etcd --operation page --seconds 4 --rounds 3")
+    [rows] = loads(report).values()
+    times = (f"{median(rows[each].p50_ms)} ms for all" for each in (GATEWAY, "etcd"))
+    yield "50,000 keys in pages of 500", "1", *times, ranged(rows["etcd"].p50_ratio)
+
+
+def starts(bench: Bench) -> Rows:
+    """The time until the first result."""
+    yield "seconds to the first result", "raycons", "Ray alone", "raycons adds"
+    for each in bench(list[StartTime], "start --rounds 3"):
+        yield each.situation, *map(ranged, (each.raycons_s, each.ray_alone_s, each.added_s))
+
+
+def protocols(bench: Bench) -> Rows:
+    """The other protocols, in turns with Raft."""
+    options = {
+        "Raft": "--protocol raft",
+        "MultiPaxos": "--protocol multipaxos",
+        "MultiPaxos with `--roles 2,3,3`": "--protocol multipaxos --roles 2,3,3",
+        "CASPaxos": "--protocol caspaxos",
+    }
+    ratios: dict[str, list[list[float]]] = {name: [] for name in options}
+    for load in ("write --clients 64", "read --clients 64", "write --clients 1"):
+        turns = [
+            {
+                name: bench(ClusterLoadReport, f"{load} --seconds 2 {option}", turn)
+                for name, option in options.items()
+            }
+            for turn in (1, 2, 3)
+        ]
+        for name, of_loads in ratios.items():
+            rates = (
+                (it[name].operations_per_second, it["Raft"].operations_per_second) for it in turns
+            )
+            of_loads.append([ours / rafts for ours, rafts in rates])
+    yield (
+        "times Raft",
+        "writes",
+        "reads",
+        "writes of one client",
+        "failover, median and longest, ms",
+    )
+    for name, option in options.items():
+        times = bench(FailoverReport, f"failover --fault kill --trials 10 {option}").failover_ms
+        shares = (ranged(spread(each, 2)) for each in ratios[name])
+        yield name, *shares, f"{number(times.p50)} and {number(times.max)}"
+
+
+def elections(bench: Bench) -> Rows:
+    """Simulated elections, and those of the Raft paper."""
+    words = {"min_ms": "least", "p50_ms": "median", "mean_ms": "mean", "max_ms": "worst"}
+    yield "timeouts, ms", "pre-vote", "median", "mean", "p99", "worst", "Raft paper"
+    for it in bench(ElectionsReport, "elections").series:
+        paper = ", ".join(f"{words[name]} {ms:,.0f}" for name, ms in it.published.items())
+        for switch, times, said in (
+            ("off", it.without_pre_vote, paper),
+            ("on", it.with_pre_vote, ""),
+        ):
+            figures = times.p50_ms, times.mean_ms, times.p99_ms, times.max_ms
+            yield it.timeouts_ms, switch, *(f"{ms:,.0f}" for ms in figures), said

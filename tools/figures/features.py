@@ -1,0 +1,171 @@
+"""The tables of single features."""
+
+from __future__ import annotations
+
+from raycons.bench.actors import ActorReport
+from raycons.bench.archive.measuring import ArchiveReport
+from raycons.bench.dashboard import DashboardReport
+from raycons.bench.interference import InterferenceReport
+from raycons.bench.large import ConcurrentWrites
+from raycons.bench.limiters import LimiterReport
+from raycons.bench.locks import LockReport
+from raycons.bench.map_jobs import JobReport
+from raycons.bench.maps import MapReport
+from raycons.bench.partition import CapReport
+from raycons.bench.queues import QueueReport
+from raycons.bench.runs import ClusterLoadReport
+from raycons.bench.transfers import TransferReport
+from raycons.bench.watchers import WatchReport
+from tools.figures.cells import Bench, Rows, command, median, number, ranged
+from tools.figures.comparisons import MAP
+
+
+def coordination(bench: Bench) -> Rows:
+    """Locks and watches."""
+    yield "locks and watches", "figure", "command"
+    lock, watch = bench(LockReport, "lock"), bench(WatchReport, "watch")
+    assert lock.handover_ms is not None
+    yield "acquire and release a lock, times a write", ranged(lock.p50_ratio), command("lock")
+    handover = number(lock.handover_ms.p50)
+    yield "`kill -9` of a lock's holder until the next one has it, ms", handover, command("lock")
+    yield "a write until 99 % of 1,000 watchers have it, ms", ranged(watch.p99_ms), command("watch")
+    for crowd, what in {
+        "waiters": "writes of 64 clients while 10,000 others wait for one lock, to those without",
+        "leases": "the same with 10,000 leases in 100 processes",
+        "watches": "the same with 10,000 watches in 10 processes",
+    }.items():
+        ratio = bench(InterferenceReport, f"crowd {crowd}").throughput_ratio
+        yield what, ranged(ratio), command(f"crowd {crowd}")
+
+
+def levels(bench: Bench) -> Rows:
+    """Reads at any member."""
+    yield "level", "96 clients in 3 processes, a second", "1 client, median, ms"
+    for level in ("linearizable", "session"):
+        many, one = (
+            bench(ClusterLoadReport, f"read --level {level} --clients {clients}")
+            for clients in ("96 --processes 3", "1")
+        )
+        yield level, number(many.operations_per_second), number(one.p50_ms)
+
+
+def maps(bench: Bench) -> Rows:
+    """Parallel maps."""
+    growth = "growth of program and coordinator, MiB"
+    yield "units", "a second", "times plain tasks", "read back, s", "units for each key", growth
+    for units, arguments in {
+        "10,000 that do nothing": "map --units 10000 --rounds 3",
+        "100,000": MAP,
+        "1,000,000": "map --units 1000000 --rounds 1",
+        "1,000 of 20 ms": "map --units 1000 --unit-ms 20 --rounds 3",
+    }.items():
+        it = bench(MapReport, arguments)
+        growth = f"{median(it.program_growth_mib)} and {median(it.coordinator_growth_mib)}"
+        storing = median(it.read_back_s), median(it.units_per_key)
+        yield units, median(it.units_per_second), ranged(it.ratio), *storing, growth
+
+
+def actors(bench: Bench) -> Rows:
+    """Durable actors."""
+    it = bench(ActorReport, "actor")
+    yield "actors", "durable", "plain", "ratio"
+    for what, durable, plain, ratio in (
+        ("a lone call, ms", it.durable_p50_ms, it.plain_p50_ms, it.latency_ratio),
+        (
+            "calls a second, with 1,000 in flight",
+            it.durable_calls_per_second,
+            it.plain_calls_per_second,
+            it.calls_ratio,
+        ),
+        ("`kill -9` until it answers again, ms", it.durable_restart_ms, it.plain_restart_ms, None),
+    ):
+        yield what, median(durable), median(plain), ranged(ratio)
+
+
+def queues(bench: Bench) -> Rows:
+    """Queues."""
+    yield "taken at once", "items a second", "command"
+    for arguments in ("queue --items 10000 --rounds 3", "queue --batch 1 --items 2000 --rounds 3"):
+        it = bench(QueueReport, arguments)
+        yield str(it.batch), ranged(it.items_per_second), command(arguments)
+
+
+def limiters(bench: Bench) -> Rows:
+    """Rate limits."""
+    yield "limit", "permits a second", "for each commit", "a lone permit, ms", "its p99, ms"
+    for arguments in ("limiter", "limiter --limit 100000 --seconds 3"):
+        it = bench(LimiterReport, arguments)
+        others = it.permits_per_commit, it.lone_p50_ms, it.lone_p99_ms
+        yield number(it.limit), ranged(it.permits_per_second), *map(median, others)
+
+
+def transactions(bench: Bench) -> Rows:
+    """Transactions over databases."""
+    yield "clients", "with raycons, ms", "plain, ms", "times plain", "plain with one `put`, too"
+    for it in bench(TransferReport, "transactions --rounds 20").transfers:
+        times = median(it.raycons_p50_ms), median(it.plain_p50_ms)
+        yield str(it.clients), *times, ranged(it.p50_ratio), ranged(it.with_put_ratio)
+
+
+def large(bench: Bench) -> Rows:
+    """Large requests."""
+    yield "writes beside", "it takes, s", "median, ms", "p99, ms", "longest, ms", "elections"
+    for it in bench(list[ConcurrentWrites], "large"):
+        figures = it.seconds, it.p50_ms, it.p99_ms, it.max_ms
+        yield it.request, *map(number, figures), str(it.elections)
+
+
+def partition(bench: Bench) -> Rows:
+    """Both sides of a partition."""
+    yield "4 s without the leader", "level", "answered, %", "p99, ms", "oldest answer, ms"
+    for it in bench(CapReport, "cap").served:
+        yield it.side, it.level, f"{it.answered_percent:g}", number(it.p99_ms), number(it.oldest_ms)
+
+
+def jobs(bench: Bench) -> Rows:
+    """Real jobs, and their peers."""
+    yield (
+        "job",
+        "done by",
+        "from the call, s",
+        "times `map`",
+        "from the first unit, s",
+        "times `map`",
+    )
+    for job in ("waits", "embed --units 1280", "stages", "hang"):
+        for it in bench(JobReport, f"map --job {job} --rounds 3").contenders:
+            whole = median(it.whole_s), ranged(it.whole_ratio)
+            yield f"`{job}`", it.name, *whole, median(it.working_s), ranged(it.working_ratio)
+
+
+def dashboard(bench: Bench) -> Rows:
+    """The dashboard of a large cluster."""
+    it = bench(DashboardReport, "dashboard")
+    yield "the dashboard", "figure", "target"
+    yield (
+        f"the slowest request for a view, of `{it.slowest_view}`",
+        f"{number(it.slowest_ms)} ms",
+        "300 ms",
+    )
+    yield "the median", f"{number(it.median_ms)} ms", ""
+    share = f"{number(it.with_pages)}, with a standard error of {number(it.standard_error)}"
+    yield "writes with ten pages, as a share of those with none", share, "above 0.95"
+    cores = f"{it.core_with_pages:.1%} and {it.core_without_pages:.1%} of a core".replace("%", " %")
+    yield "processor time of the dashboard with ten pages, and with none", cores, ""
+
+
+def archive(bench: Bench) -> Rows:
+    """An archive in MinIO."""
+    it = bench(ArchiveReport, "archive")
+    yield "an archive", "figure", "target"
+    yield "writes with an archive, times without", ranged(it.write_ratio), "0.85"
+    yield "a map with an archive, times without", ranged(it.map_ratio), "0.85"
+    yield "lag, median and p99, s", f"{number(it.lag_p50_s)} and {number(it.lag_p99_s)}", "2"
+    yield "requests that write, under load, a second", number(it.write_requests_per_second), "2"
+    yield "when idle, in 10 s", number(it.idle_write_requests_per_10_s), "1"
+    yield "work that a worker repeats after a loss, s", ranged(it.repeated_s), "3"
+    yield "a new start, s", ranged(it.new_start_s), ""
+    yield "continuing with a small job, s", ranged(it.small_continue_s), "3 more"
+    yield f"continuing with {it.size_mib:,} MiB, s", number(it.large_continue_s), "30"
+    yield "the archiver's peak memory, MiB", number(it.archiver_peak_mib), "200"
+    yield "of these, pages of Ray's object store", number(it.of_which_object_store_mib), ""
