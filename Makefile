@@ -125,7 +125,7 @@ benchmark: $(STAMP) ## time the pieces, save the figures, compare them with the 
 notebooks: setup ## execute the notebooks in place, and leave out where they ran
 	$(BIN)/python -m tests.notebooks.refresh
 
-figures: setup ## measure the manual's tables anew, or those in ONLY; needs Redis and a quiet host
+figures: setup ## measure the manual's tables anew, or those in ONLY; needs Redis, sentence-transformers and a quiet host
 	$(BIN)/python -m tools.figures $(ONLY)
 
 pictures: setup ## make the pictures of the README anew: the dashboard, and a chart of failovers

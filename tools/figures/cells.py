@@ -23,13 +23,13 @@ class Bench(Protocol):
 def number(value: float | None) -> str:
     """Three digits, or two decimals below 1.
 
-    >>> [number(each) for each in (42_712, 14.25, 2, 0.583, None)]
-    ['42,700', '14.2', '2', '0.58', '']
+    >>> [number(each) for each in (42_712, 14.25, 2, 0.583, 0.0042, None)]
+    ['42,700', '14.2', '2', '0.58', '0.004', '']
     """
     if value is None:
         return ""
     if 0 < abs(value) < 1:
-        return f"{value:.2f}"
+        return f"{value:.2f}" if abs(value) >= 0.01 else f"{value:.1g}"
     rounded = float(f"{value:.3g}")
     return f"{rounded:,.0f}" if abs(rounded) >= 100 else f"{rounded:g}"
 
@@ -54,10 +54,10 @@ def command(arguments: str) -> str:
 def printed(pattern: str, output: str) -> list[str]:
     """The figures that a test has printed where the pattern has `#`.
 
-    >>> printed("first # s; median # s", "first 6.1 s; median 0.342 s")
-    ['6.1', '0.34']
+    >>> printed("# a second in # s", "..71 a second in 0.342 s")
+    ['71', '0.34']
     """
-    found = re.search(pattern.replace("#", r"([\d.]+)"), output)
+    found = re.search(pattern.replace("#", r"(\d[\d.]*)"), output)
     if found is None:
         raise SystemExit(f"the test has not printed {pattern!r}, but:\n{output}")
     return [number(float(each)) for each in found.groups()]

@@ -131,7 +131,7 @@ def protocols(bench: Bench) -> Rows:
 
 def elections(bench: Bench) -> Rows:
     """Simulated elections, and those of the Raft paper."""
-    words = {"min_ms": "least", "p50_ms": "median", "mean_ms": "mean", "max_ms": "worst"}
+    words = {"min_ms": "always over", "p50_ms": "median", "mean_ms": "mean", "max_ms": "worst"}
     yield "timeouts, ms", "pre-vote", "median", "mean", "p99", "worst", "Raft paper"
     for it in bench(ElectionsReport, "elections").series:
         paper = ", ".join(f"{words[name]} {ms:,.0f}" for name, ms in it.published.items())
