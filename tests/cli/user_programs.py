@@ -57,10 +57,10 @@ class Program:
             assert running and time.monotonic() < deadline, self._stderr.read_text()
             time.sleep(0.05)
 
-    def finish(self) -> list[Any]:
+    def finish(self, within_s: float = TIMEOUT_S) -> list[Any]:
         """Wait for its successful end, and return what it printed."""
         with contextlib.suppress(subprocess.TimeoutExpired):
-            self.process.wait(TIMEOUT_S)
+            self.process.wait(within_s)
         assert self.process.returncode == 0, self._stderr.read_text()
         return self.printed()
 
