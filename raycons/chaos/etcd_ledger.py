@@ -77,7 +77,9 @@ class EtcdLedger(Ledger):
 
     def _changes(self, events: Sequence[Message]) -> list[WatchEvent]:
         """Each has the number of its write; `last`: its transaction ends here in this response."""
-        pairs = [event.kv for event in events if not event.type]  # `clear` deletes the keys
+        # The watched range also has keys of other workloads, and `clear` deletes all keys.
+        ours = tuple(f"{self.prefix}{kind}".encode() for kind in (LEDGER, TALLY))
+        pairs = [it.kv for it in events if not it.type and it.kv.key.startswith(ours)]
         changes = []
         for pair, following in zip(pairs, [*pairs[1:], None], strict=False):
             _, client, *own = pair.key.removeprefix(self.prefix.encode()).split(b"/")

@@ -104,6 +104,22 @@ def test_the_watch_proves_that_nothing_is_missed_or_repeated(
     assert (proof.holds, detail in proof.detail) == (shift == 0, True), proof.detail
 
 
+def test_the_watch_ignores_the_keys_of_other_workloads(members: GatewayCluster) -> None:
+    url = members.gateway().url
+
+    async def story() -> Proof:
+        async with contextlib.aclosing(EtcdClient()) as client:
+            await client.add_gateways([url])
+            ledger = EtcdLedger(1, "shared/", client)
+            async with ledger.watch_in_background():
+                await client.put_all([("shared/receipts/1", b"1")])
+                assert await ledger.write(NO_CLUSTER, 0)
+                return await ledger.watch_proof()
+
+    proof = asyncio.run(story())
+    assert proof.holds, proof.detail
+
+
 def test_a_write_is_refused_only_if_it_was_not_sent() -> None:
     class Broken(EtcdClient):
         async def put_all(self, pairs: Any) -> int:
