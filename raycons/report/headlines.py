@@ -115,6 +115,11 @@ def _clients_suffix(result: Result) -> str:
     return "" if clients is None else f", by {format_parameter('clients', clients)}"
 
 
+def _processes_suffix(result: Result) -> str:
+    count = result.case.parameters["processes"]
+    return f", by {count} blocking {'process' if count == 1 else 'processes'}"
+
+
 def _fault_headlines(results: Sequence[Result]) -> Iterator[Headline]:
     """The wait after each fault on the usual cluster."""
     for result in varying_only(results, ["fault"]):
@@ -140,12 +145,19 @@ def _election_headlines(results: Sequence[Result]) -> Iterator[Headline]:
 
 
 def _peer_headlines(results: Sequence[Result]) -> Iterator[Headline]:
-    """The comparison with each other system, for the writes with the most clients."""
-    found = sorted(ratios(results, THROUGHPUT), key=_ratio_rank)
-    for subject, ratio in {ratio.other.case.subject: ratio for ratio in found}.items():
+    """The comparison with each other system, for the writes with the most clients.
+
+    Coroutines and blocking processes have a headline each.
+    """
+    best = {
+        (ratio.other.case.subject, "processes" in ratio.other.case.parameters): ratio
+        for ratio in sorted(ratios(results, THROUGHPUT), key=_ratio_rank)
+    }
+    for (subject, blocking), ratio in best.items():
         times = f"{format_short(ratio.spread.median)} ×"  # noqa: RUF001  a sign for "times"
         operation = ratio.other.case.parameters.get("operation", "operation")
-        yield Headline(times, f"as many {operation}s as {subject}{_clients_suffix(ratio.other)}")
+        callers = _processes_suffix(ratio.other) if blocking else _clients_suffix(ratio.other)
+        yield Headline(times, f"as many {operation}s as {subject}{callers}")
 
 
 def _ratio_rank(ratio: Ratio) -> tuple[bool, float]:

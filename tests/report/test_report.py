@@ -317,6 +317,18 @@ def test_the_verdict_compares_writes_though_reads_were_measured_last(tmp_path: P
     assert float(told[0][0].split()[0]) == pytest.approx(10, rel=0.05)
 
 
+def test_the_verdict_has_blocking_processes_beside_coroutines(tmp_path: Path) -> None:
+    maker = SuiteBuilder(tmp_path / "run")
+    for subject, share in (("raycons, Raft", 1.0), ("etcd", 0.1)):
+        maker.load("peer", subject, share, 64)
+        for count in (1, 16):
+            maker.load("peer", subject, share, count, processes=count)
+    assert {one.words for one in headlines(read(tmp_path / "run").results)} == {
+        "as many writes as etcd, by 16 blocking processes",
+        "as many writes as etcd, by 64 clients",
+    }
+
+
 @pytest.mark.parametrize("values", [(0.0, 0.0), (5.0, 5.0), (1e-6, 1e6), (-2.0, 3.0)])
 def test_a_plot_holds_any_values(values: tuple[float, float]) -> None:
     points = [Point(value, value, value, value) for value in values]
