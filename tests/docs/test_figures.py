@@ -36,9 +36,12 @@ def test_the_readme_has_the_headline_figures_of_the_page_on_measuring() -> None:
     )
 
 
-def test_the_commands_of_the_headline_figures_exist() -> None:
-    for row in rows(read(MEASURING), "headline"):
-        commands.check(*quoted(row[2]))
+def test_the_commands_of_the_tables_exist() -> None:
+    tables = re.findall(r"(?s)<!-- figures: .*?<!-- end -->", read(MEASURING))
+    lines = {each for each in quoted(prose(" ".join(tables))) if each.startswith("raycons ")}
+    assert lines
+    for line in lines:
+        commands.check(line)
 
 
 def test_make_figures_has_a_place_for_each_table() -> None:

@@ -16,3 +16,4 @@ for name in sys.argv[1:] or TABLES:
     page.write_text(with_table(page.read_text(), name, table))
     if name == "headline":
         readme.write_text(with_headline(readme.read_text(), page.read_text()))
+benches.forget()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 import platform
 import re
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -50,6 +51,10 @@ class Benches:
         if kind is str:
             return cast(T, file.read_text())
         return msgspec.json.decode(file.read_bytes(), type=kind)
+
+    def forget(self) -> None:
+        """Delete the reports, so that the next run measures anew."""
+        shutil.rmtree(self._folder)
 
 
 def interpreter() -> str:

@@ -45,6 +45,9 @@ def pieces(bench: Bench) -> Rows:
     files = " ".join(f"benchmarks/test_{name}.py" for name in ("checker", "simulator", "kv"))
     options = "--benchmark-enable --benchmark-columns=median --benchmark-time-unit=ms"
     output = bench(str, f"pytest -q {files} {options}")
+    medians = re.findall(r"^(test_\S+) +([\d,.]+) \(", output, re.MULTILINE)
+    if not medians:
+        raise SystemExit(f"pytest has printed no medians, but:\n{output}")
     yield "on one core", "median, ms"
-    for name, ms in sorted(re.findall(r"^(test_\S+) +([\d,.]+) \(", output, re.MULTILINE)):
+    for name, ms in sorted(medians):
         yield f"`{name}`", number(float(ms.replace(",", "")))
