@@ -27,7 +27,6 @@ UNITS_PER_LOSS = 1_000  # more than are done between two losses
 RECOVER_S = 120.0  # from the start of the cluster until every part of the job makes progress
 WORK_S = (0.0, 2.0)  # the range of the time from then until the loss
 SHARE_WHILE_STARTING = 0.25  # of the losses that are followed by one during the next start
-RAY_RETRIES = 2
 LOOK_S = 0.25
 # For Ray's sockets, whose paths have at most 103 bytes on a Mac. Its TMPDIR takes half of them.
 SHORT_ROOT = "/tmp"
@@ -159,7 +158,7 @@ class _Site:
         """Run the job, until all its parts have made progress; returns why not, or ""."""
         before, began = self._counts(), time.monotonic()
         try:
-            uuid = self._start_job()
+            uuid = self._job.start_with_ray("uuid")
             self._start_s = time.monotonic() - began
             if self._uuid not in ("", uuid):
                 return "it found another cluster"
@@ -176,19 +175,6 @@ class _Site:
             return str(error)
         stuck = self._bank.wait_for_commits() if self._bank is not None else []
         return f"no transfer of {stuck[0]}" if stuck else ""
-
-    def _start_job(self) -> str:
-        """Returns the cluster's identity. On a busy host, Ray may give up its own start."""
-        for _ in range(RAY_RETRIES):
-            self._job.start()
-            try:
-                return str(self._job.ask("uuid"))
-            except ClusterError as error:
-                if "cannot connect to Ray" not in str(error):
-                    raise
-            self._job.kill()
-        self._job.start()
-        return str(self._job.ask("uuid"))
 
     def _counts(self) -> dict[Kind, int]:
         """How many results and other answers there are; only confirmed ones if the job syncs."""

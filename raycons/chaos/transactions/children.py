@@ -19,6 +19,7 @@ from raycons.system.processes import session
 
 ANSWER_TIMEOUT_S = 180.0  # enough for a new Ray and a cluster on a busy host
 POLL_S = 0.05
+RAY_RETRIES = 2
 
 # A program cannot leave a Ray that has ended if its parent is process 1, as a run may be.
 SHELL = "sh", "-c", '"$@"; exit $?', "sh"
@@ -59,6 +60,22 @@ class ChildProcess:
             if self._line.poll(ANSWER_TIMEOUT_S):
                 return self._line.recv()
         raise ClusterError(f"{self._module} does not answer: {self.output_tail()}")
+
+    def start_with_ray(self, question: str) -> Any:
+        """Start a program that starts a Ray; returns its first answer, or raises ClusterError.
+
+        On a busy host, Ray gives up its own start after 30 s. The program is then started again.
+        """
+        for _ in range(RAY_RETRIES):
+            self.start()
+            try:
+                return self.ask(question)
+            except ClusterError as error:
+                if "cannot connect to Ray" not in str(error):
+                    raise
+            self.kill()
+        self.start()
+        return self.ask(question)
 
     def output_tail(self) -> str:
         """The end of the program's output."""

@@ -164,8 +164,7 @@ class BankWorkload:
 
     def start_ray(self) -> None:
         """Start Ray and the cluster."""
-        self._keeper.start()
-        self._keeper.ask("leader")
+        self._keeper.start_with_ray("leader")
 
     def run_round(self, planned: Round) -> list[str]:
         """Inject the faults of a round, and lift them; returns the kinds that found a victim."""
