@@ -7,14 +7,20 @@ import contextlib
 import http.client
 import json
 import socket
+from random import Random
 from typing import Any
+
+# Above the ports of Ray's workers, and below those that Linux gives to any connection at any time.
+PORTS = range(20_000, 32_768)
+_unused = iter(Random().sample(PORTS, len(PORTS)))
 
 
 def free_port() -> int:
-    """A port on which nothing listens."""
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        port: int = server.getsockname()[1]
-    return port
+    """A port on which nothing listens; each time another one."""
+    for port in _unused:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+    raise AssertionError("no port is free")
 
 
 def listens(port: int) -> bool:
