@@ -92,3 +92,22 @@ def test_failover_reports_the_time_until_the_next_write(bench: Bench, name: str)
     report = bench("failover", name, "--fault=pause", "--trials=1")
     assert (report["fault"], report["trials"]) == ("pause", 1)
     assert report["failover_ms"]["p50"] > 0
+
+
+def test_compare_relates_blocking_processes_to_those_of_etcd(bench: Bench) -> None:
+    load = ("--processes=2", "--operation=write", "--seconds=0.3", "--rounds=1")
+    ours, etcd = bench("compare", "--peers=etcd", *load)["rows"]
+    assert (ours["processes"], etcd["processes"], etcd["subject"]) == (2, 2, "etcd")
+    assert etcd["throughput_ratio"]["median"] > 0
+
+
+@pytest.mark.long
+def test_start_subtracts_the_time_of_ray_alone(bench: Bench) -> None:
+    report = bench("start", "--rounds=1")
+    assert len(report) == 4
+    for row in report:
+        ours, alone, added = (
+            row[f"{key}_s"]["median"] for key in ("raycons", "ray_alone", "added")
+        )
+        assert min(ours, alone) > 0
+        assert added == pytest.approx(ours - alone, abs=0.02)

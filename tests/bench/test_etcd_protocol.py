@@ -92,3 +92,12 @@ def test_the_command_relates_the_gateway_to_etcd(sandbox: Sandbox) -> None:
     ours, theirs = (row["operations_per_second"]["median"] for row in (gateway, etcd))
     assert gateway["ratios_to"] == etcd["subject"] == "etcd"
     assert gateway["throughput_ratio"]["median"] == pytest.approx(ours / theirs, abs=0.01)
+
+
+@pytest.mark.long
+def test_the_command_times_all_pages_of_the_gateway_and_of_etcd(sandbox: Sandbox) -> None:
+    options = ("--peers", "etcd", "--operation", "page", "--seconds", "10", "--rounds", "1")
+    gateway, etcd = sandbox.json("bench", "compare", *options)["rows"]
+    ours, theirs = (row["p50_ms"]["median"] for row in (gateway, etcd))
+    assert etcd["subject"] == "etcd"
+    assert etcd["p50_ratio"]["median"] == pytest.approx(theirs / ours, abs=0.01)
