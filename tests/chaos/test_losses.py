@@ -101,8 +101,11 @@ def test_a_map_and_a_queue_go_on_after_a_loss(sandbox: Sandbox) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.alone  # its programs and its twenty starts of Ray leave no core for other tests
 @pytest.mark.timeout(3600)
-def test_twenty_losses_with_a_bucket(sandbox: Sandbox, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_twenty_losses_with_a_bucket(
+    sandbox: Sandbox, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with minio_server() as server, PostgresServer() as left, PostgresServer() as right:
         for name in [name for name in os.environ if name.startswith(("AWS_", "RAY_"))]:
             monkeypatch.delenv(name)
@@ -112,9 +115,9 @@ def test_twenty_losses_with_a_bucket(sandbox: Sandbox, monkeypatch: pytest.Monke
         report = run_losses(
             {"archive": server.new_url()},
             LossPlan(losses=20, seed=first_seed(0)),
-            scratch=sandbox.root,
+            scratch=tmp_path,  # kept after a failure, with the programs' output
             progress=print,
             databases=(left, right),
         )
-    assert report.verdict and report.losses == 20, report
+    assert report.verdict and report.losses == 20, str(report)  # pytest shortens only objects
     print(report)  # noqa: T201  the figures, for `pytest -s`

@@ -68,6 +68,7 @@ with LocalHosts(home, 4, late=1) as hosts:
     )
 
 
+@pytest.mark.alone  # on busy cores, the new head gives up its start
 def test_the_replica_of_the_head_s_host_returns_with_the_head(tmp_path: Path) -> None:
     run(
         tmp_path,
