@@ -16,6 +16,7 @@ from raycons.simulation.processes.member_process import MemberProcess
 from raycons.simulation.run import LogRun
 from raycons.simulation.scenario import draw
 from raycons.simulation.world import Violation, World
+from tests.simulation.regressions.group import Group
 
 
 def members(voters: list[int], leaving: tuple[int, ...] = (), joining: int = 0) -> Configuration:
@@ -68,6 +69,29 @@ def test_nobody_keeps_a_slow_disk_while_only_a_quorum_is_healed() -> None:
         member.disk.slowness = 50.0
     run.nemesis.heal_only(frozenset({1, 2}))
     assert {member.disk.slowness for member in run.members.values()} == {1.0}
+
+
+def victims(run: LogRun) -> set[object]:
+    return {run.operator._choose_victim() for _ in range(20)}
+
+
+def test_no_second_disk_is_lost_before_the_replacement_of_the_first_has_committed() -> None:
+    group = Group()
+    run, leader = group._run, group.await_leader()
+    lost = group.members[leader.id % 3 + 1]
+    meanwhile: set[object] = set()
+
+    def look(_: None) -> None:
+        if lost.id in leader.committed_configuration.outgoing - leader.configuration.ids:
+            meanwhile.update(victims(run))
+        run.world.after(0.0002, look, None)  # more often than a disk syncs
+
+    look(None)
+    run.operator.decommission(lost)
+    group.replace(lost)
+    group.wait(1.0)
+    assert meanwhile == {None, group.members[4]}  # the old voters need both that are left
+    assert leader in victims(run)
 
 
 def test_a_member_with_a_failed_disk_restarts_only_when_all_faults_end() -> None:

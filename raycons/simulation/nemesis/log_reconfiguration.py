@@ -9,6 +9,7 @@ from typing import Any
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.member.protocol import AddLearner, MembershipChanged, ReserveId, TransferLeadership
+from raycons.simulation.checks.quorums import is_quorum_of_both_phases
 from raycons.simulation.environment.disk import MAX_LOST_BATCHES
 from raycons.simulation.nemesis.reconfiguration import Reconfigurer
 from raycons.simulation.processes.members import VirtualMember
@@ -42,6 +43,13 @@ class LogReconfigurer(Reconfigurer[VirtualMember | VirtualProxy]):
             for other in self._members.values()
             if other.id != id
         )
+
+    def _can_be_lost(self, member: VirtualMember | VirtualProxy) -> bool:
+        """The committed configuration needs a quorum, too: a later one may be on one disk only."""
+        if not isinstance(member, VirtualMember):
+            return True
+        rest = [id for id, other in self._members.items() if other.is_healthy and id != member.id]
+        return is_quorum_of_both_phases(member.committed_configuration, rest)
 
     def transfer(self) -> None:
         """Transfer leadership to a random member."""
@@ -113,4 +121,5 @@ class RoleReconfigurer(LogReconfigurer):
         playing = sorted(configuration.playing(duty))
         if len(playing) < (3 if duty in (Duty.ACCEPTOR, Duty.REPLICA) else 2):
             return None
-        return self._members[self.random.choice(playing)]
+        victim = self._members[self.random.choice(playing)]
+        return victim if self._can_be_lost(victim) else None

@@ -98,6 +98,10 @@ class Reconfigurer(ClientProcess, Generic[M]):
         """Whether another running member still counts this replica among the members."""
         raise NotImplementedError
 
+    def _can_be_lost(self, member: M) -> bool:
+        """Whether the group survives without a member that the newest configuration can spare."""
+        return True
+
     def _lost_voter(self, configuration: Configuration) -> ReplicaId:
         """A voter that must be replaced first; 0: none."""
         unsound = (id for id in sorted(configuration.voters) if not self._members[id].is_healthy)
@@ -160,7 +164,8 @@ class Reconfigurer(ClientProcess, Generic[M]):
         sound = all(member.is_healthy for member in members)
         if self._busy or not spare or not (settled and sound):
             return None
-        return self._members[self.random.choice(spare)]
+        victim = self._members[self.random.choice(spare)]
+        return victim if self._can_be_lost(victim) else None
 
     def _send_request(self, action: Action, based_on: Index, then: Callable[[Any], None]) -> None:
         if self._busy or self._resting or not self.running:

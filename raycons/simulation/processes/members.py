@@ -137,6 +137,11 @@ class VirtualMember(MemberProcess):
         return configuration
 
     @property
+    def committed_configuration(self) -> Configuration:
+        """The newest configuration that its group has committed, whether it knows that or not."""
+        return self._invariants.committed_configuration
+
+    @property
     def is_healthy(self) -> bool:
         """Whether the member is in service and its disk undamaged."""
         return not (self.destroyed or self.disk.is_corrupt or self.doubtful)
