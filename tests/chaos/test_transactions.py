@@ -93,6 +93,11 @@ def test_options_that_do_not_fit(
 @pytest.mark.long
 @pytest.mark.timeout(900)
 def test_no_money_and_no_lock_is_lost_while_everything_is_killed(sandbox: Sandbox) -> None:
+    # As long as on a Mac, which leaves no room for the names of Ray's sockets.
+    temporary = Path(f"{sandbox.root}/".ljust(48, "t"))
+    temporary.mkdir()
+    sandbox.root.chmod(0o711)  # root starts PostgreSQL as another user
+    sandbox.environment["TMPDIR"] = str(temporary)
     arguments = "chaos", "--transactions", "--minutes", "2", "--seed", str(first_seed(0))
     done = sandbox.run(*arguments, "--format", "json", timeout_s=850)
     output = f"raycons {' '.join(arguments)}\n{(done.stdout + done.stderr).decode()}"

@@ -17,7 +17,7 @@ import msgspec
 from raycons.chaos.losses import job, journal
 from raycons.chaos.losses.journal import Kind, Outcome
 from raycons.chaos.proofs import Proof
-from raycons.chaos.transactions.children import ChildProcess, private_environment
+from raycons.chaos.transactions.children import SHORT_ROOT, ChildProcess, private_environment
 from raycons.errors import ClusterError
 
 if TYPE_CHECKING:
@@ -28,8 +28,6 @@ RECOVER_S = 120.0  # from the start of the cluster until every part of the job m
 WORK_S = (0.0, 2.0)  # the range of the time from then until the loss
 SHARE_WHILE_STARTING = 0.25  # of the losses that are followed by one during the next start
 LOOK_S = 0.25
-# For Ray's sockets, whose paths have at most 103 bytes on a Mac. Its TMPDIR takes half of them.
-SHORT_ROOT = "/tmp"
 
 # What shows that a part of the job works.
 SIGNS = {"put": Kind.TICKET, "take": Kind.RECEIPT, "write": Kind.WRITE, "lock": Kind.TOKEN}

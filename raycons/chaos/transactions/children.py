@@ -20,6 +20,8 @@ from raycons.system.processes import session
 ANSWER_TIMEOUT_S = 180.0  # enough for a new Ray and a cluster on a busy host
 POLL_S = 0.05
 RAY_RETRIES = 2
+# For Ray's sockets, whose paths have at most 103 bytes on a Mac. Its TMPDIR takes half of them.
+SHORT_ROOT = "/tmp"
 
 # A program cannot leave a Ray that has ended if its parent is process 1, as a run may be.
 SHELL = "sh", "-c", '"$@"; exit $?', "sh"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import signal
+import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -17,7 +18,7 @@ from raycons.chaos.run import ChaosPlan, Progress
 from raycons.chaos.schedule import PlannedFault, Round, rounds
 from raycons.chaos.transactions import accounts, bank_client, cluster_process
 from raycons.chaos.transactions.bank_client import ClientConfig, TransferOutcome, read_journal
-from raycons.chaos.transactions.children import ChildProcess, private_environment
+from raycons.chaos.transactions.children import SHORT_ROOT, ChildProcess, private_environment
 from raycons.errors import BadArgument, ClusterError
 
 KINDS = ("program", "pause", "database", "leader", "resolver", "ray")
@@ -80,18 +81,14 @@ def run_chaos(
         settings: the arguments of `raycons.start` for the cluster, which the run starts in a Ray of
             its own.
         plan: the parameters.
-        scratch: a directory with a short path, for Ray's sockets. Its folder `logs` gets the
-            journals and the output of the programs.
+        scratch: an empty directory. Its folder `logs` gets the journals and the programs' output.
         progress: called before each round, and before the proofs.
 
     Raises:
         ClusterError: Ray or the cluster does not start, or no transfer commits without faults.
     """
     faults: Counter[str] = Counter()
-    environment, logs = private_environment(scratch), scratch / "logs"
-    logs.mkdir()
-    keeper = ChildProcess(cluster_process.__name__, settings, logs / "keeper.log", environment)
-    with contextlib.closing(BankWorkload(databases, keeper, plan.seed, logs, environment)) as bank:
+    with _bank(databases, settings, plan.seed, scratch) as bank:
         bank.start_ray()
         bank.start_programs()
         if stuck := bank.wait_for_commits():
@@ -121,6 +118,22 @@ def run_chaos(
         refused=counts[TransferOutcome.UNDONE],
         seconds=round(seconds, 1),
     )
+
+
+@contextlib.contextmanager
+def _bank(
+    databases: Sequence[Database], settings: Mapping[str, Any], seed: int, scratch: Path
+) -> Iterator[BankWorkload]:
+    """A workload that has not begun; its processes and Ray's files end with the block."""
+    logs = scratch / "logs"
+    logs.mkdir()
+    with tempfile.TemporaryDirectory(
+        prefix="raycons-", dir=SHORT_ROOT, ignore_cleanup_errors=True
+    ) as of_ray:
+        environment = private_environment(scratch) | {"RAY_TMPDIR": of_ray}
+        keeper = ChildProcess(cluster_process.__name__, settings, logs / "keeper.log", environment)
+        with contextlib.closing(BankWorkload(databases, keeper, seed, logs, environment)) as bank:
+            yield bank
 
 
 class BankWorkload:
