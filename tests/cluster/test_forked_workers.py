@@ -16,3 +16,13 @@ def test_workers_draw_different_ids(ray_session: None) -> None:
 
     drawn = [ray.get(draw.remote(), timeout=60) for _ in range(4)]
     assert [len(set(column)) for column in zip(*drawn, strict=True)] == [4, 4]
+
+
+def test_a_worker_gets_its_variables_as_ray_gives_them(ray_session: None) -> None:
+    @ray.remote(num_cpus=0)
+    def read() -> str:
+        return os.environ["GIVEN"]
+
+    values = {"it's plain": "it's plain", "${HOME}/x": f"{os.environ['HOME']}/x"}
+    calls = [read.options(runtime_env={"env_vars": {"GIVEN": each}}).remote() for each in values]
+    assert ray.get(calls, timeout=60) == [*values.values()]

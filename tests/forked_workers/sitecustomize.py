@@ -4,6 +4,7 @@ Every member, supervisor and durable actor is a new worker, and most of a worker
 ray`. So `tests/conftest.py` puts this folder on the PYTHONPATH, where Python runs this module
 before each program. It changes only workers:
 
+    one with `env_vars`           gets them without an `import ray` (`worker_setup`)
     the first worker of a node    imports Ray, and stays as a template (`worker_template`)
     each later one                sends its arguments to the template, and exits
     the template                  forks; the child returns from here, and runs as that worker
@@ -16,5 +17,7 @@ this.
 
 import sys
 
-if __name__ == "sitecustomize" and sys.argv[0].endswith("/workers/default_worker.py"):
+if __name__ == "sitecustomize" and sys.argv[0].endswith("/workers/setup_worker.py"):
+    __import__("worker_setup").set_variables()
+elif __name__ == "sitecustomize" and sys.argv[0].endswith("/workers/default_worker.py"):
     __import__("worker_template").start_worker()
