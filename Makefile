@@ -73,7 +73,7 @@ check: $(STAMP) ## linters, types and import layers
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-test: check setup ## check, and the tests; needs Linux; under 20 minutes on two cores
+test: check setup ## check, and the tests; needs Linux; about 25 minutes on two cores
 	@test "$$(uname)" = Linux || { echo "The tests need Linux; make check and make demo do not" >&2; exit 1; }
 	$(PYTEST)
 
