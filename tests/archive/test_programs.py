@@ -23,7 +23,8 @@ WRITE_AND_WAIT = """
 import time, raycons
 kv = raycons.start("ml", replicas=1).kv()
 print(kv.add("runs", 1), flush=True)
-time.sleep(120)
+for _ in range(1200):  # a signal just before a sleep is handled only after it
+    time.sleep(0.1)
 """
 
 

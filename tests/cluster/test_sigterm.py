@@ -31,7 +31,8 @@ from raycons import aio
 {}
 try:
     print("ready", flush=True)
-    time.sleep(60)
+    for _ in range(600):  # a signal just before a sleep is handled only after it
+        time.sleep(0.1)
 finally:
     print("finally")
 """
