@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import signal
 from pathlib import Path
 
@@ -18,6 +17,7 @@ from raycons.cluster.settings import TransportKind
 from raycons.member.runtime.naming import NAMESPACE, supervisor_name
 from tests.cluster.cluster_factory import ClusterFactory, is_healthy, serving_voters
 from tests.cluster.writers import Writers
+from tests.disks import lose_store
 from tests.recording import Recordings
 from tests.waiting import eventually
 
@@ -110,7 +110,7 @@ def test_a_replica_without_its_store_never_votes_and_is_replaced(
     kv.put("a", b"1")
     status = cluster.status()
     victim = next(replica for replica in status.replicas if replica.id != status.leader)
-    shutil.rmtree(cluster_factory.store(victim.id))
+    lose_store(cluster_factory.store(victim.id))
     os.kill(victim.pid, signal.SIGKILL)
     eventually(
         lambda: cluster.status().replica(victim.id) is None and is_healthy(cluster)(),
@@ -130,7 +130,7 @@ def test_a_vacant_member_says_so(
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
     only = cluster.status().replicas[0]
-    shutil.rmtree(cluster_factory.store(1))
+    lose_store(cluster_factory.store(1))
     os.kill(only.pid, signal.SIGKILL)
 
     def state() -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import signal
 
 import pytest
@@ -12,6 +11,7 @@ import raycons
 from raycons import errors
 from tests.cluster.cluster_factory import ClusterFactory, is_healthy, serving_voters
 from tests.cluster.writers import Writers
+from tests.disks import lose_store
 from tests.recording import Recordings
 from tests.waiting import eventually
 
@@ -99,7 +99,7 @@ def test_a_replica_that_lost_its_store_is_replaced(
     kv.put("a", b"1")
     status = cluster.status()
     victim = next(replica for replica in status.replicas if replica.id != status.leader)
-    shutil.rmtree(cluster_factory.store(victim.id))
+    lose_store(cluster_factory.store(victim.id))
     os.kill(victim.pid, signal.SIGKILL)
     eventually(
         lambda: cluster.status().replica(victim.id) is None and is_healthy(cluster)(),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import signal
 import threading
 
@@ -13,6 +12,7 @@ import raycons
 from raycons.api.blocking import Cluster
 from raycons.errors import BadArgument, OutcomeUnknown, Refused, Unavailable, Unsupported
 from tests.cluster.cluster_factory import ClusterFactory, serving_voters
+from tests.disks import lose_store
 from tests.recording import Recordings
 from tests.waiting import eventually
 
@@ -133,7 +133,7 @@ def test_a_member_that_lost_its_store_is_replaced_and_never_comes_back(
     for number in range(20):
         kv.put(f"key-{number}", b"kept")
     pid = next(one.pid for one in cluster.status().replicas if one.id == 1)
-    shutil.rmtree(cluster_factory.store(1))
+    lose_store(cluster_factory.store(1))
     os.kill(pid, signal.SIGKILL)
     eventually(
         lambda: (

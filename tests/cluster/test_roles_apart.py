@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import signal
 from collections import Counter
 
@@ -14,6 +13,7 @@ from raycons import errors
 from raycons.api.blocking import Cluster
 from tests.cluster.cluster_factory import ClusterFactory
 from tests.cluster.writers import Writers
+from tests.disks import lose_store
 from tests.recording import Recordings
 from tests.waiting import eventually
 
@@ -82,7 +82,7 @@ def test_an_acceptor_and_a_replica_that_lost_their_stores_are_replaced(
     kv.put("a", b"1")
     for duty in ("acceptor", "replica"):
         victim = next(one for one in cluster.status().replicas if one.duty == duty)
-        shutil.rmtree(cluster_factory.store(victim.id))
+        lose_store(cluster_factory.store(victim.id))
         os.kill(victim.pid, signal.SIGKILL)
         eventually(
             lambda gone=victim.id: (

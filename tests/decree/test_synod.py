@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import pickle
-import shutil
 import signal
 import time
 from collections.abc import Callable
@@ -21,6 +20,7 @@ from raycons import aio, errors
 from raycons.charts import Chart, Kind
 from raycons.decree.blocking import Acceptor, Synod
 from raycons.store import directory
+from tests.disks import lose_store
 from tests.waiting import eventually
 
 Start = Callable[..., Synod[Any]]
@@ -144,7 +144,7 @@ def test_an_acceptor_without_its_disk_never_answers_again(start: Start, tmp_path
     lost = synod.acceptors[0]
     root = tmp_path / "root"
     identity = directory.read_identity(root / synod.name / "replica-1")
-    shutil.rmtree(root / synod.name / "replica-1")
+    lose_store(root / synod.name / "replica-1")
     pid = kill(lost)
     wait_for(lost, "vacant", but=pid)
     assert "there is no store" in lost.status().reason

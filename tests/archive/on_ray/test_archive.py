@@ -25,6 +25,7 @@ from raycons.member.runtime.naming import NAMESPACE
 from tests.archive.on_ray.losses import away, kill_everything, lose_everything
 from tests.cluster.cluster_factory import ClusterFactory
 from tests.cluster.test_metrics import published
+from tests.disks import lose_store
 from tests.waiting import eventually
 
 Capture = pytest.CaptureFixture[str]
@@ -203,7 +204,7 @@ def test_a_minority_of_the_disks_is_set_aside_and_durable_actors_start_again(
     assert ray.get(counter.add.remote()) == 1
     cluster.sync()
     for id in (1, 2):  # with Ray, the supervisor and the archiver still there
-        shutil.rmtree(cluster_factory.store(id))
+        lose_store(cluster_factory.store(id))
         ray.kill(ray.get_actor(f"{cluster.name}/replica-{id}", NAMESPACE), no_restart=False)
     eventually(lambda: cluster.status().tolerates < 0, within_s=30, what="no quorum")
     cluster_factory.start(archive=archive)
