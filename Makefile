@@ -111,7 +111,7 @@ lower-bounds: setup ## each feature once, with the oldest dependencies that pypr
 	@$(BIN)/python tools/lower_bounds.py > $(OLDEST)/constraints.txt
 	@$(OLDEST)/bin/python $(INSTALL) -c constraints.txt pip setuptools
 	@$(OLDEST)/bin/python $(INSTALL) -c $(OLDEST)/constraints.txt --no-build-isolation \
-	-e '.[archive,dashboard,metrics,notebooks,peers,postgres,dev-pytest]'
+	-e '.[archive,dashboard,data,metrics,notebooks,peers,postgres,dev-pytest]'
 	$(OLDEST)/bin/pytest -n 2 -m '' $(FEATURES)
 
 kubernetes: $(STAMP) ## install kube-apiserver for the long tests, unless this host has it
