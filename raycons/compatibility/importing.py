@@ -1,7 +1,8 @@
 """The import hook that applies the table in `moved`.
 
-A former module is a second name of the present one, so both paths give the same objects. A former
-name is found by its module's `__getattr__`. The hook imports nothing before a program asks for it.
+A former module is a second name of the present one, so both paths give the same objects. A package
+takes its modules along. A former name is found by its module's `__getattr__`. The hook imports
+nothing before a program asks for it.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import sys
 from collections.abc import Callable, Sequence
 from importlib import import_module
 from importlib.machinery import ModuleSpec
-from types import FunctionType, ModuleType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from raycons.compatibility.moved import MOVED, PICKLED
@@ -23,9 +24,13 @@ def present_path(former: str) -> str:
 
     >>> present_path("errors:Closed")
     'errors:Closed'
+    >>> present_path("chaos.run:ChaosPlan")
+    'lab.chaos.run:ChaosPlan'
     """
-    module, colon, name = former.partition(":")
-    return MOVED.get(former) or MOVED.get(module, module) + colon + name
+    if former in MOVED:
+        return MOVED[former]
+    owner, separator, name = former.rpartition(":" if ":" in former else ".")
+    return present_path(owner) + separator + name if owner else former
 
 
 def resolve(former: str) -> Any:
@@ -44,12 +49,13 @@ class Finder:
         self._aliases: dict[str, set[str]] = {}  # present module: former ones that pickles name
         for former in MOVED:
             module, _, name = former.partition(":") if ":" in former else former.rpartition(".")
-            self._attributes.setdefault(MOVED.get(module, module), {})[name] = former
+            self._attributes.setdefault(present_path(module), {})[name] = former
         for former in PICKLED:
             if (present := present_path(former)) != former:
                 self._pickled.setdefault(present.partition(":")[0], []).append(former)
-            if (module := former.partition(":")[0]) in MOVED:
-                self._aliases.setdefault(MOVED[module], set()).add(module)
+            module = former.partition(":")[0]
+            if (present := present_path(module)) != module:
+                self._aliases.setdefault(present, set()).add(module)
 
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
@@ -58,7 +64,7 @@ class Finder:
         if not name.startswith(_PREFIX):
             return None
         inner = name.removeprefix(_PREFIX)
-        if inner in MOVED:
+        if present_path(inner) != inner:
             return ModuleSpec(name, _AliasLoader())  # type: ignore[arg-type]  # not of the ABC
         if not any(inner in each for each in (self._attributes, self._pickled, self._aliases)):
             return None
@@ -82,6 +88,12 @@ class Finder:
 class _AliasLoader:
     def create_module(self, spec: ModuleSpec) -> None:
         return None
+
+    def get_code(self, name: str) -> CodeType:
+        """The code that `python -m` runs."""
+        present = _PREFIX + present_path(name.removeprefix(_PREFIX))
+        source = f"import runpy; runpy.run_module({present!r}, None, '__main__', alter_sys=True)"
+        return compile(source, name, "exec")
 
     def exec_module(self, module: ModuleType) -> None:
         former = module.__name__.removeprefix(_PREFIX)

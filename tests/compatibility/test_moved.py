@@ -27,6 +27,22 @@ assert raycons.client.queues.rules.Schedule is raycons.Schedule
 assert kv.AsyncKv is raycons.aio.AsyncKv and Kv is raycons.Kv and Cluster is raycons.Cluster
 """
 
+OF_A_PACKAGE = """
+import pickle
+import raycons.simulation.checks.oracle as former
+import raycons.lab.simulation.checks.oracle as present
+from raycons.report import figure
+
+assert former is present and present.__name__ == "raycons.lab.simulation.checks.oracle"
+assert pickle.loads(b"craycons.report.figure\\nFigure\\n.") is figure.Figure
+try:
+    import raycons.report.nothing
+except ModuleNotFoundError:
+    pass
+else:
+    raise AssertionError("a module that never existed was imported")
+"""
+
 IN_THREADS = """
 from concurrent.futures import ThreadPoolExecutor
 import raycons
@@ -81,3 +97,15 @@ def test_every_form_of_import_works_in_a_new_process() -> None:
 
 def test_threads_import_a_former_module_at_the_same_time() -> None:
     subprocess.run([sys.executable, "-c", IN_THREADS], check=True, timeout=120)
+
+
+def test_a_moved_package_takes_its_modules_along() -> None:
+    subprocess.run([sys.executable, "-c", OF_A_PACKAGE], check=True, timeout=120)
+
+
+def test_a_former_module_runs_as_a_program() -> None:
+    former, present = (
+        subprocess.check_output([sys.executable, "-m", module, "raft", "0.1", "1"], timeout=120)
+        for module in ("raycons.simulation.determinism", "raycons.lab.simulation.determinism")
+    )
+    assert former == present != b""
