@@ -42,7 +42,7 @@ help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 setup: $(STAMP) ## make .venv with the pinned versions, and get PostgreSQL, etcd, MinIO and Chromium if this host lacks them
-	@$(BIN)/python -c 'from raycons.bench.postgres import find_binaries; find_binaries()' 2>/dev/null || \
+	@$(BIN)/python -c 'from raycons.lab.bench.postgres import find_binaries; find_binaries()' 2>/dev/null || \
 	$(call conda,$(POSTGRES),postgresql) || \
 	echo "Some tests will fail without PostgreSQL: apt-get install postgresql" >&2
 	@{ command -v etcd && command -v etcdctl; } >/dev/null || $(call conda,$(ETCD),etcd) || \
@@ -102,7 +102,7 @@ FEATURES := tests/test_promises.py tests/test_readme.py::test_the_python_blocks_
 	tests/cluster/test_metrics.py tests/dashboard/on_ray/test_browser.py \
 	tests/archive/test_stores.py tests/system/test_both.py \
 	tests/cli/test_batch_programs.py::test_a_notebook_shows_the_progress_in_the_cell_that_waits \
-	tests/bench/test_peers.py::test_a_peer_answers_what_was_written_and_is_measured
+	tests/lab/bench/test_peers.py::test_a_peer_answers_what_was_written_and_is_measured
 
 # With the oldest Python, too: the oldest releases have no packages for newer ones.
 lower-bounds: setup ## each feature once, with the oldest dependencies that pyproject.toml allows

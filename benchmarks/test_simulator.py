@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
-from raycons.simulation.campaign import PROTOCOLS, simulate
+from raycons.lab.simulation.campaign import PROTOCOLS, simulate
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)

@@ -19,9 +19,9 @@ LANES = {
         (
             "tests/archive/test_programs.py",
             "tests/archive/test_stores.py",
-            "tests/chaos/test_hosts.py",
-            "tests/chaos/test_losses.py",
-            "tests/chaos/test_nodes.py",
+            "tests/lab/chaos/test_hosts.py",
+            "tests/lab/chaos/test_losses.py",
+            "tests/lab/chaos/test_nodes.py",
             "tests/cli",
             "tests/client",
             "tests/cluster/test_autoscaler.py",
@@ -57,8 +57,8 @@ LANES = {
         (
             "on_ray",
             "tests/api",
-            "tests/bench",
-            "tests/chaos",
+            "tests/lab/bench",
+            "tests/lab/chaos",
             "tests/cluster",
             "tests/databases",
             "tests/decree",

@@ -36,7 +36,7 @@ def test_clients_load_no_engine() -> None:
 
 def test_only_the_process_of_a_gateway_loads_the_gateway() -> None:
     loaded = loaded_by(
-        "import raycons.aio, raycons.actors.handles, raycons.chaos.run",
+        "import raycons.aio, raycons.actors.handles, raycons.lab.chaos.run",
         "import raycons.cluster.supervision.supervising, raycons.member.process.lifecycle",
         "from raycons.cli.main import run",
         "run(['--help'])",

@@ -215,7 +215,7 @@ def test_tasks_and_actors_get_a_handle_or_connect_by_name(shared: Sandbox) -> No
 # With less load and fewer kills, to be short. `tests/cli/test_demo.py` runs all of it.
 DEMO = """
 import contextlib, io, json
-from raycons.bench.demo import run
+from raycons.lab.bench.demo import run
 from raycons.cli import main
 
 run.KILLS, run.HANDOVERS, run.LOAD_S = 1, 1, 1.0

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.simulation.mutants.synod import all_synod_mutants
+from raycons.lab.simulation.mutants.synod import all_synod_mutants
 from tests.cli.sandbox import Sandbox
 
 PAGE = (Path(__file__).parent.parent / "docs" / "internals" / "protocols.md").read_text()

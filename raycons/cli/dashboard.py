@@ -87,9 +87,9 @@ def serve_demo(port: int | None, form: Format) -> int:
     """Run a cluster with some work in a Ray of its own, and serve its dashboard."""
     check_extra()
     configure_ray()
-    from raycons.bench.arena import private_ray
-    from raycons.bench.scratch import scratch_directory
     from raycons.dashboard.demo import NAME, working
+    from raycons.lab.bench.arena import private_ray
+    from raycons.lab.bench.scratch import scratch_directory
 
     access = Access(_token())
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
-from raycons.bench.bare_hosts import with_raycons
 from raycons.cli.output import Format, emit, fields
+from raycons.lab.bench.bare_hosts import with_raycons
 
 
 @click.command()

@@ -17,8 +17,8 @@ from raycons.dashboard.attention import lacks_workers
 from raycons.dashboard.documents import Page
 from raycons.dashboard.formatting import counted, duration, url
 from raycons.formatting import printable_lines
-from raycons.report.formatting import format_bytes, format_number
-from raycons.report.style import COLOURS, PLOTS
+from raycons.lab.report.formatting import format_bytes, format_number
+from raycons.lab.report.style import COLOURS, PLOTS
 
 ASSETS = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "image/svg+xml"}
 

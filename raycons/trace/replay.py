@@ -9,7 +9,7 @@ from raycons.trace.pairing import merge_histories
 from raycons.trace.trace import Trace
 
 if TYPE_CHECKING:
-    from raycons.simulation.scenario import Scenario
+    from raycons.lab.simulation.scenario import Scenario
 
 SHOWN_S = 2.0  # a longer trace with many faults would be unreadable
 
@@ -20,13 +20,13 @@ def trace_end_of_seed(
     """A trace of the last two virtual seconds of a seed, which may end with a broken invariant.
 
     Args:
-        protocol: one of `raycons.simulation.protocols.GROUP_PROTOCOLS`.
+        protocol: one of `raycons.lab.simulation.protocols.GROUP_PROTOCOLS`.
         seed: the seed, as in `raycons simulate --seed`.
         seconds: the virtual seconds with faults.
         scenario: replaces the seed's own scenario.
     """
-    from raycons.simulation.protocols import GroupRun, simulator_for
-    from raycons.simulation.tracing import GroupTracer
+    from raycons.lab.simulation.protocols import GroupRun, simulator_for
+    from raycons.lab.simulation.tracing import GroupTracer
 
     draw, begin, _ = simulator_for(protocol)
     life = begin(seed, scenario or draw(seed))

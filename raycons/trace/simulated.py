@@ -12,7 +12,7 @@ from raycons.trace.pairing import merge_histories
 from raycons.trace.trace import Trace
 
 if TYPE_CHECKING:
-    from raycons.simulation.scripted_cluster import ScriptedCluster
+    from raycons.lab.simulation.scripted_cluster import ScriptedCluster
 
 PROTOCOLS = ("raft", "multipaxos")
 MAX_REPLICAS = 9
@@ -73,7 +73,7 @@ def simulate(
     if not 0 < end_s <= 60:
         raise BadArgument(f"{end_s} seconds: expected more than 0, and at most 60")
 
-    from raycons.simulation.scripted_cluster import ScriptedCluster
+    from raycons.lab.simulation.scripted_cluster import ScriptedCluster
 
     stage = ScriptedCluster(seed, replicas, protocol, raft or RaftSettings())
     for step in steps:

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raycons.bench.archive.minio import minio_server
+from raycons.lab.bench.archive.minio import minio_server
 from tests.archive.minio import MinIO
 
 

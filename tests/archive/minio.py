@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from raycons.bench.archive.minio import S3Server
+from raycons.lab.bench.archive.minio import S3Server
 
 
 class MinIO(S3Server):

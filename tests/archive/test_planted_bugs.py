@@ -26,9 +26,9 @@ from raycons.databases.other_clusters import OtherCluster
 from raycons.databases.records import TransactionRecords
 from raycons.databases.registration import CoordinatorRegistration
 from raycons.databases.resolver import RecoveryRounds
+from raycons.lab.simulation.mutants.patch import Patch
 from raycons.machines.contract import VERSION
 from raycons.member.protocol import AwaitArchived, GetStatus, ReadLog, StatusReply
-from raycons.simulation.mutants.patch import Patch
 from raycons.steps.handle import StepResultStore
 from tests.client.cluster import ADDRESSES, Cluster
 

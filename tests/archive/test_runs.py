@@ -12,17 +12,17 @@ from raycons.archive.core.claims import SILENCE_S
 from raycons.archive.core.format import Heartbeat, claim_name, heartbeat_name
 from raycons.archive.core.takeover import mark_moved
 from raycons.errors import ArchiveError, Unavailable
+from raycons.lab.simulation.archive.auditor import Auditor
+from raycons.lab.simulation.archive.bucket import Objects, SimulatedBucket
+from raycons.lab.simulation.archive.disks import SimulatedDisks
+from raycons.lab.simulation.archive.sites import SLOW_HOSTS_S, Site
+from raycons.lab.simulation.campaign import simulate
+from raycons.lab.simulation.world import World
 from raycons.machines.kv.coordination import RenewLeases
 from raycons.machines.sessions.commands import Execute, KeepAlive
 from raycons.member.protocol import BackupChunk
 from raycons.member.serving.archiving import Link
 from raycons.member.storage.layout import EMPTY
-from raycons.simulation.archive.auditor import Auditor
-from raycons.simulation.archive.bucket import Objects, SimulatedBucket
-from raycons.simulation.archive.disks import SimulatedDisks
-from raycons.simulation.archive.sites import SLOW_HOSTS_S, Site
-from raycons.simulation.campaign import simulate
-from raycons.simulation.world import World
 
 
 class Sites:

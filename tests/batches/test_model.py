@@ -14,7 +14,7 @@ from raycons.batches.core.blame import MAX_LOSSES, MIN_DEATHS, AttemptHistory
 from raycons.batches.core.execution import RunExecution
 from raycons.batches.core.live_runs import LiveRuns
 from raycons.batches.core.planner import MAX_RUN_S, RunPlanner
-from raycons.simulation.mutants.patch import Patch
+from raycons.lab.simulation.mutants.patch import Patch
 from tests.batches.model import EPOCHS, UNIT_S, Batch, World
 from tests.batches.processes import check_seed
 

@@ -6,9 +6,9 @@ import io
 
 from rich.console import Console
 
-from raycons.bench.runs import Spread
-from raycons.bench.suite.records import Case, Result, Round
 from raycons.cli.bench.peers import PeerReport, render_comparison, rows
+from raycons.lab.bench.runs import Spread
+from raycons.lab.bench.suite.records import Case, Result, Round
 
 
 def result(

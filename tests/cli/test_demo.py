@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.bench.demo.run import CLIENTS, HANDOVERS, KILLS
+from raycons.lab.bench.demo.run import CLIENTS, HANDOVERS, KILLS
 from tests.cli.sandbox import Sandbox
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
@@ -20,7 +20,7 @@ WITHIN_S = 300.0
 LOSES_A_WRITE = """
 import sys
 
-from raycons.bench.demo import run as demo
+from raycons.lab.bench.demo import run as demo
 from raycons.cli import main
 
 prove = demo._run_checks

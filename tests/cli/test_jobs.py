@@ -15,11 +15,11 @@ from urllib.parse import parse_qs, urlsplit
 import numpy as np
 import pytest
 
-from raycons.bench import jobs
-from raycons.bench.suite.environment import PACKAGE, REVISION, revision
-from raycons.bench.suite.records import Result, ResultStore, Round
 from raycons.cli import main
-from tests.bench.test_records import CASE, suite
+from raycons.lab.bench import jobs
+from raycons.lab.bench.suite.environment import PACKAGE, REVISION, revision
+from raycons.lab.bench.suite.records import Result, ResultStore, Round
+from tests.lab.bench.test_records import CASE, suite
 
 Submit = Callable[..., tuple[int, str]]
 

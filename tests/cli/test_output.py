@@ -13,19 +13,19 @@ import msgspec
 import pytest
 from rich.console import Console
 
-from raycons.bench import arena
-from raycons.bench.demo import run
-from raycons.bench.demo.run import DemoReport
-from raycons.bench.failover import Milliseconds
-from raycons.bench.suite.records import ResultStore
-from raycons.chaos.proofs import Proof
 from raycons.cli import clusters, main, output
 from raycons.cli.tools import demo, mutants, proofs, simulate
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
-from raycons.simulation.campaign import SeedFailure
-from raycons.simulation.mutants.detection import MutantResult, MutationReport
+from raycons.lab.bench import arena
+from raycons.lab.bench.demo import run
+from raycons.lab.bench.demo.run import DemoReport
+from raycons.lab.bench.failover import Milliseconds
+from raycons.lab.bench.suite.records import ResultStore
+from raycons.lab.chaos.proofs import Proof
+from raycons.lab.simulation.campaign import SeedFailure
+from raycons.lab.simulation.mutants.detection import MutantResult, MutationReport
 from tests.cli.sandbox import Sandbox
-from tests.report.suites import fill
+from tests.lab.report.suites import fill
 
 LOOKS_LIKE_MARKUP = ["[/a]", "[bold]m[/bold]", ":heart:", "[link=x]y[/link]"]
 

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 import ray
 
-from raycons.bench.suite.records import ResultStore
+from raycons.lab.bench.suite.records import ResultStore
 from tests.cli.sandbox import Sandbox
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raycons.bench.suite.environment import describe_environment
-from raycons.bench.suite.profiles import plan_of
-from raycons.bench.suite.records import ResultStore
-from raycons.bench.suite.runner import begin_suite
+from raycons.lab.bench.suite.environment import describe_environment
+from raycons.lab.bench.suite.profiles import plan_of
+from raycons.lab.bench.suite.records import ResultStore
+from raycons.lab.bench.suite.runner import begin_suite
 from tests.cli.sandbox import Sandbox
 
 

@@ -17,12 +17,12 @@ import msgspec
 import pytest
 
 from raycons.actors.listing import DurableActorInfo
-from raycons.chaos.proofs import Proof
 from raycons.cli import actors, clusters, keyvalue, locks, main, output, transactions, watch
 from raycons.cli.tools import proofs
 from raycons.cluster.listing import ClusterSummary
 from raycons.errors import RayconsError
 from raycons.kv.watch import Change
+from raycons.lab.chaos.proofs import Proof
 from raycons.locks.claimants import Claimant
 
 # Clear the screen in two ways (the second is one character, a C1 control), write backwards, go to

@@ -16,8 +16,8 @@ from ray.autoscaler._private.fake_multi_node.node_provider import (
     FakeMultiNodeProvider,
 )
 
-from raycons.bench.suite.peers.processes import free_ports
 from raycons.cluster.runtime.connecting import ENVIRONMENT
+from raycons.lab.bench.suite.peers.processes import free_ports
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 from tests.cli.user_programs import kill_session
 from tests.waiting import eventually

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.chaos.namespaces import missing_requirement
+from raycons.lab.chaos.namespaces import missing_requirement
 from tests.cluster.test_nodes import run
 
 pytestmark = [
@@ -17,8 +17,8 @@ pytestmark = [
 
 HOSTS = """
 import json, warnings
-from raycons.chaos.hosts import LocalHosts
-from raycons.chaos.namespaces import BOTH_WAYS
+from raycons.lab.chaos.hosts import LocalHosts
+from raycons.lab.chaos.namespaces import BOTH_WAYS
 
 HEAD, SECOND, THIRD = "10.77.0.1", "10.77.0.2", "10.77.0.3"
 

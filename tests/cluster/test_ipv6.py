@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from raycons.chaos.namespaces import missing_requirement
+from raycons.lab.chaos.namespaces import missing_requirement
 
 PROGRAM = """
 import sys
 from pathlib import Path
 
 import raycons
-from raycons.chaos.hosts import LocalHosts
-from raycons.chaos.namespaces import SUBNET_6
+from raycons.lab.chaos.hosts import LocalHosts
+from raycons.lab.chaos.namespaces import SUBNET_6
 
 with LocalHosts(Path(sys.argv[1]), 2, SUBNET_6):
     with raycons.start("six", machines=2) as cluster:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.chaos.namespaces import missing_requirement
+from raycons.lab.chaos.namespaces import missing_requirement
 from tests.cluster.test_nodes import run
 
 pytestmark = [
@@ -16,8 +16,8 @@ pytestmark = [
 ]
 
 HOSTS = """
-from raycons.chaos.hosts import LocalHosts
-from raycons.chaos.namespaces import BOTH_WAYS
+from raycons.lab.chaos.hosts import LocalHosts
+from raycons.lab.chaos.namespaces import BOTH_WAYS
 
 HEAD, SECOND, THIRD, SPARE = (f"10.77.0.{number}" for number in (1, 2, 3, 4))
 

@@ -1,7 +1,7 @@
 """Failures of other systems, each with its scenario, and with the bug that makes it fail here.
 
 Those that need a whole member, with its state, its store and its clients, are in
-`tests/simulation/regressions`.
+`tests/lab/simulation/regressions`.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ import pytest
 
 from raycons.consensus.raft.core import Core
 from raycons.consensus.raft.log import Log
-from raycons.simulation.mutants import find
-from raycons.simulation.mutants.patch import Patch
+from raycons.lab.simulation.mutants import find
+from raycons.lab.simulation.mutants.patch import Patch
 
 from .runner import run_scenario
 from .test_scenarios import SCENARIOS

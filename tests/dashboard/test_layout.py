@@ -7,7 +7,7 @@ from pathlib import Path
 from raycons.dashboard import pages
 from tests.browser import Browser, needs_browser
 from tests.dashboard.samples import full, page
-from tests.report.test_browser import FOLLOW
+from tests.lab.report.test_browser import FOLLOW
 
 pytestmark = needs_browser
 

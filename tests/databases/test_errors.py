@@ -15,7 +15,6 @@ from psycopg_pool import AsyncConnectionPool, ConnectionPool
 import raycons
 from raycons import aio
 from raycons.api.blocking import Cluster
-from raycons.bench.postgres import PostgresServer
 from raycons.cli.main import run
 from raycons.databases.branch import PostgresBranch
 from raycons.databases.interface import TIMEOUT_S
@@ -23,6 +22,7 @@ from raycons.databases.listing import forget_database, transactions
 from raycons.databases.participants import Participant, Prepared
 from raycons.databases.records import TransactionRecords
 from raycons.errors import BadArgument, CommitUnfinished, Conflict, PartlyCommitted, Refused
+from raycons.lab.bench.postgres import PostgresServer
 from tests.databases.bank import START, Bank, move
 from tests.databases.interventions import intervene
 from tests.waiting import eventually

@@ -14,10 +14,10 @@ import pytest
 
 import raycons
 from raycons.api.blocking import Cluster
-from raycons.bench.postgres import PostgresServer
 from raycons.databases.conninfo import database_address
 from raycons.databases.listing import DatabaseInfo, forget_database, transactions
 from raycons.databases.records import DATABASES, TransactionRecords, participant_of
+from raycons.lab.bench.postgres import PostgresServer
 from tests.databases.bank import START, Bank, move
 from tests.waiting import eventually
 

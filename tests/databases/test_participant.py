@@ -10,7 +10,6 @@ from collections.abc import Iterator
 import psycopg
 import pytest
 
-from raycons.bench.postgres import PostgresServer
 from raycons.client.shell import AsyncClient
 from raycons.databases.branch import DatabaseIdentity, PostgresBranch
 from raycons.databases.other_clusters import OtherCluster
@@ -18,6 +17,7 @@ from raycons.databases.participants import Away, HeuristicOutcome
 from raycons.databases.postgres import Postgres
 from raycons.databases.sessions import identify_databases, participants_of
 from raycons.errors import OutcomeUnknown, Unavailable
+from raycons.lab.bench.postgres import PostgresServer
 from tests.client.cluster import ADDRESSES, Cluster
 from tests.waiting import eventually
 

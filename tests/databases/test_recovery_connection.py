@@ -12,9 +12,9 @@ from contextlib import contextmanager
 import psycopg
 import pytest
 
-from raycons.bench.postgres import PostgresServer
 from raycons.databases.participants import Away
 from raycons.databases.recovery_connection import RecoveryConnection, database_id
+from raycons.lab.bench.postgres import PostgresServer
 
 Servers = tuple[PostgresServer, PostgresServer]
 

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 from obstore.store import S3Store
 
-from raycons.bench.archive.minio import BUCKET, S3Server, minio_server
-from raycons.bench.suite.peers.processes import free_ports
+from raycons.lab.bench.archive.minio import BUCKET, S3Server, minio_server
+from raycons.lab.bench.suite.peers.processes import free_ports
 from tests.cli.sandbox import Sandbox
 from tests.cli.user_programs import kill_session
 from tests.deploy.commands import check

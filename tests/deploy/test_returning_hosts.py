@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from raycons.chaos.namespaces import BOTH_WAYS, Namespaces, missing_requirement
+from raycons.lab.chaos.namespaces import BOTH_WAYS, Namespaces, missing_requirement
 from tests.deploy.test_services import ROOT, command_of, service
 from tests.waiting import eventually
 

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from raycons.bench.queues import QueueReport
-from raycons.bench.runs import Spread
-from raycons.bench.suite.profiles import plan_of
-from raycons.simulation import scenario
-from raycons.simulation.caspaxos.scenario import draw_register_scenario
-from raycons.simulation.coordination.scenario import SHARE_OF_SEEDS as SHARING_SEEDS
-from raycons.simulation.processes import read_levels
+from raycons.lab.bench.queues import QueueReport
+from raycons.lab.bench.runs import Spread
+from raycons.lab.bench.suite.profiles import plan_of
+from raycons.lab.simulation import scenario
+from raycons.lab.simulation.caspaxos.scenario import draw_register_scenario
+from raycons.lab.simulation.coordination.scenario import SHARE_OF_SEEDS as SHARING_SEEDS
+from raycons.lab.simulation.processes import read_levels
 from tests.deploy import commands
 from tools.figures.pages import has_table, table_text, with_table
 from tools.figures.tables import TABLES

@@ -15,12 +15,12 @@ import pytest
 import raycons
 from raycons import errors
 from raycons.api.blocking import Cluster
-from raycons.chaos import kinds
-from raycons.chaos.transactions import run as transactions
 from raycons.cli.main import cli
+from raycons.lab.chaos import kinds
+from raycons.lab.chaos.transactions import run as transactions
+from raycons.lab.simulation.mutants import all_mutants
 from raycons.machines.contract import VERSION
 from raycons.machines.kv import formats
-from raycons.simulation.mutants import all_mutants
 from raycons.transport.contract import SUPPORTED_VERSIONS
 from raycons.verify.models import BUILT_IN
 
@@ -205,7 +205,7 @@ def test_the_faults_of_chaos_are_listed() -> None:
 
 def test_the_proofs_of_chaos_are_listed() -> None:
     listed = [row[0] for row in rows(read(VERIFICATION), "proof")]
-    files = sorted((ROOT / "raycons" / "chaos").rglob("*.py"))
+    files = sorted((ROOT / "raycons" / "lab" / "chaos").rglob("*.py"))
     compare(f"the tables of proofs in {VERIFICATION}", listed, claims(files))
 
 

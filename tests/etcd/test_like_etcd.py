@@ -19,8 +19,8 @@ import grpc
 import pytest
 from aetcd.rpc import rpc_pb2 as pb
 
-from raycons.bench.suite.peers.installed import find_program
-from raycons.bench.suite.peers.processes import free_ports
+from raycons.lab.bench.suite.peers.installed import find_program
+from raycons.lab.bench.suite.peers.processes import free_ports
 from tests.etcd.gateway_cluster import EtcdClient, GatewayCluster, create
 from tests.safety.local_cluster import DEADLINE_S
 

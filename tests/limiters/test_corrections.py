@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from raycons.lab.simulation.mutants.patch import Patch
 from raycons.limiters.permit_pool import PermitPool, PermitReceipt, PermitWaiter
 from raycons.machines.contract import Command
 from raycons.machines.kv.commands import Failed
@@ -20,7 +21,6 @@ from raycons.machines.kv.rate_limits.messages import (
     UsageCorrected,
 )
 from raycons.machines.kv.rate_limits.sliding_window import MAX_RULES, RateLimit, SlidingWindow
-from raycons.simulation.mutants.patch import Patch
 
 from .model import Process, World, run_with_faults
 from .test_machine import SECOND_US, TEN, Group, draw

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from raycons.lab.simulation.mutants.patch import Patch
 from raycons.limiters.permit_pool import PermitPool
 from raycons.machines.kv.rate_limits.sliding_window import RateLimit, SlidingWindow
 from raycons.machines.kv.rate_limits.table import RateLimitTable
-from raycons.simulation.mutants.patch import Patch
 
 from .model import Process, run_with_faults
 

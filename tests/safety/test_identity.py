@@ -12,11 +12,11 @@ import pytest
 from raycons.consensus.configuration import Configuration
 from raycons.errors import StoreCorrupt, StoreError
 from raycons.kv.handle import AsyncKv
+from raycons.lab.simulation.mutants.patch import Patch
 from raycons.member.process.lifecycle import MemberProcess
 from raycons.member.process.local_store import LocalStore
 from raycons.member.spec import MemberState
 from raycons.member.storage.peers import PeerTable
-from raycons.simulation.mutants.patch import Patch
 from raycons.store import directory, incarnations
 from raycons.store.contract import Batch, FileSyncable, Space
 from raycons.store.memory import MemoryStore

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from raycons.bench.scratch import scratch_directory
 from raycons.config import KIB, MIB
 from raycons.kv.handle import AsyncKv
+from raycons.lab.bench.scratch import scratch_directory
 
 from .test_million_keys import Process, connect, found
 

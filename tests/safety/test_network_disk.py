@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from raycons.bench.scratch import file_system
 from raycons.cluster.hosts import look_here
 from raycons.errors import StoreError
+from raycons.lab.bench.scratch import file_system
 from raycons.store import directory, filesystem
 
 from .local_cluster import local_cluster, run_async

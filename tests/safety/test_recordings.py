@@ -110,7 +110,7 @@ ALLOWED = re.compile(
 UNRECORDED = {
     "client": "one machine that plays the members",
     "archive": "the same, or clusters that lose their last writes with all their disks",
-    "bench/test_demo_run.py::Handle": "the same",
+    "lab/bench/test_demo_run.py::Handle": "the same",
     "batches": "the same",
     "limiters/test_handles.py": "the same",
     "kv": "the same",
@@ -143,14 +143,16 @@ UNRECORDED = {
     "etcd/on_ray/test_gateways.py": "the same",
     "safety/test_power_loss.py": "its history would be lost with the power",
     "safety/test_full_disk.py": "it deletes and compacts, which no history holds",
-    "bench/test_loads.py::test_a_scan_is_one_question_for_the_records_that_were_drawn": (
+    "lab/bench/test_loads.py::test_a_scan_is_one_question_for_the_records_that_were_drawn": (
         "it reads several keys at once, which no history holds"
     ),
     "safety/test_failed_sync.py": "its process ends, and a recorder's last operations with it",
     "safety/test_memory.py": "its history would be as large as its stores",
     "safety/test_million_keys.py": "its history would be as large as its stores",
-    "chaos/test_run.py::test_each_proof_fails_where_its_claim_is_not_true": "behind the recorder",
-    "chaos/test_registers.py::"
+    "lab/chaos/test_run.py::test_each_proof_fails_where_its_claim_is_not_true": (
+        "behind the recorder"
+    ),
+    "lab/chaos/test_registers.py::"
     "test_all_proofs_hold_of_registers_and_each_fails_where_its_claim_is_not_true": (
         "behind the recorder"
     ),

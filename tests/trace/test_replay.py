@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from raycons.charts.events import Kind
-from raycons.simulation.campaign import DEFAULT_SECONDS
-from raycons.simulation.environment.network import IMPOSTOR_ID_OFFSET
-from raycons.simulation.mutants import find
-from raycons.simulation.mutants.detection import run_campaign, run_unmutated, scenario_of
+from raycons.lab.simulation.campaign import DEFAULT_SECONDS
+from raycons.lab.simulation.environment.network import IMPOSTOR_ID_OFFSET
+from raycons.lab.simulation.mutants import find
+from raycons.lab.simulation.mutants.detection import run_campaign, run_unmutated, scenario_of
 from raycons.trace.replay import SHOWN_S, trace_end_of_seed
 
 

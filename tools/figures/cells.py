@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Protocol, TypeVar
 
-from raycons.bench.runs import Spread
+from raycons.lab.bench.runs import Spread
 
 T = TypeVar("T")
 

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from raycons.bench.actors import ActorReport
-from raycons.bench.archive.measuring import ArchiveReport
-from raycons.bench.dashboard import DashboardReport
-from raycons.bench.interference import InterferenceReport
-from raycons.bench.large import ConcurrentWrites
-from raycons.bench.limiters import LimiterReport
-from raycons.bench.locks import LockReport
-from raycons.bench.map_jobs import JobReport
-from raycons.bench.maps import MapReport
-from raycons.bench.partition import CapReport
-from raycons.bench.queues import QueueReport
-from raycons.bench.runs import ClusterLoadReport
-from raycons.bench.transfers import TransferReport
-from raycons.bench.watchers import WatchReport
+from raycons.lab.bench.actors import ActorReport
+from raycons.lab.bench.archive.measuring import ArchiveReport
+from raycons.lab.bench.dashboard import DashboardReport
+from raycons.lab.bench.interference import InterferenceReport
+from raycons.lab.bench.large import ConcurrentWrites
+from raycons.lab.bench.limiters import LimiterReport
+from raycons.lab.bench.locks import LockReport
+from raycons.lab.bench.map_jobs import JobReport
+from raycons.lab.bench.maps import MapReport
+from raycons.lab.bench.partition import CapReport
+from raycons.lab.bench.queues import QueueReport
+from raycons.lab.bench.runs import ClusterLoadReport
+from raycons.lab.bench.transfers import TransferReport
+from raycons.lab.bench.watchers import WatchReport
 from tools.figures.cells import Bench, Rows, command, median, number, ranged
 from tools.figures.comparisons import MAP
 

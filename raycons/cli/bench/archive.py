@@ -42,7 +42,7 @@ def archive(
 
     It always starts a Ray of its own, and a temporary S3 server: `minio` must be on the PATH.
     """
-    from raycons.bench.archive.measuring import ArchivePlan, archive_report
+    from raycons.lab.bench.archive.measuring import ArchivePlan, archive_report
 
     plan = ArchivePlan(only or PARTS, rounds, seconds, units, size_mib)
     report = archive_report(plan, lambda part: note(f"measuring: {part}"))

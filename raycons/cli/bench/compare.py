@@ -10,16 +10,16 @@ import click
 from rich.console import RenderableType
 from rich.table import Table
 
-from raycons.bench.options import PEERS
 from raycons.cli.bench.options import BenchTarget, cluster_options, comma_separated, time_and_size
 from raycons.cli.bench.running import on_cluster, progress, run_missing_rounds
 from raycons.cli.output import Format, emit, format_option
 from raycons.errors import BadArgument
+from raycons.lab.bench.options import PEERS
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.bench.runs import CompareReport
-    from raycons.bench.suite.plan import Plan
+    from raycons.lab.bench.runs import CompareReport
+    from raycons.lab.bench.suite.plan import Plan
 
 
 @click.command()
@@ -77,8 +77,8 @@ def compare(
     three replicas each. If one is not installed, the output says what to install. With etcd,
     raycons is also measured through its gateway, by the client that measures etcd.
     """
-    from raycons.bench.placement import require_single_host
-    from raycons.bench.runs import compare_report
+    from raycons.lab.bench.placement import require_single_host
+    from raycons.lab.bench.runs import compare_report
 
     _check_operation(operation, peers, processes)
     clients = clients or ((1,) if operation == "page" else (64,))
@@ -139,9 +139,9 @@ def _plan(
     processes: tuple[int, ...] | None,
     **common: Any,
 ) -> Plan:
-    from raycons.bench.suite.blocking import cases as blocking
-    from raycons.bench.suite.peers.cases import comparison_cases, setup_time_s
-    from raycons.bench.suite.plan import Plan
+    from raycons.lab.bench.suite.blocking import cases as blocking
+    from raycons.lab.bench.suite.peers.cases import comparison_cases, setup_time_s
+    from raycons.lab.bench.suite.plan import Plan
 
     if processes:
         operations = (operation,) if operation else blocking.OPERATIONS
@@ -160,9 +160,9 @@ def _plan(
 
 def _compare_with_peers(plan: Plan, out: Path | None, form: Format) -> int:
     """Measure as a suite does, and show the results so far even after an interruption."""
-    from raycons.bench.scratch import scratch_directory
-    from raycons.bench.suite.records import ResultStore
     from raycons.cli.bench.peers import PeerReport, render_comparison, rows
+    from raycons.lab.bench.scratch import scratch_directory
+    from raycons.lab.bench.suite.records import ResultStore
 
     place: contextlib.AbstractContextManager[Path]
     place = scratch_directory("compare") if out is None else contextlib.nullcontext(out)

@@ -6,16 +6,16 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raycons.bench.options import PROCESSES
 from raycons.cli.bench.options import BenchTarget, clients_option, cluster_options, time_and_size
 from raycons.cli.bench.running import on_cluster, progress
 from raycons.cli.output import Format, emit, fields, format_option
+from raycons.lab.bench.options import PROCESSES
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.bench.interference import InterferenceReport
-    from raycons.bench.locks import LockReport
-    from raycons.bench.watchers import WatchReport
+    from raycons.lab.bench.interference import InterferenceReport
+    from raycons.lab.bench.locks import LockReport
+    from raycons.lab.bench.watchers import WatchReport
 
 
 @click.command()
@@ -45,7 +45,7 @@ def lock(
     For the handover, processes queue for one lock. Each holder is killed with kill -9, and the
     clock runs until the next process has the lock.
     """
-    from raycons.bench.locks import lock_report
+    from raycons.lab.bench.locks import lock_report
 
     async def measure(cluster: AsyncCluster) -> LockReport:
         with progress("puts and locks, in turns", rounds) as done:
@@ -89,7 +89,7 @@ def watch(
     The time begins before the put. The watchers are spread over processes of their own on this
     host.
     """
-    from raycons.bench.watchers import watch_report
+    from raycons.lab.bench.watchers import watch_report
 
     async def measure(cluster: AsyncCluster) -> WatchReport:
         with progress("rounds of changes", rounds) as done:
@@ -134,7 +134,7 @@ def crowd(
 
     Rounds with and without these clients alternate.
     """
-    from raycons.bench.interference import interference_report
+    from raycons.lab.bench.interference import interference_report
 
     async def measure(cluster: AsyncCluster) -> InterferenceReport:
         with progress(f"puts with and without {kind}, in turns", rounds) as done:

@@ -13,7 +13,7 @@ from raycons.cli.output import Format, emit, fields, format_option
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.bench.dashboard import DashboardReport
+    from raycons.lab.bench.dashboard import DashboardReport
 
 
 @click.command()
@@ -35,7 +35,7 @@ def dashboard(units: int, seconds: float, rounds: int, place: BenchTarget, form:
     if place[0] is not None:
         raise click.UsageError("this bench fills its cluster, so it makes its own: omit --name")
     check_extra()
-    from raycons.bench.dashboard import dashboard_report
+    from raycons.lab.bench.dashboard import dashboard_report
 
     async def measure(cluster: AsyncCluster) -> DashboardReport:
         with progress("rounds of writes", rounds) as step:

@@ -9,16 +9,16 @@ from msgspec.structs import replace
 from rich.console import RenderableType
 from rich.table import Table
 
-from raycons.bench.options import FAULTS
 from raycons.cli.bench.options import BenchTarget, cluster_options
 from raycons.cli.bench.running import on_cluster, progress
 from raycons.cli.output import Format, emit, fields, format_option
 from raycons.errors import BadArgument
+from raycons.lab.bench.options import FAULTS
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.bench.elections import ElectionsReport
-    from raycons.bench.runs import FailoverReport
+    from raycons.lab.bench.elections import ElectionsReport
+    from raycons.lab.bench.runs import FailoverReport
 
 
 @click.command()
@@ -51,9 +51,9 @@ def failover(
     fault hits the member that the client uses. Otherwise the time is split into detection, election
     and first commit.
     """
-    from raycons.bench.arena import timing
-    from raycons.bench.node_failures import lose_nodes
-    from raycons.bench.runs import failover_report
+    from raycons.lab.bench.arena import timing
+    from raycons.lab.bench.node_failures import lose_nodes
+    from raycons.lab.bench.runs import failover_report
 
     shape = replace(
         place.shape,
@@ -98,8 +98,8 @@ def elections(trials: int, out: str | None, form: Format) -> None:
     Runs the shipped replicas in virtual time, without Ray, and again without pre-vote, as in the
     paper.
     """
-    from raycons.bench.elections import elections_report, planned_trials
-    from raycons.bench.suite.records import ResultStore
+    from raycons.lab.bench.elections import elections_report, planned_trials
+    from raycons.lab.bench.suite.records import ResultStore
 
     records = None if out is None else ResultStore(out)
     with progress("crashes of a leader", planned_trials(trials)) as done:

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raycons.bench.options import PROFILES
 from raycons.cli.output import Format, emit, format_option, note
 from raycons.errors import BadArgument, ClusterError
+from raycons.lab.bench.options import PROFILES
 
 if TYPE_CHECKING:
     from ray.job_submission import JobDetails
@@ -41,8 +41,13 @@ def submit(address: str, profile: str, out: Path, job: str | None, form: Format)
     The cluster's hosts need only Ray, and this host only the address of their dashboard. Ctrl-C
     leaves the job running. Exit code 1 if the job, or one of its cases, failed.
     """
-    from raycons.bench.jobs import connect_dashboard, download_results, submit_suite, wait_for_job
     from raycons.cli.bench.suite_output import job_progress
+    from raycons.lab.bench.jobs import (
+        connect_dashboard,
+        download_results,
+        submit_suite,
+        wait_for_job,
+    )
 
     logging.disable(logging.INFO)  # Ray's client logs each package that it uploads
     if job is None:
@@ -79,10 +84,10 @@ def submit(address: str, profile: str, out: Path, job: str | None, form: Format)
 
 def _report(directory: Path, form: Format) -> bool:
     """Show and report the results; returns whether a case failed."""
-    from raycons.bench.suite.records import ResultStore
-    from raycons.bench.suite.summary import summarize_suite
     from raycons.cli.bench.suite_output import render_summary
-    from raycons.report import write
+    from raycons.lab.bench.suite.records import ResultStore
+    from raycons.lab.bench.suite.summary import summarize_suite
+    from raycons.lab.report import write
 
     summary = summarize_suite(ResultStore(directory))
     if any(case.rounds for case in summary.cases):

@@ -26,7 +26,7 @@ def write(
     form: Format,
 ) -> None:
     """Measure durable puts by --clients concurrent clients in one process."""
-    from raycons.bench.runs import load_report, write_load
+    from raycons.lab.bench.runs import load_report, write_load
 
     async def measure(cluster: AsyncCluster) -> Any:
         load = await write_load(cluster, clients=clients, seconds=seconds, value_bytes=value_bytes)
@@ -66,8 +66,8 @@ def read(
     form: Format,
 ) -> None:
     """Measure gets by --clients concurrent clients."""
-    from raycons.bench.reading import ReadFreshness, read_load
-    from raycons.bench.runs import load_report
+    from raycons.lab.bench.reading import ReadFreshness, read_load
+    from raycons.lab.bench.runs import load_report
 
     fresh = ReadFreshness(level, max_lag)
 
@@ -93,7 +93,7 @@ def bound(clients: int, seconds: float, value_bytes: int, form: Format) -> None:
     """Measure the physical bound: the same bytes, hops and syncs between three actors, no
     consensus.
     """
-    from raycons.bench.runs import bound_report
+    from raycons.lab.bench.runs import bound_report
 
     report = run(
         lambda: bound_report(clients=clients, seconds=seconds, value_bytes=value_bytes), None

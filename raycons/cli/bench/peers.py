@@ -8,10 +8,10 @@ import msgspec
 from rich.console import Group, RenderableType
 from rich.table import Table
 
-from raycons.bench.runs import Spread, spread
-from raycons.bench.suite.records import Result
 from raycons.cli.output import text
-from raycons.report.peers import Ratio, not_interleaved, ratios, ratios_with_one_client
+from raycons.lab.bench.runs import Spread, spread
+from raycons.lab.bench.suite.records import Result
+from raycons.lab.report.peers import Ratio, not_interleaved, ratios, ratios_with_one_client
 
 THROUGHPUT, LATENCY = "operations_per_second", "p50_ms"
 

@@ -7,9 +7,9 @@ from typing import Any
 
 import click
 
-from raycons.bench.options import FAMILIES, PROFILES
 from raycons.cli.bench.running import run_missing_rounds
 from raycons.cli.output import Format, emit, format_option, note
+from raycons.lab.bench.options import FAMILIES, PROFILES
 
 
 @click.command()
@@ -36,11 +36,11 @@ def suite(profile: str, out: Path | None, only: tuple[Any, ...], form: Format) -
     turns with all others. Repeat the command to continue an interrupted suite. Exit code 1 if a
     case failed; the others are measured nonetheless.
     """
-    from raycons.bench.jobs import results_directory
-    from raycons.bench.suite.profiles import plan_of
-    from raycons.bench.suite.records import ResultStore
-    from raycons.bench.suite.summary import summarize_suite
     from raycons.cli.bench.suite_output import render_summary
+    from raycons.lab.bench.jobs import results_directory
+    from raycons.lab.bench.suite.profiles import plan_of
+    from raycons.lab.bench.suite.records import ResultStore
+    from raycons.lab.bench.suite.summary import summarize_suite
 
     if out is None:
         out = results_directory()

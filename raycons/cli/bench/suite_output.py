@@ -11,8 +11,8 @@ from rich.console import Group, RenderableType
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 from rich.table import Table
 
-from raycons.bench.suite.summary import SuiteSummary
 from raycons.cli.output import stderr, text
+from raycons.lab.bench.suite.summary import SuiteSummary
 
 STEP = re.compile(
     r"^(\d+) of (\d+): (\S+)$", re.MULTILINE

@@ -13,21 +13,21 @@ from rich.console import Group, RenderableType
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
-from raycons.bench.options import STORAGES, TRANSPORTS
 from raycons.cli.output import Format, Text, check_directory, emit, format_option, stderr
 from raycons.cli.session import configure_ray, ignore_archive, roles_option
 from raycons.cli.tools import chaos_losses
 from raycons.cli.tools.proofs import proof_table
 from raycons.config import PROTOCOLS, WITH_A_LOG
 from raycons.errors import BadArgument
+from raycons.lab.bench.options import STORAGES, TRANSPORTS
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.bench.arena import Shape
-    from raycons.chaos.hosts import LocalHosts
-    from raycons.chaos.nodes import LocalNodes
-    from raycons.chaos.report import ChaosReport
-    from raycons.chaos.run import ChaosPlan
+    from raycons.lab.bench.arena import Shape
+    from raycons.lab.chaos.hosts import LocalHosts
+    from raycons.lab.chaos.nodes import LocalNodes
+    from raycons.lab.chaos.report import ChaosReport
+    from raycons.lab.chaos.run import ChaosPlan
 
 SVG = ".svg"
 
@@ -159,9 +159,9 @@ def chaos(
     configure_ray()
     import uvloop
 
-    from raycons.bench.arena import Shape
-    from raycons.chaos.kinds import check_names
-    from raycons.chaos.rpc_failures import rpc_failure_environment
+    from raycons.lab.bench.arena import Shape
+    from raycons.lab.chaos.kinds import check_names
+    from raycons.lab.chaos.rpc_failures import rpc_failure_environment
 
     plan = _plan(minutes, kinds, seed, failing, etcd=etcd)
     check_names(plan.kinds)
@@ -170,7 +170,7 @@ def chaos(
     with _ray(chosen_ray, nodes, hosts) as ground, _progress(plan) as progress:
         report = uvloop.run(_run(name, shape, plan, ground, progress))
     if picture is not None:
-        from raycons.chaos.picture import svg
+        from raycons.lab.chaos.picture import svg
 
         picture.write_text(svg(report))
     emit(report, form, lambda: _table(report))
@@ -180,14 +180,14 @@ def chaos(
 def _plan(
     minutes: float, kinds: str | None, seed: int, failing: int, *, etcd: bool = False
 ) -> ChaosPlan:
-    from raycons.chaos.run import ChaosPlan
+    from raycons.lab.chaos.run import ChaosPlan
 
     return ChaosPlan(minutes * 60, tuple(kinds.split(",")) if kinds else (), seed, failing, etcd)
 
 
 def _check_etcd(protocol: str) -> None:
-    from raycons.chaos.etcd_client import check_grpc
     from raycons.etcd.hosting.service import needs_log_error
+    from raycons.lab.chaos.etcd_client import check_grpc
 
     if protocol not in WITH_A_LOG:
         raise BadArgument(needs_log_error(protocol))
@@ -195,7 +195,7 @@ def _check_etcd(protocol: str) -> None:
 
 
 def _check_hosts(hosts: int | None, *, chosen_ray: bool, with_nodes: bool) -> None:
-    from raycons.chaos.namespaces import missing_requirement
+    from raycons.lab.chaos.namespaces import missing_requirement
 
     if hosts is None:
         return
@@ -216,10 +216,10 @@ class _FaultTargets(NamedTuple):
 @contextlib.contextmanager
 def _ray(chosen: bool, nodes: int | None, hosts: int | None) -> Iterator[_FaultTargets]:
     """The Ray of the run; yields the parts of it that may fail."""
-    from raycons.bench.arena import private_ray
-    from raycons.bench.scratch import scratch_directory
-    from raycons.chaos.hosts import LocalHosts
-    from raycons.chaos.nodes import LocalNodes
+    from raycons.lab.bench.arena import private_ray
+    from raycons.lab.bench.scratch import scratch_directory
+    from raycons.lab.chaos.hosts import LocalHosts
+    from raycons.lab.chaos.nodes import LocalNodes
 
     if hosts is not None:
         with scratch_directory("hosts") as root, LocalHosts(root, hosts) as cut_off:
@@ -241,11 +241,11 @@ async def _run(
 ) -> ChaosReport:
     import msgspec
 
-    from raycons.bench.arena import running_cluster, throwaway_cluster
-    from raycons.bench.scratch import scratch_directory, scratch_root
-    from raycons.chaos.gateways import open_gateways
-    from raycons.chaos.nodes import spread_cluster
-    from raycons.chaos.run import run_chaos
+    from raycons.lab.bench.arena import running_cluster, throwaway_cluster
+    from raycons.lab.bench.scratch import scratch_directory, scratch_root
+    from raycons.lab.chaos.gateways import open_gateways
+    from raycons.lab.chaos.nodes import spread_cluster
+    from raycons.lab.chaos.run import run_chaos
 
     def arena() -> contextlib.AbstractAsyncContextManager[AsyncCluster]:
         if ground != _FaultTargets():

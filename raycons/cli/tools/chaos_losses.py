@@ -18,7 +18,7 @@ from raycons.config import WITH_A_LOG
 from raycons.errors import BadArgument
 
 if TYPE_CHECKING:
-    from raycons.chaos.losses.run import LossReport
+    from raycons.lab.chaos.losses.run import LossReport
 
 FAULT = "everything"
 LOSSES = 5
@@ -41,10 +41,10 @@ def check_options(kinds: str | None, protocol: str, others: Mapping[str, object]
 
 def run(losses: int, seed: int, settings: Mapping[str, Any], *, transfers: bool) -> LossReport:
     """Carry out a run with a folder as the archive; `settings` are those of `raycons.start`."""
-    from raycons.bench.postgres import PostgresServer
-    from raycons.bench.scratch import scratch_directory, scratch_root
-    from raycons.chaos.losses.run import LossPlan, run_losses
     from raycons.databases.interface import check_psycopg
+    from raycons.lab.bench.postgres import PostgresServer
+    from raycons.lab.bench.scratch import scratch_directory, scratch_root
+    from raycons.lab.chaos.losses.run import LossPlan, run_losses
 
     if transfers:
         check_psycopg()

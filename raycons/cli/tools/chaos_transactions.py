@@ -17,8 +17,8 @@ from raycons.config import WITH_A_LOG
 from raycons.errors import BadArgument
 
 if TYPE_CHECKING:
-    from raycons.chaos.run import ChaosPlan, Progress
-    from raycons.chaos.transactions.run import TransactionsReport
+    from raycons.lab.chaos.run import ChaosPlan, Progress
+    from raycons.lab.chaos.transactions.run import TransactionsReport
 
 
 def check_options(storage: str, protocol: str, others: Mapping[str, object]) -> None:
@@ -37,9 +37,9 @@ def run(plan: ChaosPlan, settings: Mapping[str, Any], progress: Progress) -> Tra
     from raycons.databases.interface import check_psycopg
 
     check_psycopg()
-    from raycons.bench.postgres import PostgresServer
-    from raycons.bench.scratch import scratch_directory, scratch_root
-    from raycons.chaos.transactions.run import check_kinds, run_chaos
+    from raycons.lab.bench.postgres import PostgresServer
+    from raycons.lab.bench.scratch import scratch_directory, scratch_root
+    from raycons.lab.chaos.transactions.run import check_kinds, run_chaos
 
     check_kinds(plan.kinds)
     configure_ray()

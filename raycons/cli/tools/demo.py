@@ -17,7 +17,7 @@ from raycons.cli.session import configure_ray, ignore_archive
 from raycons.cli.tools.proofs import proof_table
 
 if TYPE_CHECKING:
-    from raycons.bench.demo.run import DemoReport
+    from raycons.lab.bench.demo.run import DemoReport
 
 
 @click.command()
@@ -54,11 +54,11 @@ def demo(page: Path, dashboard: bool, port: int | None, form: Format) -> int:
 
     configure_ray()
     ignore_archive()
-    from raycons.bench.arena import private_ray
-    from raycons.bench.demo.run import STEPS, run_demo
-    from raycons.bench.scratch import scratch_directory
-    from raycons.bench.suite.records import ResultStore
-    from raycons.report import write
+    from raycons.lab.bench.arena import private_ray
+    from raycons.lab.bench.demo.run import STEPS, run_demo
+    from raycons.lab.bench.scratch import scratch_directory
+    from raycons.lab.bench.suite.records import ResultStore
+    from raycons.lab.report import write
 
     columns = (BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
     with Progress(*columns, TextColumn("{task.description}"), console=stderr) as bar:

@@ -22,13 +22,17 @@ from raycons.cli.output import (
     text,
 )
 from raycons.errors import BadArgument
-from raycons.simulation.atomic_commit.costs import Costs
-from raycons.simulation.atomic_commit.protocols import PROTOCOLS, ProtocolAnalysis, analyze_protocol
-from raycons.simulation.atomic_commit.verdict import Verdict
-from raycons.simulation.model_checking.explorer import explore
-from raycons.simulation.model_checking.synod import SynodStateSpace
-from raycons.simulation.model_checking.synod_chart import chart_of
-from raycons.simulation.mutants.synod import all_synod_mutants, find_synod_mutant
+from raycons.lab.simulation.atomic_commit.costs import Costs
+from raycons.lab.simulation.atomic_commit.protocols import (
+    PROTOCOLS,
+    ProtocolAnalysis,
+    analyze_protocol,
+)
+from raycons.lab.simulation.atomic_commit.verdict import Verdict
+from raycons.lab.simulation.model_checking.explorer import explore
+from raycons.lab.simulation.model_checking.synod import SynodStateSpace
+from raycons.lab.simulation.model_checking.synod_chart import chart_of
+from raycons.lab.simulation.mutants.synod import all_synod_mutants, find_synod_mutant
 
 MAX_STATES = 5_000_000
 

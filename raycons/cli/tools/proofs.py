@@ -11,7 +11,7 @@ from rich.table import Table
 from raycons.cli.output import Text
 
 if TYPE_CHECKING:
-    from raycons.chaos.proofs import Proof
+    from raycons.lab.chaos.proofs import Proof
 
 
 def proof_table(proofs: Sequence[Proof]) -> Group:

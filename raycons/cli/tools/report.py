@@ -38,7 +38,7 @@ def command(directory: Path, against: Path | None, out: Path | None, form: Forma
 
     A summary in Markdown is beside it.
     """
-    from raycons.report import write
+    from raycons.lab.report import write
 
     written = write(directory, against, out or directory / "report.html")
     for problem in written.problems:

@@ -11,18 +11,18 @@ from rich.table import Table
 
 from raycons.cli.output import check_directory, note, stderr, stdout
 from raycons.errors import BadArgument
-from raycons.simulation.campaign import (
+from raycons.lab.simulation.campaign import (
     DEFAULT_SECONDS,
     PROTOCOLS,
     CampaignResult,
     SeedFailure,
     simulate,
 )
-from raycons.simulation.determinism import check_determinism
-from raycons.simulation.phases import SeedResult
-from raycons.simulation.protocols import GROUP_PROTOCOLS
-from raycons.simulation.scenario import Scenario
-from raycons.simulation.shrink import MinimalFailure, shrink
+from raycons.lab.simulation.determinism import check_determinism
+from raycons.lab.simulation.phases import SeedResult
+from raycons.lab.simulation.protocols import GROUP_PROTOCOLS
+from raycons.lab.simulation.scenario import Scenario
+from raycons.lab.simulation.shrink import MinimalFailure, shrink
 
 EVENT_LOG_LINES = 40
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import psutil
 
-from raycons.bench.suite.peers.processes import free_ports
+from raycons.lab.bench.suite.peers.processes import free_ports
 from tests.cli.sandbox import Sandbox
 from tests.etcd.clients.programs import until
 

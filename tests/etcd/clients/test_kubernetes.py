@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from raycons.bench.suite.peers.processes import free_ports
+from raycons.lab.bench.suite.peers.processes import free_ports
 from tests.cli.sandbox import Sandbox
 from tests.etcd.certificates import Authority
 from tests.etcd.clients.deployment import PATIENCE_S, Deployment, deployed, server

@@ -17,8 +17,8 @@ import psutil
 import psycopg
 import pytest
 
-from raycons.bench.postgres import find_binaries
-from raycons.bench.suite.peers.processes import free_ports
+from raycons.lab.bench.postgres import find_binaries
+from raycons.lab.bench.suite.peers.processes import free_ports
 from tests.cli.sandbox import Sandbox
 from tests.etcd.clients.deployment import PATIENCE_S, Deployment, deployed, server
 from tests.etcd.clients.programs import bare_environment, find, until

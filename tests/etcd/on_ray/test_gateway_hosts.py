@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.chaos.namespaces import missing_requirement
+from raycons.lab.chaos.namespaces import missing_requirement
 from tests.cluster.test_nodes import run
 
 pytestmark = [
@@ -21,7 +21,7 @@ def test_only_the_hosts_with_a_member_answer(tmp_path: Path) -> None:
         tmp_path,
         """
 import socket
-from raycons.chaos.hosts import LocalHosts, host_of
+from raycons.lab.chaos.hosts import LocalHosts, host_of
 
 BOTH = {"10.77.0.1", "10.77.0.2"}
 

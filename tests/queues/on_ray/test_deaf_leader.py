@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.chaos.namespaces import missing_requirement
+from raycons.lab.chaos.namespaces import missing_requirement
 from tests.cluster.test_nodes import run
 
 pytestmark = [
@@ -23,7 +23,7 @@ def test_an_item_that_is_reported_as_lost_comes_to_another_worker(tmp_path: Path
 import json
 from collections import Counter
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
-from raycons.chaos.hosts import LocalHosts
+from raycons.lab.chaos.hosts import LocalHosts
 
 THIRD = "10.77.0.3"
 DEAF_S = 15.0  # longer than a lease, and too short for Ray to give the host up

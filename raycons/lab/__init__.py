@@ -1,0 +1,7 @@
+"""The laboratory: code that tests and measures raycons, and never runs in production.
+
+simulation   the protocols in virtual time, with faults, checks and planted bugs
+chaos        faults on real clusters, and checks of what the clients saw
+bench        measurements of real clusters, and the demo
+report       pages and figures from the records of the benches
+"""

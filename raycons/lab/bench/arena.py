@@ -1,0 +1,130 @@
+"""Where benchmarks run: in a temporary Ray and cluster, or in a running cluster."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import uuid
+import warnings
+from collections.abc import AsyncIterator, Iterator
+
+import msgspec
+
+from raycons import aio
+from raycons.aio import AsyncCluster
+from raycons.cluster.runtime.connecting import join_or_start_ray, start_local_ray
+from raycons.cluster.runtime.nodes import ray_nodes
+from raycons.cluster.settings import Protocol, Storage, TransportKind
+from raycons.config import RaftSettings, Roles
+from raycons.errors import ClusterError, ClusterNotFound
+from raycons.lab.bench.disks import warn_of_slow_disks
+from raycons.lab.bench.scratch import scratch_directory
+from raycons.lab.chaos.nodes import LocalNodes
+
+READY_TIMEOUT_S = 900.0  # a slow node may have to install packages
+
+
+class Shape(msgspec.Struct, frozen=True):
+    """The arguments of `raycons.start` for a temporary cluster."""
+
+    replicas: int = 3
+    storage: Storage = "disk"
+    protocol: Protocol = "raft"
+    transport: TransportKind = "tcp"
+    fault_injection: bool = False
+    roles: Roles | None = None  # separate roles of MultiPaxos
+    raft: RaftSettings | None = None
+
+
+def timing(least_ms: int) -> RaftSettings:
+    """Election timeouts from `least_ms` to twice that, and heartbeats as in the Raft paper.
+
+    >>> timing(150).heartbeat_interval_s
+    0.075
+    """
+    return RaftSettings(election_timeout_s=least_ms / 1e3, heartbeat_interval_s=least_ms / 2e3)
+
+
+@contextlib.contextmanager
+def private_ray() -> Iterator[None]:
+    """Start a local Ray for this process, besides any other; it ends with the context.
+
+    RAY_ADDRESS, which may name the Ray of `raycons up`, is not set meanwhile.
+
+    A Ray that already runs here may have other work. Also, Ray gives its workers a low priority, so
+    the measuring client would take processor time from the members.
+    """
+    import ray
+
+    os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
+    other = os.environ.pop("RAY_ADDRESS", None)
+    try:
+        start_local_ray()
+        yield
+    finally:
+        ray.shutdown()
+        if other is not None:
+            os.environ["RAY_ADDRESS"] = other
+
+
+def join_ray_and_await_nodes() -> None:
+    """Join the Ray of RAY_ADDRESS, and wait until each of its nodes has this job's packages.
+
+    Installing them can take minutes, which is longer than the start of a cluster waits.
+
+    Raises ClusterError if a node does not become ready.
+    """
+    import ray
+    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+    join_or_start_ray()
+    nodes = [node["NodeID"] for node in ray_nodes() if node["Alive"]]
+    task = ray.remote(num_cpus=0)(lambda: None)
+    pinned = [NodeAffinitySchedulingStrategy(node, soft=False) for node in nodes]
+    ready = [task.options(scheduling_strategy=each).remote() for each in pinned]
+    try:
+        ray.get(ready, timeout=READY_TIMEOUT_S)
+    except ray.exceptions.RayError as error:
+        why = " ".join(str(error).split())
+        raise ClusterError(
+            f"not all {len(nodes)} Ray nodes become ready to run raycons: {why} If they cannot "
+            "install packages, install raycons on them; `ray list nodes` lists the nodes"
+        ) from error
+
+
+@contextlib.contextmanager
+def private_multi_node_ray(count: int = 3) -> Iterator[LocalNodes]:
+    """Start a local Ray with several nodes, which can be killed except for the first."""
+    with scratch_directory("nodes") as root, LocalNodes(root, count) as nodes:
+        yield nodes
+
+
+@contextlib.asynccontextmanager
+async def throwaway_cluster(
+    shape: Shape, purpose: str = "bench", *, etcd: int | None = None
+) -> AsyncIterator[AsyncCluster]:
+    """A new cluster in the running Ray, destroyed at the end; `etcd` is the port of a gateway."""
+    name = f"{purpose}-{uuid.uuid4().hex[:8]}"
+    with scratch_directory(purpose) as root:
+        try:
+            with warnings.catch_warnings():
+                warnings.simplefilter("ignore", UserWarning)  # its advice is for permanent clusters
+                cluster = await aio.start(
+                    name, path=root, etcd=etcd, **msgspec.structs.asdict(shape)
+                )
+            async with cluster:
+                await warn_of_slow_disks(cluster)
+                yield cluster
+        finally:  # also after an interrupted start
+            with contextlib.suppress(ClusterNotFound):
+                await aio.stop(name, destroy=True, path=root)
+
+
+@contextlib.asynccontextmanager
+async def running_cluster(name: str) -> AsyncIterator[AsyncCluster]:
+    """Connect to a running cluster, which stays unchanged."""
+    cluster = await aio.connect(name)
+    try:
+        yield cluster
+    finally:
+        await cluster.close()

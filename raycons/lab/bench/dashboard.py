@@ -1,0 +1,168 @@
+"""How fast the dashboard answers in a large cluster, and what open pages cost the writers.
+
+The dashboard runs as its command does, in a process of its own. A page is a request every second;
+browsers are left out, because they usually run on other hosts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import os
+import statistics
+import sys
+import time
+from collections.abc import AsyncIterator, Callable
+
+import aiohttp
+import msgspec
+import psutil
+
+from raycons.aio import AsyncCluster
+from raycons.cluster.runtime.heads import joined_head
+from raycons.errors import ClusterError
+from raycons.lab.bench.runs import write_load
+from raycons.lab.bench.workload import summarize
+
+NAME = "bench-dashboard"  # begins the names of all that it stores
+VIEWS = (
+    "", "consensus", "batches", f"batch?name={NAME}", "queues", f"queue?name={NAME}-0",
+    f"keys?prefix={NAME}", "locks", "limits", "schedules", "actors", "transactions",
+)  # fmt: skip
+PAGES = 10
+CLIENTS = 64
+LOOKS = 5  # at each view
+AT_ONCE = 1000  # puts
+ROWS = 60  # of schedules, locks and limits: more than a page
+
+
+class DashboardReport(msgspec.Struct, frozen=True, kw_only=True):
+    """The dashboard of a large cluster."""
+
+    units: int
+    items: int
+    queues: int
+    keys: int
+    slowest_view: str
+    slowest_ms: float  # of all requests for views
+    median_ms: float
+    writes_per_second: int  # the median of the rounds without a page
+    with_pages: float  # the geometric mean of the rounds' shares of that rate with ten pages
+    standard_error: float | None  # of that mean; None after a single round
+    core_without_pages: float  # the share of one core that the dashboard's process takes
+    core_with_pages: float
+
+
+def _unit(number: int) -> None:
+    if number % 5000 == 7:
+        raise ValueError(f"unit {number} fails")
+
+
+async def dashboard_report(
+    cluster: AsyncCluster, *, units: int, seconds: float, rounds: int, step: Callable[[int], None]
+) -> DashboardReport:
+    """Fill the cluster with as many units and keys, half as many items, and their queues."""
+    items, queues = units // 2, max(1, units // 500)
+    await _fill(cluster, units, items, queues)
+    cores: dict[int, list[float]] = {0: [], PAGES: []}
+    async with (
+        _locks_held(cluster),
+        _dashboard(cluster.name) as (url, process),
+        aiohttp.ClientSession() as session,
+    ):
+
+        async def get(view: str) -> float:
+            began = time.perf_counter()
+            async with session.get(url + view) as answer:
+                await answer.read()
+            if not answer.ok:
+                raise ClusterError(f"the dashboard answered {view!r} with status {answer.status}")
+            return time.perf_counter() - began
+
+        async def page(number: int) -> None:
+            await asyncio.sleep(number / PAGES)
+            while True:
+                took_s = await get(VIEWS[number])
+                await asyncio.sleep(1.0 - took_s)
+
+        async def rate(pages: int) -> float:
+            began, used_s = time.perf_counter(), sum(process.cpu_times()[:2])
+            async with asyncio.TaskGroup() as group:
+                tasks = [group.create_task(page(number)) for number in range(pages)]
+                load = await write_load(cluster, clients=CLIENTS, seconds=seconds, value_bytes=64)
+                for task in tasks:
+                    task.cancel()
+            used_s = sum(process.cpu_times()[:2]) - used_s
+            cores[pages].append(used_s / (time.perf_counter() - began))
+            return summarize(load).operations_per_second
+
+        await get("")  # connects to the cluster
+        times = []
+        for _ in range(LOOKS):
+            for view in VIEWS:
+                times.append((await get(view), view.partition("?")[0] or "overview"))
+                await asyncio.sleep(0.1)  # so that no look finds the reading of the last one
+        rates = []
+        for number in range(rounds):
+            order = (0, PAGES) if number % 2 else (PAGES, 0)
+            rates.append({pages: await rate(pages) for pages in order})
+            step(number + 1)
+    logs = [math.log(each[PAGES] / each[0]) for each in rates]
+    return DashboardReport(
+        units=units,
+        items=items,
+        queues=queues,
+        keys=units,
+        slowest_view=max(times)[1],
+        slowest_ms=round(1e3 * max(times)[0], 1),
+        median_ms=round(1e3 * statistics.median(each for each, _ in times), 1),
+        writes_per_second=round(statistics.median(each[0] for each in rates)),
+        with_pages=round(math.exp(statistics.mean(logs)), 3),
+        standard_error=round(statistics.stdev(logs) / rounds**0.5, 3) if rounds > 1 else None,
+        core_without_pages=round(statistics.mean(cores[0]), 3),
+        core_with_pages=round(statistics.mean(cores[PAGES]), 3),
+    )
+
+
+async def _fill(cluster: AsyncCluster, units: int, items: int, queues: int) -> None:
+    batch = await cluster.map(NAME, _unit, range(units))
+    await cluster.queue(f"{NAME}-0").put_all(range(items - queues + 1))
+    for number in range(1, queues):
+        await cluster.queue(f"{NAME}-{number}").put(number)
+    for number in range(ROWS):
+        await cluster.queue(f"{NAME}-0").every("0 3 1 1 *", number, name=f"{NAME}-{number}")
+        await cluster.limiter(f"{NAME}-{number}", 1, per=3600).take()
+    kv = cluster.kv()
+    for first in range(0, units, AT_ONCE):
+        numbers = range(first, min(first + AT_ONCE, units))
+        await asyncio.gather(*(kv.put(f"{NAME}/{number:07}", b"v") for number in numbers))
+    await batch.watch()
+
+
+@contextlib.asynccontextmanager
+async def _locks_held(cluster: AsyncCluster) -> AsyncIterator[None]:
+    async with contextlib.AsyncExitStack() as held:
+        for number in range(ROWS):
+            await held.enter_async_context(cluster.lock(f"{NAME}-{number}"))
+        yield
+
+
+@contextlib.asynccontextmanager
+async def _dashboard(name: str) -> AsyncIterator[tuple[str, psutil.Process]]:
+    """Run `raycons dashboard`; gives its URL and its process."""
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", "raycons.cli", "dashboard", "--name", name, "--port", "0"),
+        stdout=asyncio.subprocess.PIPE,
+        env={**os.environ, "RAY_ADDRESS": joined_head()},
+    )
+    try:
+        assert process.stdout is not None
+        url = (await process.stdout.readline()).decode().strip()
+        if not url:
+            raise ClusterError("the dashboard did not start; it has said why")
+        yield url, psutil.Process(process.pid)
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            process.terminate()
+        await process.wait()

@@ -1,0 +1,258 @@
+"""The steps of the demonstration: start, load, kills, a partition, a full restart and proofs.
+
+The first kill is for a chart of the clients' writes around it. During the other kills and the
+partition, clients record each write, and the proofs check all of them afterwards.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+import uuid
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+
+import msgspec
+
+from raycons import aio
+from raycons.aio import AsyncCluster
+from raycons.errors import ClusterError
+from raycons.lab.bench.demo.killed_job import check_job_resumes
+from raycons.lab.bench.demo.lost_cluster import check_job_outlives_cluster
+from raycons.lab.bench.demo.results import save_results
+from raycons.lab.bench.failover import Milliseconds, RecoveryTimer, milliseconds
+from raycons.lab.bench.faults import LeaderFaultInjector
+from raycons.lab.bench.handover import KEY, check_mutual_exclusion, measure_handovers
+from raycons.lab.bench.phases import Interruption
+from raycons.lab.bench.runs import write_load, write_operation
+from raycons.lab.bench.scratch import scratch_directory, scratch_root
+from raycons.lab.bench.suite.elections.timeline import record_acknowledgements
+from raycons.lab.bench.suite.environment import describe_environment
+from raycons.lab.bench.suite.records import ResultStore
+from raycons.lab.bench.workload import LoadReport, summarize
+from raycons.lab.chaos.faults import FaultKind, fault_on_server, wait_until_healthy
+from raycons.lab.chaos.ledger import Ledger, audit, entries, tallies
+from raycons.lab.chaos.proofs import Proof, check_replicas_equal
+from raycons.lab.chaos.recorded_clients import RECORDED_CLIENTS, HistoryResult, RecordedClients
+from raycons.member.clock import boottime
+
+CLIENTS = 64
+REPLICAS = 3
+KILLS = 5
+LOAD_S = 5.0
+VALUE_BYTES = 64
+SETTLE_S = 0.5  # how long the load runs before each fault
+HANDOVERS = 3
+PAUSE_S = 0.2
+OBSERVED_S = 1.0  # measured before the first kill, after it, and after the member's return
+
+# The start, the load, the first kill, the others, the partition, the lock, the job, the restart,
+# the proofs, the lost cluster.
+STEPS = 1 + 1 + 1 + KILLS + 1 + 1 + 1 + 1 + 3 + 1
+
+Progress = Callable[[str], None]
+
+
+class DemoReport(msgspec.Struct, frozen=True, kw_only=True):
+    """The results of all steps, and whether all proofs succeeded."""
+
+    verdict: bool
+    proofs: list[Proof]
+    operations_per_second: int
+    p50_ms: float
+    p99_ms: float
+    failover_ms: Milliseconds  # after kill -9 of the leader
+    partition_ms: float
+    handover_ms: Milliseconds  # from kill -9 of a lock's holder until the next process has the lock
+    restart_s: float  # from the start of all members until the cluster serves
+    acknowledged: int  # writes during faults
+    unknown: int
+    refused: int
+    recorded: int  # operations in the clients' history
+    history: str | None  # the file with it, if it was not proven to be linearizable
+    clients: int
+    replicas: int
+    storage: str
+    transport: str
+    elapsed_s: float
+
+
+async def run_demo(progress: Progress, records: ResultStore) -> DemoReport:
+    """Run all steps with a new cluster, in the Ray that this process has joined.
+
+    Args:
+        progress: called STEPS times, with the next step.
+        records: an empty directory for the results, from which a report can be written.
+
+    Raises ClusterError if the cluster does not serve again. Failed proofs are part of the report.
+    """
+    began = time.perf_counter()
+    environment = describe_environment()
+    name = f"demo-{uuid.uuid4().hex[:8]}"
+    with (
+        scratch_directory("demo") as root,
+        RecordedClients(root / "history.jsonl", keep_in=scratch_root()) as recorded_clients,
+    ):
+        try:
+            progress("starting three members on disk")
+            cluster = await _start(name, root)
+            progress(f"measuring {CLIENTS} clients for {LOAD_S:g} s")
+            load = await write_load(
+                cluster, clients=CLIENTS, seconds=LOAD_S, value_bytes=VALUE_BYTES
+            )
+            progress("kill -9 of the leader, as clients see it")
+            around = await record_acknowledgements(
+                write_operation(cluster, VALUE_BYTES),
+                LeaderFaultInjector(cluster, "kill", REPLICAS),
+                before_s=OBSERVED_S,
+                after_s=OBSERVED_S,
+                clients=CLIENTS,
+            )
+            ledger = Ledger(CLIENTS)
+            kills, partition_s = await _inject_faults(cluster, ledger, recorded_clients, progress)
+            progress(f"kill -9 of the lock's holder, {HANDOVERS} times")
+            begun = await cluster.kv().put(KEY, b"0")
+            handovers_s = await measure_handovers(cluster, HANDOVERS)
+            alone = await check_mutual_exclusion(cluster, after=begun)
+            progress("kill -9 of a program in the middle of its parallel map")
+            went_on = await check_job_resumes(cluster)
+            progress("stopping all members, and starting them from their disks")
+            await cluster.close()
+            await aio.stop(name)
+            restarted = time.perf_counter()
+            cluster = await _start(name, root)
+            restart_s = time.perf_counter() - restarted
+            proofs = [*await _run_checks(cluster, ledger, progress), alone, went_on]
+            await recorded_clients.final_reads(cluster.kv())
+            await cluster.close()
+        finally:
+            with contextlib.suppress(ClusterError):
+                await aio.stop(name, destroy=True, path=root)
+        progress("deleting a job's Ray with all its disks, and running the job again")
+        proofs.append(await asyncio.to_thread(check_job_outlives_cluster))
+        progress("checking the history of the recorded clients")
+        evidence = await recorded_clients.check_history()
+    report = _report(
+        ledger, proofs, evidence, summarize(load), kills, partition_s, handovers_s, restart_s, began
+    )
+    save_results(
+        records,
+        environment,
+        load=load,
+        kills_s=kills,
+        partition_s=partition_s,
+        around_a_kill=around,
+        proofs=report.proofs,
+    )
+    return report
+
+
+async def _start(name: str, root: Path) -> AsyncCluster:
+    cluster = await aio.start(name, replicas=REPLICAS, path=root, fault_injection=True)
+    await wait_until_healthy(cluster.status, REPLICAS)
+    return cluster
+
+
+async def _inject_faults(
+    cluster: AsyncCluster, ledger: Ledger, recorded_clients: RecordedClients, progress: Progress
+) -> tuple[list[float], float]:
+    """Inject the faults into the leader under load.
+
+    Returns how many seconds each kill, and the partition, interrupted the clients.
+    """
+    recovery = RecoveryTimer()
+    async with _running_clients(cluster, ledger, recorded_clients, recovery):
+        kills = []
+        for number in range(1, KILLS + 1):
+            progress(f"kill -9 of the leader under load, {number} of {KILLS}")
+            kills.append(await _failover_trial(cluster, "kill", recovery))
+        progress("disconnecting the leader under load")
+        partition = await _failover_trial(cluster, "partition", recovery)
+    return [kill.seconds for kill in kills], partition.seconds
+
+
+@contextlib.asynccontextmanager
+async def _running_clients(
+    cluster: AsyncCluster,
+    ledger: Ledger,
+    recorded_clients: RecordedClients,
+    recovery: RecoveryTimer,
+) -> AsyncIterator[None]:
+    """Run all clients until the context ends; each then completes its current operation."""
+    stopping = False
+
+    async def run(client: int) -> None:
+        while not stopping:
+            issued = boottime()
+            if await ledger.write(cluster, client):
+                recovery.acknowledged(issued)
+            else:
+                await asyncio.sleep(PAUSE_S)
+
+    async with asyncio.TaskGroup() as group:
+        for client in range(CLIENTS):
+            group.create_task(run(client))
+        for client in range(RECORDED_CLIENTS):
+            group.create_task(recorded_clients.run(cluster.kv, client, lambda: stopping))
+        try:
+            yield
+        finally:
+            stopping = True
+
+
+async def _failover_trial(
+    cluster: AsyncCluster, kind: FaultKind, recovery: RecoveryTimer
+) -> Interruption:
+    await asyncio.sleep(SETTLE_S)
+    fault = fault_on_server(kind, await wait_until_healthy(cluster.status, REPLICAS))
+    try:
+        return await recovery.after(fault)
+    finally:
+        await fault.heal()
+        await wait_until_healthy(cluster.status, REPLICAS)
+
+
+async def _run_checks(cluster: AsyncCluster, ledger: Ledger, progress: Progress) -> list[Proof]:
+    progress("checking every write")
+    found = [entry async for entry in entries(cluster)]
+    proofs = audit(ledger.outcomes, found, await tallies(cluster))
+    progress("comparing the replicas")
+    proofs.append(await check_replicas_equal(cluster))
+    return proofs
+
+
+def _report(
+    ledger: Ledger,
+    proofs: list[Proof],
+    evidence: HistoryResult,
+    load: LoadReport,
+    kills: list[float],
+    partition_s: float,
+    handovers_s: list[float],
+    restart_s: float,
+    began: float,
+) -> DemoReport:
+    proofs = [*proofs, evidence.proof]
+    acknowledged, unknown, refused = ledger.count()
+    return DemoReport(
+        verdict=all(proof.holds for proof in proofs),
+        proofs=proofs,
+        operations_per_second=load.operations_per_second,
+        p50_ms=load.p50_ms,
+        p99_ms=load.p99_ms,
+        failover_ms=milliseconds(kills),
+        partition_ms=round(partition_s * 1e3, 1),
+        handover_ms=milliseconds(handovers_s),
+        restart_s=round(restart_s, 2),
+        acknowledged=acknowledged,
+        unknown=unknown,
+        refused=refused,
+        recorded=evidence.operations,
+        history=evidence.history,
+        clients=load.clients,
+        replicas=REPLICAS,
+        storage="disk",
+        transport="tcp",
+        elapsed_s=round(time.perf_counter() - began, 1),
+    )

@@ -1,0 +1,197 @@
+"""Measures how long a fault of the serving member interrupts a writing client.
+
+The serving member is the leader or, in a protocol without one, the member that the client uses.
+
+A trial takes three times:
+
+    t0  just before the fault is injected
+    t1  when it is injected: the signal was sent, or the member has confirmed that it is cut off
+    t2  at the first acknowledgement of a write that began at or after t1
+
+    failover = t2 - t0
+
+Writes from before t1 do not end the trial, because their answers may come from the old leader. The
+client begins a write every millisecond, without waiting for earlier ones. So some write is always
+waiting for the next serving member, and the pace of single writes does not affect the result.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import NamedTuple
+
+import msgspec
+import numpy as np
+
+from raycons.cluster.status import ClusterStatus
+from raycons.errors import ClusterError, RayconsError
+from raycons.lab.bench.faults import LeaderFaultInjector
+from raycons.lab.bench.phases import Interruption, Phases, split_into_phases
+from raycons.lab.chaos.faults import Fault
+from raycons.member.clock import boottime
+
+Write = Callable[[int], Awaitable[object]]
+Clock = Callable[[], float]
+
+WRITE_INTERVAL_S = 0.001
+MAX_UNANSWERED = 5_000  # with this many unanswered writes, the client begins no more
+TRIAL_TIMEOUT_S = 60.0
+SETTLE_S = 0.5  # how long the client writes before each fault
+
+
+class RecoveryTimer:
+    """Waits for the first acknowledgement of a write that began after a fault."""
+
+    def __init__(self, clock: Clock = boottime) -> None:
+        self._clock = clock
+        self._since = float("inf")
+        self._acknowledged: asyncio.Future[float] | None = None
+
+    def acknowledged(self, issued: float) -> None:
+        """A write that began at `issued` was acknowledged now."""
+        if issued >= self._since:
+            self._since = float("inf")
+            if self._acknowledged is not None and not self._acknowledged.done():
+                self._acknowledged.set_result(self._clock())
+
+    async def after(self, fault: Fault, timeout_s: float = TRIAL_TIMEOUT_S) -> Interruption:
+        """Inject `fault`; returns the interruption, as this module defines it.
+
+        Raises ClusterError if no write was acknowledged within the timeout.
+        """
+        self._acknowledged = asyncio.get_running_loop().create_future()
+        begin = self._clock()
+        await fault.inject()
+        self._since = self._clock()
+        try:
+            async with asyncio.timeout(timeout_s):
+                return Interruption(begin, await self._acknowledged)
+        except TimeoutError:
+            raise ClusterError.timed_out(
+                f"no write was acknowledged within {timeout_s:g} s after the fault"
+            ) from None
+        finally:
+            self._since = float("inf")
+
+
+class Writer:
+    """Begins a write every millisecond, and reports acknowledgements to a `RecoveryTimer`."""
+
+    def __init__(self, write: Write, recovery: RecoveryTimer, clock: Clock = boottime) -> None:
+        self._write = write
+        self._recovery = recovery
+        self._clock = clock
+        self._unanswered: set[asyncio.Task[None]] = set()
+        self.issued = 0
+        self.failed = 0
+
+    async def run(self) -> None:
+        """Write until cancelled."""
+        try:
+            while True:
+                if len(self._unanswered) < MAX_UNANSWERED:
+                    task = asyncio.create_task(self._write_once(self.issued))
+                    self._unanswered.add(task)
+                    task.add_done_callback(self._unanswered.discard)
+                    self.issued += 1
+                await asyncio.sleep(WRITE_INTERVAL_S)
+        finally:
+            for task in self._unanswered:
+                task.cancel()
+            await asyncio.gather(*self._unanswered, return_exceptions=True)
+
+    async def _write_once(self, number: int) -> None:
+        issued = self._clock()
+        try:
+            await self._write(number)
+        except RayconsError:
+            self.failed += 1  # without an acknowledgement, the trial goes on
+        else:
+            self._recovery.acknowledged(issued)
+
+
+class Milliseconds(msgspec.Struct, frozen=True):
+    """Some durations, with their median and maximum."""
+
+    p50: float
+    max: float
+    samples: tuple[float, ...]  # in the order of the measurements
+
+
+def milliseconds(seconds: Sequence[float]) -> Milliseconds:
+    """Summarize durations given in seconds.
+
+    >>> milliseconds([0.030, 0.010, 0.020])
+    Milliseconds(p50=20.0, max=30.0, samples=(30.0, 10.0, 20.0))
+    """
+    samples = tuple(round(one * 1e3, 1) for one in seconds)
+    if not samples:
+        raise ValueError("no samples to sum up")
+    return Milliseconds(round(float(np.median(samples)), 1), max(samples), samples)
+
+
+class Trial(NamedTuple):
+    """The result of one fault."""
+
+    failover_s: float
+    phases: Phases | None  # None: unknown
+    restless: bool  # whether the serving member changed before the fault
+
+
+async def run_trials(
+    write: Write,
+    faults: LeaderFaultInjector,
+    *,
+    count: int,
+    progress: Callable[[int], None] = lambda done: None,
+) -> list[Trial]:
+    """Inject `count` faults into the serving member, and wait for all replicas before each.
+
+    Args:
+        write: performs write number n; raises a RayconsError if it was not acknowledged.
+        faults: the kind of fault, and the cluster.
+        count: the number of trials.
+        progress: called after each trial with the number of finished ones.
+
+    Raises:
+        ClusterError: service or a replica did not return; or the same member still serves, so the
+            fault had no effect.
+    """
+    recovery = RecoveryTimer()
+    writer = Writer(write, recovery)
+    writing = asyncio.create_task(writer.run())
+    done: list[Trial] = []
+    try:
+        for trial in range(count):
+            settling = await faults.wait_until_ready()
+            await asyncio.sleep(SETTLE_S)
+            before = await faults.wait_until_ready()
+            injected = faults.make(before)
+            try:
+                interruption = await recovery.after(injected)
+            finally:
+                await injected.heal()
+            parts = split_into_phases(interruption, before.server, await faults.status())
+            after = await faults.wait_until_healthy()
+            if _server_and_term(after) == _server_and_term(before):
+                raise ClusterError(
+                    f"trial {trial + 1}: replica {before.server} served before the fault"
+                    f"{f', in term {before.term},' if before.term else ''} and still does"
+                )
+            done.append(
+                Trial(
+                    interruption.seconds,
+                    parts,
+                    _server_and_term(settling) != _server_and_term(before),
+                )
+            )
+            progress(trial + 1)
+    finally:
+        writing.cancel()
+        await asyncio.gather(writing, return_exceptions=True)
+    return done
+
+
+def _server_and_term(status: ClusterStatus) -> tuple[int, int]:
+    return status.server, status.term

@@ -1,0 +1,99 @@
+"""Injects the faults of a failover trial into the member that serves the clients."""
+
+from __future__ import annotations
+
+import platform
+from typing import Literal
+
+import msgspec
+
+from raycons.aio import AsyncCluster
+from raycons.cluster.status import ClusterStatus, ReplicaStatus
+from raycons.config import WITH_A_LOG
+from raycons.errors import Unavailable
+from raycons.lab.chaos.faults import Fault, wait_until_healthy
+from raycons.lab.chaos.kinds import KINDS, FaultContext, select_kinds
+from raycons.lab.chaos.nodes import Nodes
+from raycons.lab.chaos.target import ClusterUnderTest, may_lead, running_members
+
+FaultKind = Literal["kill", "pause", "partition", "transfer", "node"]
+SIGNAL_FAULTS: tuple[FaultKind, ...] = ("kill", "pause")  # possible only for members on this host
+RECOVERY_TIMEOUT_S = 120.0  # Ray takes 15 s to notice the loss of a node, and more to start one
+
+
+class LeaderFaultInjector:
+    """Injects one kind of fault, each time into the member that currently serves the clients.
+
+    Args:
+        cluster: the cluster to test.
+        kind: a name of `raycons.lab.chaos.kinds`.
+        replicas: how many serve when the cluster is complete.
+        nodes: the cluster's nodes, if one is to be killed.
+
+    Raises BadArgument if this fault is not possible for the cluster.
+    """
+
+    def __init__(
+        self, cluster: AsyncCluster, kind: FaultKind, replicas: int, nodes: Nodes | None = None
+    ) -> None:
+        # A member in memory can be killed, too: clients do not wait for the one that replaces it.
+        settings = msgspec.structs.replace(cluster.cluster_spec.settings, storage="disk")
+        select_kinds([kind], settings, on_own_nodes=nodes is not None)
+        self._cluster = cluster
+        self._kind = kind
+        self._replicas = replicas
+        self._nodes = nodes
+        self._target = ClusterUnderTest(cluster, nodes)
+
+    async def status(self) -> ClusterStatus:
+        """The cluster's status."""
+        return await self._cluster.status()
+
+    async def wait_until_healthy(self) -> ClusterStatus:
+        """Wait until all replicas serve. Raises ClusterError if that takes too long."""
+        return await wait_until_healthy(self.status, self._replicas, timeout_s=RECOVERY_TIMEOUT_S)
+
+    async def wait_until_ready(self) -> ClusterStatus:
+        """Wait until all replicas serve, and the fault is possible for the one that serves clients.
+
+        Raises ClusterError if that takes too long.
+        """
+        status = await self.wait_until_healthy()
+        able = (
+            one.id for one in running_members(status) if may_lead(one) and self._can_inject(one)
+        )
+        heir = next(able, status.server)
+        if heir == status.server:
+            return status
+        if status.protocol in WITH_A_LOG:
+            await self._cluster.transfer_leader(heir)
+            return await self.wait_until_healthy()
+        await self._restart(status.server)
+        return await self.wait_until_ready()
+
+    async def _restart(self, replica: int) -> None:
+        """Restart the replica that serves clients, so that they change to another one."""
+        import ray
+
+        ray.kill(await self._target.member(replica), no_restart=False)
+
+    def _can_inject(self, replica: ReplicaStatus) -> bool:
+        if self._nodes is not None:
+            return replica.node in self._nodes.killable()
+        return self._kind not in SIGNAL_FAULTS or replica.hostname == platform.node()
+
+    def make(self, status: ClusterStatus) -> Fault:
+        """Create the fault for the member that serves clients in this status, without injecting it.
+
+        Raises Unavailable if no member does, and ClusterError if the fault is not possible for it.
+        """
+        return KINDS[self._kind].make(FaultContext(self._target, status, _server(status), draw=0.0))
+
+
+def _server(status: ClusterStatus) -> ReplicaStatus:
+    server = status.replica(status.server)
+    if server is None:
+        raise Unavailable(
+            f"no member of cluster {status.name!r} serves clients, so the fault has no target"
+        )
+    return server

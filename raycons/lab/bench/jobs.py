@@ -1,0 +1,257 @@
+"""Runs a suite as a Ray job, on a cluster of which this host reaches only the dashboard.
+
+The job writes its results next to Ray's logs, on the node that runs it. The dashboard serves these
+files to clients with the cluster's token, even after the job has failed. So the results need
+neither a shared disk nor another port, and stay out of the job's log.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path, PurePosixPath
+from typing import Any
+from urllib.parse import urlencode, urlsplit
+
+import msgspec
+import ray
+from ray.job_submission import JobDetails, JobSubmissionClient
+
+from raycons.cluster.runtime.connecting import explain_refusal, join_or_start_ray
+from raycons.cluster.runtime.heads import accepts_connections
+from raycons.errors import BadArgument, ClusterError
+from raycons.lab.bench.bare_hosts import (
+    JOB_CONFIG_VARIABLE,
+    PACKAGE,
+    job_command,
+    resubmitted_job_id,
+    with_raycons,
+)
+from raycons.lab.bench.suite.environment import REVISION, revision
+from raycons.lab.bench.suite.records import SUITE, ResultStore, Suite
+from raycons.member.monitoring.logs import ray_log_directory
+
+RESULTS = "raycons-suites"  # in Ray's log directory, with a directory for each job
+RESULT_FILES = (
+    SUITE,
+    "results/*.json",
+    "samples/*.npz",
+)  # the files in it, as `ResultStore` writes them
+
+POLL_INTERVAL_S = 1.0
+ANSWER_TIMEOUT_S = 30.0  # for each answer of a dashboard; Ray's client has no timeout
+MAX_SILENCE_S = 60.0  # how long a dashboard may stay silent
+READ_TIMEOUT_S = 300
+
+Log = Callable[[str], None]  # called with new output of the job
+
+
+def results_directory() -> Path:
+    """The directory for the results of a suite that runs as a job; `download_results` copies them.
+
+    Raises BadArgument if this process is not a job's command, and ClusterError if Ray refuses it.
+    """
+    if JOB_CONFIG_VARIABLE not in os.environ:
+        raise BadArgument("a suite needs a directory for its results: --out DIR, but in a Ray job")
+    join_or_start_ray()
+    logs = ray_log_directory()
+    assert logs is not None  # a driver always knows its node
+    return logs / RESULTS / ray.get_runtime_context().get_job_id()
+
+
+class Dashboard(JobSubmissionClient):
+    """Ray's client for jobs, which can also read files in a node's log directory."""
+
+    def nodes(self, address: str) -> list[str]:
+        """The ids of a host's Ray nodes, usually one."""
+        reply = self._get(
+            "/api/v0/nodes",
+            filter_keys=["node_ip", "state"],
+            filter_predicates=["=", "="],
+            filter_values=[address, "ALIVE"],
+        )
+        return [node["node_id"] for node in reply.json()["data"]["result"]["result"]]
+
+    def files(self, node: str, pattern: str) -> list[str]:
+        """The matching files, relative to the log directory."""
+        reply = self._get("/api/v0/logs", node_id=node, glob=pattern)
+        groups: Mapping[str, list[str]] = reply.json()["data"]["result"]
+        return sorted(name for names in groups.values() for name in names)
+
+    def read(self, node: str, file: str) -> bytes:
+        """A file's content."""
+        reply = self._get(
+            "/api/v0/logs/file", node_id=node, filename=file, lines=-1, timeout=READ_TIMEOUT_S
+        )
+        content: bytes = reply.content
+        return content
+
+    def _do_request(self, *request: Any, **options: Any) -> Any:
+        return super()._do_request(*request, timeout=ANSWER_TIMEOUT_S, **options)
+
+    def _get(self, place: str, **query: str | int | list[str]) -> Any:
+        try:
+            reply = self._do_request("GET", f"{place}?{urlencode(query, doseq=True)}")
+            if reply.status_code != 200:
+                self._raise_error(reply)
+        except (OSError, RuntimeError) as error:
+            raise _fetch_error(_first_line(error)) from error
+        return reply
+
+
+def connect_dashboard(address: str) -> Dashboard:
+    """Connect to the dashboard at an address such as http://HEAD:8265.
+
+    Raises BadArgument for an invalid address, and ClusterError if no Ray answers there or if it
+    refuses this process.
+    """
+    url = urlsplit(address if "://" in address else f"http://{address}")
+    try:
+        usual = {"http": 80, "https": 443}[url.scheme]
+        port = url.port or usual
+    except (ValueError, KeyError) as error:
+        raise BadArgument(
+            f"{address!r} is not the address of a Ray dashboard, such as http://HEAD:8265"
+        ) from error
+    # Ray's client prefers the environment to its argument.
+    os.environ["RAY_API_SERVER_ADDRESS"] = url.geturl()
+    absent = (
+        f"no Ray answers at {url.geturl()}: give the address of the head's dashboard, such as "
+        "http://HEAD:8265, and start the head with `ray start --head --dashboard-host=0.0.0.0`, "
+        "where ray[default] is installed"
+    )
+    if not accepts_connections(url.hostname or "", port):
+        raise ClusterError(absent)
+    try:
+        return Dashboard(url.geturl())
+    except ray.exceptions.RayError as error:
+        raise explain_refusal(error) from error
+    except (OSError, RuntimeError, ValueError, LookupError) as error:
+        raise ClusterError(f"{absent} ({_first_line(error)})") from error
+
+
+def submit_suite(dashboard: Dashboard, profile: str) -> str:
+    """Submit a suite, with this copy of raycons and its packages; returns the job's id.
+
+    Raises ClusterError if the cluster refuses the job.
+    """
+    environment = with_raycons()
+    environment["env_vars"] |= {REVISION: revision(PACKAGE)}
+    suite = job_command("bench", "suite", "--profile", profile)
+    try:
+        return dashboard.submit_job(entrypoint=suite, runtime_env=environment)
+    except (OSError, RuntimeError) as error:
+        raise ClusterError(
+            f"the cluster refuses the job: {_first_line(error)} If another Ray runs on the head's"
+            " host, give this one a port with `ray start --dashboard-agent-listen-port`"
+        ) from error
+
+
+def wait_for_job(dashboard: Dashboard, job: str, show: Log) -> JobDetails:
+    """Wait for the end of a job.
+
+    Raises BadArgument if there is no such job, and ClusterError if the dashboard stops answering.
+    """
+    seen, heard_at = 0, time.monotonic()
+    while True:
+        try:
+            details = dashboard.get_job_info(job)
+            log = dashboard.get_job_logs(job)
+        except (OSError, RuntimeError) as error:
+            if "status code 404" in str(error):
+                raise BadArgument(f"no job {job!r} at {dashboard.get_address()}") from error
+            if time.monotonic() - heard_at > MAX_SILENCE_S:
+                raise ClusterError(
+                    f"{dashboard.get_address()} has not answered for {MAX_SILENCE_S:.0f} s; if the "
+                    f"head still runs, `raycons bench submit --job {job}` goes on to follow the job"
+                ) from error
+        else:
+            heard_at = time.monotonic()
+            show(log[seen:])
+            seen = len(log)
+            if details.status.is_terminal():
+                return details
+        time.sleep(POLL_INTERVAL_S)
+
+
+def download_results(dashboard: Dashboard, details: JobDetails, directory: Path) -> bool:
+    """Copy a job's results into `directory`; returns whether there were any.
+
+    Raises BadArgument if the directory holds another suite or cannot be written, or if another
+    release wrote the results, and ClusterError if the job's host has left the cluster.
+    """
+    # If the job lacked packages, it never joined Ray, and a second job ran the command.
+    if details.driver_info is None:
+        details = _resubmitted_job(dashboard, details) or details
+    driver = details.driver_info
+    if driver is None:
+        return False
+    place = PurePosixPath(RESULTS, driver.id)
+    node = _node_with_results(dashboard, driver.node_ip_address, place)
+    if node is None:
+        return False
+    for part in RESULT_FILES:
+        for name in dashboard.files(node, str(place / part)):
+            content = dashboard.read(node, name)
+            if part == SUITE:
+                _check_same(directory, _decode_suite(content, details))
+            file = directory / PurePosixPath(part).parent / PurePosixPath(name).name
+            _write(file, content)
+    return (directory / SUITE).exists()
+
+
+def _node_with_results(dashboard: Dashboard, address: str, place: PurePosixPath) -> str | None:
+    """The node at this address that has a job's suite; None if no suite has begun.
+
+    If a host has several nodes, a job may join any of them, but Ray only reports the one that
+    started the job.
+    """
+    nodes = dashboard.nodes(address)
+    if not nodes:
+        raise _fetch_error(f"no Ray runs any more at {address}, where the job ran.")
+    return next((node for node in nodes if dashboard.files(node, str(place / SUITE))), None)
+
+
+def _resubmitted_job(dashboard: Dashboard, details: JobDetails) -> JobDetails | None:
+    try:
+        return dashboard.get_job_info(resubmitted_job_id(details.submission_id or ""))
+    except RuntimeError:
+        return None  # the job has not submitted another one
+
+
+def _write(file: Path, content: bytes) -> None:
+    try:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(content)
+    except OSError as error:
+        raise BadArgument(
+            f"{file} cannot be written ({error.strerror}); name another directory"
+        ) from error
+
+
+def _decode_suite(content: bytes, details: JobDetails) -> Suite:
+    try:
+        return msgspec.json.decode(content, type=Suite)
+    except msgspec.MsgspecError as error:
+        raise BadArgument(
+            f"this release cannot read the {SUITE} of {details.submission_id} ({error}); fetch it"
+            " with the release that submitted the job"
+        ) from error
+
+
+def _check_same(directory: Path, suite: Suite) -> None:
+    held = ResultStore(directory).suite()
+    if held is not None and held.started != suite.started:
+        raise BadArgument(f"{directory} holds another suite: name a new directory")
+
+
+def _fetch_error(reason: str) -> ClusterError:
+    return ClusterError(
+        f"the results of the job cannot be fetched now: {reason} Once its node answers, repeat "
+        "the command with --job"
+    )
+
+
+def _first_line(error: BaseException) -> str:
+    return str(error).partition("\n")[0]

@@ -1,0 +1,144 @@
+"""Measures how many permits a second a limiter gives to several processes, and how fast one."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+import msgspec
+import numpy as np
+import ray
+from numpy.typing import NDArray
+
+import raycons
+from raycons.aio import AsyncCluster
+from raycons.lab.bench.placement import on_this_node
+from raycons.lab.bench.runs import Progress, Spread, spread
+from raycons.member.clock import boottime
+
+WINDOW_S = 1.0
+START_DELAY_S = 0.2  # until all processes have the order to begin
+SEQUENTIAL_CALLS = 200
+SEQUENTIAL_GAP_S = 0.005
+
+Times = NDArray[np.float64]  # for each permit, when its call began and when it returned
+
+
+class LimiterReport(msgspec.Struct, frozen=True, kw_only=True):
+    """The median of the rounds, with its range."""
+
+    permits_per_second: Spread  # while all processes want more
+    most_in_a_window: int  # of all rounds: calls that began and returned within one second
+    permits_per_commit: Spread
+    lone_p50_ms: Spread  # of one process that takes a permit every 5 ms
+    lone_p99_ms: Spread
+    limit: int
+    processes: int
+    seconds: float  # of each round
+    rounds: int
+
+
+class LimiterClient:
+    """A process that takes permits one by one; all are on one host, so they share its clock."""
+
+    def __init__(self, cluster: str, limit: int) -> None:
+        self._cluster = raycons.connect(cluster)
+        self._limit = limit
+
+    def ready(self) -> None:
+        """Return when it is connected."""
+
+    def saturate(self, name: str, begin: float, end: float) -> Times:
+        """Take permits between these times, as fast as they come."""
+        limiter = self._cluster.limiter(name, self._limit, per=WINDOW_S)
+        time.sleep(max(0.0, begin - boottime()))
+        times = []
+        while (called := boottime()) < end and limiter.take(timeout=end - called):
+            times.append((called, boottime()))
+        return np.array(times).reshape(-1, 2)
+
+    def lone(self, name: str) -> list[float]:
+        """The seconds that each call takes, far below the limit."""
+        took_s = []
+        for _ in range(SEQUENTIAL_CALLS):
+            time.sleep(SEQUENTIAL_GAP_S)
+            called = boottime()
+            with self._cluster.limiter(name, 10 * SEQUENTIAL_CALLS, per=WINDOW_S):
+                took_s.append(boottime() - called)
+        return took_s
+
+
+def max_in_window(times: Times, per_s: float) -> int:
+    """The most calls that began and returned within one window of `per_s` seconds.
+
+    A call gets its permit at some moment between the two, so this is never more than the truth.
+
+    >>> max_in_window(np.array([(0, 0.1), (0.5, 0.6), (0.2, 1.05), (1.1, 1.3)]), 1.0)
+    2
+    """
+    short = times[times[:, 1] - times[:, 0] < per_s]
+    # A call is in the windows that begin after `per_s` before its return, and not after its start.
+    enters, leaves = np.sort(short[:, 1] - per_s), np.sort(short[:, 0])
+    inside = np.searchsorted(enters, leaves) - np.searchsorted(leaves, leaves)
+    return int(inside.max(initial=0))
+
+
+def steady_rate(returned: Times, limit: int, seconds: float) -> float:
+    """The permits a second, from the times at which calls returned within `seconds`, in order.
+
+    At the limit they come in bursts, so a plain count would hide how late each burst is.
+
+    >>> steady_rate(np.array([0, 0, 1.25, 1.25, 2.5, 2.5]), 2, 3.0)
+    1.6
+    """
+    if len(returned) < 2 * limit:
+        return len(returned) / seconds
+    return limit / float(np.mean(returned[limit:] - returned[:-limit]))
+
+
+async def limiter_report(
+    cluster: AsyncCluster,
+    *,
+    limit: int,
+    processes: int,
+    seconds: float,
+    rounds: int,
+    progress: Progress,
+) -> LimiterReport:
+    """In each round, all processes take what they can; then one takes a few permits alone."""
+    kind: Any = ray.remote(**on_this_node())(LimiterClient)
+    takers = [kind.remote(cluster.name, limit) for _ in range(processes)]
+    for each in takers:
+        await each.ready.remote()
+    rates, shares, lone_ms, most = [], [], [], 0
+    for number in range(rounds):
+        before = await _commit_index(cluster)
+        begin = boottime() + START_DELAY_S
+        taking = [
+            each.saturate.remote(f"bench/{number}", begin, begin + seconds) for each in takers
+        ]
+        times = np.concatenate([await each for each in taking])
+        rates.append(steady_rate(np.sort(times[:, 1]), limit, seconds))
+        shares.append(len(times) / max(1, await _commit_index(cluster) - before))
+        most = max(most, max_in_window(times, WINDOW_S))
+        lone_ms.append(np.array(await takers[0].lone.remote(f"bench/lone/{number}")) * 1e3)
+        progress(number + 1)
+    for each in takers:
+        ray.kill(each)
+    if most > limit:
+        raise AssertionError(f"{most} permits were taken in one second; the limit is {limit}")
+    return LimiterReport(
+        permits_per_second=spread(rates, 0),
+        most_in_a_window=most,
+        permits_per_commit=spread(shares, 1),
+        lone_p50_ms=spread([float(np.percentile(each, 50)) for each in lone_ms]),
+        lone_p99_ms=spread([float(np.percentile(each, 99)) for each in lone_ms]),
+        limit=limit,
+        processes=processes,
+        seconds=seconds,
+        rounds=rounds,
+    )
+
+
+async def _commit_index(cluster: AsyncCluster) -> int:
+    return int((await cluster.client.inspect())["commit"])

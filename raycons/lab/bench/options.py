@@ -1,0 +1,26 @@
+"""The options of benchmarks, in a module that the command line can import without Ray."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+STORAGES = ("disk", "memory")
+TRANSPORTS = ("tcp", "actor")
+FAULTS = ("kill", "pause", "partition", "transfer", "node")
+# The families of cases that profiles can have.
+FAMILIES = ("throughput", "rate", "mix", "election", "failover", "growth", "watch", "map", "peer")
+BackgroundLoad = Literal["waiters", "leases", "watches"]
+PROCESSES: dict[BackgroundLoad, int] = {"waiters": 10, "leases": 100, "watches": 10}  # by crowd
+PROFILES = ("smoke", "quick", "full")  # of `raycons.lab.bench.suite.profiles`
+PEERS = (  # of `raycons.lab.bench.suite.peers.catalogue`
+    "gateway",
+    "etcd",
+    "zookeeper",
+    "redis",
+    "pysyncobj",
+    "pysyncobj-tuned",
+    "pysyncobj-journal",
+    "pysyncobj-journal-tuned",
+    "actor",
+    "bound",
+)

@@ -1,0 +1,272 @@
+"""CAP, measured: what each side of a partition gets at each level of consistency.
+
+Clients on both sides write and read at a fixed rate, whether or not earlier requests were answered.
+Each level has a client of its own, so that no session learns from the reads of another one. One
+member is cut off for some seconds, by default the leader, and its side's clients reach only it.
+On the majority's side, reads that any member may answer come from the host of one of its members.
+
+The age of an answer is the time since the next write was acknowledged, or 0 if it is current. All
+clients are in this process, so they share a clock.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from bisect import bisect_right
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
+
+import msgspec
+import numpy as np
+import numpy.typing as npt
+
+from raycons.aio import AsyncCluster
+from raycons.client.settings import ClientSettings
+from raycons.client.shell import AsyncClient
+from raycons.cluster.connection import find_live_members, serving_members, transport_to
+from raycons.cluster.member_actors import ClusterSpec
+from raycons.errors import ClusterError, RayconsError
+from raycons.lab.bench.partitioned_transport import PartitionedClientTransport
+from raycons.lab.bench.reading import ReadFreshness
+from raycons.member.clock import boottime
+from raycons.member.runtime.rediscovery import addresses
+from raycons.transport.contract import ClientHandler, PeerId
+
+KEY = "bench/cap"
+WRITES = "write"
+SIDES = ("majority", "minority")
+BEFORE_S = 1.0  # without a partition
+AFTER_S = 2.0
+TIMEOUT_S = 0.5  # the timeout of each request,
+ATTEMPT_S = 0.2  # and of each attempt, so that there is time for another member
+
+Send = Callable[[float], Awaitable[float]]  # takes the time, and returns the answer's age
+Answers = npt.NDArray[np.float64]  # rows of (when it was asked, latency, age); NaN: no answer
+
+
+class Line(NamedTuple):
+    """The requests of one client."""
+
+    side: str
+    level: str
+    answers: Answers
+
+
+class Cut(NamedTuple):
+    """The requests around a partition; times count from the start of the load."""
+
+    began_s: float
+    healed_s: float
+    lines: list[Line]
+
+
+class Served(msgspec.Struct, frozen=True, kw_only=True):
+    """What the clients of one side got at one level while the cluster was cut in two."""
+
+    side: str
+    level: str
+    answered_percent: float
+    p50_ms: float | None  # None: there was no answer
+    p99_ms: float | None
+    oldest_ms: float | None  # None for writes, too
+
+
+class CapReport(msgspec.Struct, frozen=True, kw_only=True):
+    """A partition, from both sides."""
+
+    served: tuple[Served, ...]
+    cut_off: int  # the member of the smaller side
+    cut_off_led: bool
+    seconds: float  # the planned duration of the partition
+    requests_per_second: float  # of each client
+    timeout_ms: float
+    replicas: int
+    protocol: str
+
+
+class _AcknowledgedWrites:
+    """The acknowledged writes, from which the age of each answer follows."""
+
+    def __init__(self) -> None:
+        self._revisions: list[int] = []
+        self._times: list[float] = []
+
+    def add(self, revision: int, now: float) -> None:
+        """A write was acknowledged."""
+        place = bisect_right(self._revisions, revision)
+        self._revisions.insert(place, revision)
+        self._times.insert(place, now)
+
+    def age(self, revision: int, now: float) -> float:
+        """How long before `now` a write after `revision` was acknowledged; 0: not at all."""
+        later = self._times[bisect_right(self._revisions, revision) :]
+        return max(0.0, now - min(later, default=now))
+
+
+def read_levels(max_lag_s: float) -> dict[str, ReadFreshness]:
+    """The levels of the reads, by the names that a report shows."""
+    chosen = (
+        ReadFreshness(),
+        ReadFreshness("session"),
+        ReadFreshness("session", max_lag_s),
+        ReadFreshness("stale"),
+    )
+    return {str(fresh): fresh for fresh in chosen}
+
+
+async def run_partition(
+    cluster: AsyncCluster, alone: int, *, seconds: float, rate: float, max_lag_s: float
+) -> Cut:
+    """Load the cluster from both sides, and cut off the member `alone` for some seconds."""
+    writes = _AcknowledgedWrites()
+    senders: list[tuple[str, str, Send]] = []
+    sides: dict[str, list[PartitionedClientTransport]] = {side: [] for side in SIDES}
+    members = await cluster.members()
+    others = [id for id in members if id != alone]
+    away = {"majority": (alone,), "minority": others}
+    nearest = {("minority", level): alone for level in read_levels(max_lag_s)}
+    near = min(id for id in cluster.client.members if id != alone)
+    nearest |= {("majority", level): near for level in [*read_levels(max_lag_s)][1:]}
+    async with contextlib.AsyncExitStack() as stack:
+        for side in SIDES:
+            for level in (WRITES, *read_levels(max_lag_s)):
+                client, transport = await _client(
+                    cluster.cluster_spec, nearest.get((side, level), 0)
+                )
+                handle = await stack.enter_async_context(AsyncCluster(cluster.cluster_spec, client))
+                send = _make_request(handle, side, read_levels(max_lag_s).get(level), writes)
+                await send(boottime())
+                senders.append((side, level, send))
+                sides[side].append(transport)
+        begin = boottime()
+        end = begin + BEFORE_S + seconds + AFTER_S
+        async with asyncio.TaskGroup() as group:
+            running = [group.create_task(_load(send, begin, end, rate)) for _, _, send in senders]
+            await asyncio.sleep(BEFORE_S)
+            await cluster.fault(alone, isolate=True, clients=False)
+            for side, transports in sides.items():
+                for transport in transports:
+                    transport.partition(away[side])
+            began = boottime()
+            await asyncio.sleep(seconds)
+            healed = boottime()
+            for transport in (*sides["majority"], *sides["minority"]):
+                transport.partition(())
+            await cluster.fault(alone, isolate=False)
+        lines = [
+            Line(side, level, task.result())
+            for (side, level, _), task in zip(senders, running, strict=True)
+        ]
+    return Cut(began - begin, healed - begin, lines)
+
+
+async def _client(
+    cluster_spec: ClusterSpec, only_member: PeerId
+) -> tuple[AsyncClient, PartitionedClientTransport]:
+    """A client, and its connections, which can be cut."""
+    found = await find_live_members(cluster_spec)
+    make = await transport_to(cluster_spec, found)
+    made: list[PartitionedClientTransport] = []
+
+    def transport(handler: ClientHandler) -> PartitionedClientTransport:
+        made.append(PartitionedClientTransport(make, handler))
+        return made[0]
+
+    settings = ClientSettings(
+        timeout_s=TIMEOUT_S, attempt_timeout_s=ATTEMPT_S, only_member=only_member
+    )
+    client = AsyncClient(
+        transport, addresses(serving_members(found)), None, settings, cluster=cluster_spec.uuid
+    )
+    return client, made[0]
+
+
+def _make_request(
+    cluster: AsyncCluster, side: str, fresh: ReadFreshness | None, writes: _AcknowledgedWrites
+) -> Send:
+    """A client's request; a write if `fresh` is None."""
+    kv = cluster.kv()
+
+    async def write(now: float) -> float:
+        # The minority writes another key: its writes may take effect after the partition.
+        revision = await kv.put(KEY if side == "majority" else f"{KEY}/minority", b"x")
+        if side == "majority":
+            writes.add(revision, boottime())
+        return 0.0
+
+    async def read(now: float) -> float:
+        assert fresh is not None
+        entry = await kv.get_entry(KEY, level=fresh.level, max_lag=fresh.max_lag_s)
+        return writes.age(entry.mod_revision if entry is not None else 0, now)
+
+    return write if fresh is None else read
+
+
+async def _load(send: Send, begin: float, end: float, rate: float) -> Answers:
+    """Send requests at a fixed rate, and record how each ended."""
+    answers: list[tuple[float, float, float]] = []
+
+    async def request(asked: float) -> None:
+        try:
+            age = await send(asked)
+        except RayconsError:
+            answers.append((asked - begin, np.nan, np.nan))
+        else:
+            answers.append((asked - begin, boottime() - asked, age))
+
+    async with asyncio.TaskGroup() as group:
+        due = begin
+        while due < end:
+            await asyncio.sleep(max(0.0, due - boottime()))
+            group.create_task(request(boottime()))
+            due += 1 / rate
+    return np.array(sorted(answers))
+
+
+async def cap_report(
+    cluster: AsyncCluster, *, seconds: float, rate: float, max_lag_s: float, leader: bool
+) -> tuple[CapReport, Cut]:
+    """Cut the leader off, or a follower, and summarize what the clients got meanwhile."""
+    status = await cluster.status()
+    if len(status.voters) < 3:
+        raise ClusterError(f"{len(status.voters)} members have no majority without one of them")
+    followers = [id for id in status.voters if id != status.server]
+    alone = status.server if leader else followers[0]
+    cut = await run_partition(cluster, alone, seconds=seconds, rate=rate, max_lag_s=max_lag_s)
+    report = CapReport(
+        served=tuple(summarize_side(line, cut.began_s, cut.healed_s) for line in cut.lines),
+        cut_off=alone,
+        cut_off_led=alone == status.leader,
+        seconds=seconds,
+        requests_per_second=rate,
+        timeout_ms=1e3 * TIMEOUT_S,
+        replicas=len(status.voters),
+        protocol=status.protocol,
+    )
+    return report, cut
+
+
+def summarize_side(line: Line, began_s: float, healed_s: float) -> Served:
+    """What one client got between two moments, if it asked early enough to be answered by then.
+
+    >>> answers = np.array([[1.0, 0.002, 0.0], [2.0, 0.004, 0.5], [3.0, np.nan, np.nan]])
+    >>> one = summarize_side(Line("minority", "stale", answers), 1.5, 4.0)
+    >>> one.answered_percent, one.p50_ms, one.oldest_ms
+    (50.0, 4.0, 500.0)
+    """
+    asked_s = line.answers[:, 0]
+    during = line.answers[(began_s <= asked_s) & (asked_s < healed_s - TIMEOUT_S)]
+    answered = during[~np.isnan(during[:, 1])]
+    some = len(answered) > 0
+    p50, p99 = np.percentile(answered[:, 1], (50, 99)) if some else (0.0, 0.0)
+    return Served(
+        side=line.side,
+        level=line.level,
+        answered_percent=round(100 * len(answered) / max(1, len(during)), 1),
+        p50_ms=round(1e3 * float(p50), 2) if some else None,
+        p99_ms=round(1e3 * float(p99), 2) if some else None,
+        oldest_ms=round(1e3 * float(answered[:, 2].max()), 1)
+        if some and line.level != WRITES
+        else None,
+    )

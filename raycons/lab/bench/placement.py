@@ -1,0 +1,34 @@
+"""Keeps the processes of comparisons on this host."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from raycons.cluster.runtime.nodes import ray_nodes
+from raycons.lab.bench.suite.plan import NotMeasurable
+
+
+def on_this_node() -> dict[str, Any]:
+    """Options that make a task or actor run on the node of this process."""
+    import ray
+    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+    node = ray.get_runtime_context().get_node_id()
+    return {"num_cpus": 0, "scheduling_strategy": NodeAffinitySchedulingStrategy(node, soft=False)}
+
+
+def host_count() -> int:
+    """The number of hosts in the Ray that this process has joined."""
+    return len({node["NodeManagerAddress"] for node in ray_nodes() if node["Alive"]})
+
+
+async def require_single_host() -> None:
+    """Raise NotHere if Ray has several hosts, because a cluster would be spread over them."""
+    count = await asyncio.to_thread(host_count)
+    if count > 1:
+        raise NotMeasurable(
+            f"this Ray has {count} hosts, and raycons spreads its members over them, while the"
+            " systems to compare with run on one: the ratio would show the network; compare on "
+            "one host, without RAY_ADDRESS and --name"
+        )

@@ -1,0 +1,104 @@
+"""Reads at a chosen level, by clients in one process or in several."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Any, Literal, NamedTuple
+
+import numpy as np
+
+from raycons.aio import AsyncCluster
+from raycons.lab.bench.client_processes import client_processes
+from raycons.lab.bench.workload import ClosedLoopResult, closed_loop
+
+KEYS = 1000  # the number of keys, which the load uses in turn
+WARM_UP_S = 0.5
+
+LevelName = Literal["linearizable", "session", "stale"]
+
+
+class ReadFreshness(NamedTuple):
+    """How recent the results must be, as for `kv.get`."""
+
+    level: LevelName = "linearizable"
+    max_lag_s: float | None = None
+
+    def __str__(self) -> str:
+        return self.level if self.max_lag_s is None else f"max_lag={self.max_lag_s:g}"
+
+
+def read_operation(
+    cluster: AsyncCluster, fresh: ReadFreshness
+) -> Callable[[int], Awaitable[object]]:
+    """An operation that gets one of the load's keys."""
+    kv = cluster.kv()
+    keys = [b"bench/%d" % number for number in range(KEYS)]
+    level, max_lag_s = fresh
+
+    def read(number: int) -> Awaitable[object]:
+        return kv.get(keys[number % KEYS], level=level, max_lag=max_lag_s)
+
+    return read
+
+
+async def read_load(
+    cluster: AsyncCluster,
+    *,
+    clients: int,
+    seconds: float,
+    value_bytes: int,
+    fresh: ReadFreshness = ReadFreshness(),  # noqa: B008 - it is immutable
+    processes: int = 1,
+) -> ClosedLoopResult:
+    """Gets of keys that exist, by `clients` in this process, or spread over several."""
+    kv = cluster.kv()
+    for number in range(KEYS):
+        await kv.put(b"bench/%d" % number, b"x" * value_bytes)
+    if processes == 1:
+        read = read_operation(cluster, fresh)
+        return await closed_loop(read, clients=clients, seconds=seconds, warm_up_s=WARM_UP_S)
+    part = partial(_read, fresh=fresh)
+    async with client_processes(cluster, part, clients=clients, processes=processes) as parts:
+        await asyncio.sleep(WARM_UP_S)
+        begin = time.monotonic()
+        await asyncio.sleep(seconds)
+        end = time.monotonic()
+    ended, latencies = np.concatenate(parts, axis=1)
+    inside = latencies[(begin <= ended) & (ended < end)]
+    return ClosedLoopResult(clients, len(inside), end - begin, inside)
+
+
+@asynccontextmanager
+async def _read(
+    cluster: AsyncCluster, clients: int, *, fresh: ReadFreshness
+) -> AsyncIterator[list[Any]]:
+    """Read until the context ends; then the list has one array: when each read ended, and how long
+    it took.
+    """
+    read = read_operation(cluster, fresh)
+    ended: list[float] = []
+    took: list[float] = []
+    results: list[Any] = []
+    going = True
+
+    async def client(number: int) -> None:
+        now = time.monotonic()
+        while going:
+            await read(number)
+            number += clients
+            done = time.monotonic()
+            ended.append(done)
+            took.append(done - now)
+            now = done
+
+    await read(0)
+    async with asyncio.TaskGroup() as group:
+        for number in range(clients):
+            group.create_task(client(number))
+        yield results
+        going = False
+    results.append(np.array([ended, took]))

@@ -1,0 +1,126 @@
+"""Measures a grown cluster: when idle, while a new member gets a snapshot, and at a restart."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+
+import numpy as np
+
+from raycons.aio import AsyncCluster
+from raycons.cluster.status import ClusterStatus
+from raycons.kv.handle import AsyncKv
+from raycons.lab.bench.arena import Shape, throwaway_cluster
+from raycons.lab.bench.suite.growth.cases import VALUE_BYTES, GrowthCase
+from raycons.lab.bench.suite.records import Samples
+from raycons.lab.bench.suite.runner import Measurement
+from raycons.lab.bench.workload import closed_loop
+from raycons.lab.chaos.faults import POLL_INTERVAL_S, wait_until_healthy
+from raycons.member.runtime.naming import NAMESPACE, member_name
+
+REPLICAS = 3
+WRITERS = 256  # clients that write the data
+CLIENTS = 16  # clients with measured latencies
+QUIET_S = 1.0  # how long they write before a member joins
+SLICE_S = 0.25  # how long they write at a time while it joins
+SETTLE_S = 2.0  # for background work after the writes
+IDLE_S = 5.0
+TIMEOUT_S = 120.0
+
+
+async def measure(planned: GrowthCase) -> Measurement:
+    """Fill a new cluster, and measure it. Raises the errors of its operations and faults."""
+    async with throwaway_cluster(Shape(replicas=REPLICAS), "growth") as cluster:
+        kv = cluster.kv()
+        await _grow(kv, planned)
+        figures = await _measure_idle(cluster)
+        quiet = await _write_latencies(kv, QUIET_S)
+        figures["p99_quiet_ms"] = _p99_ms(quiet)
+        joining, catching_up = await _measure_join(cluster, kv)
+        figures |= joining
+        figures["restart_s"] = await _measure_restart(cluster)
+    rounded = {name: round(value, 3) for name, value in figures.items()}
+    return Measurement(figures=rounded, samples=catching_up)
+
+
+async def _grow(kv: AsyncKv[bytes], planned: GrowthCase) -> None:
+    value = os.urandom(VALUE_BYTES)
+    numbers = iter(range(planned.entries))
+
+    async def writer() -> None:
+        for number in numbers:
+            await kv.put(b"grown/%09d" % (number % planned.keys), value)
+
+    await asyncio.gather(*(writer() for _ in range(WRITERS)))
+
+
+async def _measure_idle(cluster: AsyncCluster) -> dict[str, float]:
+    """Measure the members' use of memory and processor while no client has requests."""
+    await asyncio.sleep(SETTLE_S)
+    before = await cluster.status()
+    await asyncio.sleep(IDLE_S)
+    after = await cluster.status()
+    return {
+        "resident_bytes": max(replica.resident_bytes for replica in after.replicas),
+        "store_bytes": max(replica.store_bytes for replica in after.replicas),
+        "idle_percent": 100 * (_processor_s(after) - _processor_s(before)) / IDLE_S,
+    }
+
+
+async def _measure_join(
+    cluster: AsyncCluster, kv: AsyncKv[bytes]
+) -> tuple[dict[str, float], Samples]:
+    """Add a member, which gets all data, while clients write."""
+    clock = asyncio.get_running_loop().time
+    began = clock()
+    joining = asyncio.create_task(cluster.add_member(timeout=TIMEOUT_S))
+    latencies = [await _write_latencies(kv, SLICE_S)]
+    while not joining.done():
+        latencies.append(await _write_latencies(kv, SLICE_S))
+    joined = await joining
+    catch_up_s = clock() - began
+    status = (await cluster.status()).replica(joined)
+    together = np.concatenate(latencies)
+    figures = {"join_s": catch_up_s, "p99_joining_ms": _p99_ms(together)}
+    if status is not None and status.last_snapshot_bytes:  # else the member only needed the log
+        figures["snapshot_bytes"] = status.last_snapshot_bytes
+    return figures, together
+
+
+async def _measure_restart(cluster: AsyncCluster) -> float:
+    """Measure the time from a killed follower's restart until it serves again."""
+    import ray
+
+    before = await wait_until_healthy(cluster.status, REPLICAS + 1)
+    victim = next(id for id in before.voters if id != before.leader)
+    ray.kill(ray.get_actor(member_name(cluster.name, victim), NAMESPACE), no_restart=False)
+    async with asyncio.timeout(TIMEOUT_S):
+        while True:
+            replica = (await cluster.status()).replica(victim)
+            if replica is not None and replica.incarnation > _incarnation(before, victim):
+                return replica.opened_in_s
+            await asyncio.sleep(POLL_INTERVAL_S)
+
+
+async def _write_latencies(kv: AsyncKv[bytes], seconds: float) -> Samples:
+    value = os.urandom(VALUE_BYTES)
+    load = await closed_loop(
+        lambda number: kv.put(b"written/%d" % (number % CLIENTS), value),
+        clients=CLIENTS,
+        seconds=seconds,
+        warm_up_s=0.0,
+    )
+    return load.latencies_s
+
+
+def _incarnation(status: ClusterStatus, id: int) -> int:
+    replica = status.replica(id)
+    return replica.incarnation if replica is not None else 0
+
+
+def _processor_s(status: ClusterStatus) -> float:
+    return sum(replica.processor_s for replica in status.replicas)
+
+
+def _p99_ms(latencies_s: Samples) -> float:
+    return float(np.percentile(latencies_s, 99)) * 1e3

@@ -1,0 +1,34 @@
+"""Figures from the latencies of one round."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from raycons.errors import ClusterError
+from raycons.lab.bench.suite.records import Samples
+from raycons.lab.bench.suite.runner import Measurement
+
+# Latencies are rounded to about a microsecond, in a power of two, because they then compress four
+# times better.
+STEPS_PER_SECOND = 1 << 20
+
+
+def measurement(latencies_s: Samples, **figures: float) -> Measurement:
+    """A round's figures and samples. Raises ClusterError if no operation completed in time."""
+    if not len(latencies_s):
+        raise ClusterError(
+            "no operation completed during the measurement: this host is too slow or too busy"
+            " for so many clients at once; `raycons bench write --clients --seconds` measures "
+            "for longer"
+        )
+    p50, p99, p999, most = np.percentile(latencies_s, (50, 99, 99.9, 100)) * 1e3
+    return Measurement(
+        figures={
+            **{name: round(float(value), 1) for name, value in figures.items()},
+            "p50_ms": round(float(p50), 3),
+            "p99_ms": round(float(p99), 3),
+            "p999_ms": round(float(p999), 3),
+            "max_ms": round(float(most), 3),
+        },
+        samples=np.round(latencies_s * STEPS_PER_SECOND) / STEPS_PER_SECOND,
+    )

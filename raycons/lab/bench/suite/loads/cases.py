@@ -1,0 +1,257 @@
+"""The loads of each profile: each differs from the usual load in what its name says.
+
+The usual load has a cluster with default settings (Raft, three replicas, disk, TCP), 64 clients in
+one process and values of 64 bytes. YCSB's own records have 1,000 bytes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+import msgspec
+
+from raycons.lab.bench.arena import Shape
+from raycons.lab.bench.suite.loads.ycsb import CORE_WORKLOADS, OperationMix
+from raycons.lab.bench.suite.plan import PlannedCase
+from raycons.lab.bench.suite.records import Case, Family
+
+WRITE = OperationMix(update=1.0, distribution="uniform")
+READ = OperationMix(read=1.0, distribution="uniform")
+LOCK = OperationMix(lock=1.0, distribution="uniform")
+SIMPLE_MIXES = {"write": WRITE, "read": READ, "lock": LOCK}
+
+DEFAULT_CLIENTS = 64
+MULTIPROCESS_CLIENTS = 256  # in all processes together: enough to keep eight of them busy
+DEFAULT_VALUE_BYTES = 64
+RECORD_BYTES = 1000
+PROTOCOL_NAMES = {"raft": "Raft", "multipaxos": "MultiPaxos", "caspaxos": "CASPaxos"}
+
+# The additional time of a round, and the start of a cluster, on two busy cores.
+ROUND_OVERHEAD_S = 0.5
+CLUSTER_START_S = 6.0
+
+
+class LoadCase(PlannedCase, frozen=True, kw_only=True):
+    """A load on a cluster."""
+
+    shape: Shape
+    mix: OperationMix
+    value_bytes: int
+    clients: int = 0  # of a closed loop; 0: this is an open loop
+    processes: int = 0  # that run the clients; 0: they run in the measuring process
+    operations_per_second: int = 0  # of an open loop
+    seconds: float = 1.5  # of each round, after the warm-up
+    warm_up_s: float = 0.5
+
+    @property
+    def settings(self) -> dict[str, int | float]:
+        """The duration of a round, as a setting."""
+        return {"seconds": self.seconds, "warm_up_s": self.warm_up_s}
+
+    @property
+    def round_s(self) -> float:
+        """The approximate duration of a round."""
+        return self.warm_up_s + self.seconds + ROUND_OVERHEAD_S
+
+
+def with_duration(planned: LoadCase, seconds: float, warm_up_s: float) -> LoadCase:
+    """The same load with another duration."""
+    return msgspec.structs.replace(planned, seconds=seconds, warm_up_s=warm_up_s)
+
+
+def setup_time_s(cases: Iterable[PlannedCase]) -> float:
+    """The approximate time to start the clusters for the loads among these cases."""
+    shapes = {planned.shape for planned in cases if isinstance(planned, LoadCase)}
+    return len(shapes) * CLUSTER_START_S
+
+
+def smoke() -> Iterator[LoadCase]:
+    """Loads that only test whether everything works: they are too short for comparisons."""
+    few = (
+        closed_loop_case("write"),
+        closed_loop_case("read"),
+        ycsb_case("a", CORE_WORKLOADS["a"]),
+        open_loop_case(500),
+    )
+    return (with_duration(planned, seconds=0.5, warm_up_s=0.1) for planned in few)
+
+
+def quick() -> Iterator[LoadCase]:
+    """The most important loads, for a few seconds each."""
+    return (with_duration(planned, seconds=1.5, warm_up_s=0.5) for planned in _quick())
+
+
+def full() -> Iterator[LoadCase]:
+    """All loads, with enough steps for curves."""
+    return (with_duration(planned, seconds=5.0, warm_up_s=1.0) for planned in _full())
+
+
+def _quick() -> Iterator[LoadCase]:
+    for clients in (1, 16, 64, 256, 1024):
+        yield closed_loop_case("write", clients=clients)
+    for clients in (1, 64, 1024):
+        yield closed_loop_case("read", clients=clients)
+    for value_bytes in (16, 1024, 65536):
+        yield closed_loop_case("write", value_bytes=value_bytes)
+    for shape in _variant_cases(replicas=(1, 5)):
+        yield closed_loop_case("write", shape=shape)
+    yield multiprocess_case(2)
+    for letter in CORE_WORKLOADS:
+        yield ycsb_case(letter, CORE_WORKLOADS[letter])
+    for rate in (500, 2000):
+        yield open_loop_case(rate)
+
+
+def _full() -> Iterator[LoadCase]:
+    for operation in ("write", "read"):
+        for clients in (1, 4, 16, 64, 256, 1024):
+            yield closed_loop_case(operation, clients=clients)
+        for value_bytes in (16, 1024, 4096, 16384, 65536):
+            yield closed_loop_case(operation, value_bytes=value_bytes)
+    for shape in _variant_cases(replicas=(1, 5, 7)):
+        for clients in (1, 64, 256):
+            yield closed_loop_case("write", shape=shape, clients=clients)
+        yield closed_loop_case("read", shape=shape)
+    for processes in (1, 2, 4, 8):
+        yield multiprocess_case(processes)
+    for letter, mix in CORE_WORKLOADS.items():
+        yield ycsb_case(letter, mix)
+        if mix.distribution == "zipfian":
+            yield ycsb_case(letter, msgspec.structs.replace(mix, distribution="uniform"))
+    for rate in (250, 500, 1000, 2000, 4000, 8000):
+        yield open_loop_case(rate)
+
+
+def _variant_cases(replicas: tuple[int, ...]) -> Iterator[Shape]:
+    """Clusters that differ from the default in one setting each."""
+    for number in replicas:
+        yield Shape(replicas=number)
+    yield Shape(protocol="multipaxos")
+    yield Shape(protocol="caspaxos")
+    yield Shape(transport="actor")
+    yield Shape(storage="memory")
+
+
+# --- cases ----------------------------------------------------------------------------------------
+
+
+def closed_loop_case(
+    operation: str,
+    *,
+    clients: int = DEFAULT_CLIENTS,
+    value_bytes: int = DEFAULT_VALUE_BYTES,
+    shape: Shape | None = None,
+) -> LoadCase:
+    """A closed loop of writes, reads or locks."""
+    shape = shape or Shape()
+    size = "" if value_bytes == DEFAULT_VALUE_BYTES else f"-{value_bytes}-bytes"
+    name = f"{operation}-{clients}-clients{size}{_name_suffix(shape)}"
+    return LoadCase(
+        case=_case(
+            name, "throughput", shape, operation, SIMPLE_MIXES[operation], value_bytes, clients
+        ),
+        shape=shape,
+        mix=SIMPLE_MIXES[operation],
+        value_bytes=value_bytes,
+        clients=clients,
+    )
+
+
+def multiprocess_case(processes: int) -> LoadCase:
+    """Writes by clients that are spread evenly over several processes."""
+    usual = closed_loop_case("write", clients=MULTIPROCESS_CLIENTS)
+    case = msgspec.structs.replace(
+        usual.case,
+        name=f"{usual.case.name}-{processes}-processes",
+        parameters={**usual.case.parameters, "processes": processes},
+    )
+    return msgspec.structs.replace(usual, case=case, processes=processes)
+
+
+def ycsb_case(letter: str, mix: OperationMix) -> LoadCase:
+    """The YCSB workload `letter`, with the distribution of keys in `mix`."""
+    shape = Shape()
+    return LoadCase(
+        case=_case(
+            f"ycsb-{letter}-{mix.distribution}",
+            "mix",
+            shape,
+            f"YCSB {letter.upper()}",
+            mix,
+            RECORD_BYTES,
+            DEFAULT_CLIENTS,
+        ),
+        shape=shape,
+        mix=mix,
+        value_bytes=RECORD_BYTES,
+        clients=DEFAULT_CLIENTS,
+    )
+
+
+def open_loop_case(operations_per_second: int) -> LoadCase:
+    """Writes at a fixed rate."""
+    shape = Shape()
+    case = _case(
+        f"write-{operations_per_second}-per-second", "rate", shape, "write", WRITE,
+        DEFAULT_VALUE_BYTES, clients=0,
+    )  # fmt: skip
+    asked = {**case.parameters, "offered_per_second": operations_per_second}
+    return LoadCase(
+        case=msgspec.structs.replace(case, parameters=asked),
+        shape=shape,
+        mix=WRITE,
+        value_bytes=DEFAULT_VALUE_BYTES,
+        operations_per_second=operations_per_second,
+    )
+
+
+def _case(
+    name: str,
+    family: Family,
+    shape: Shape,
+    operation: str,
+    mix: OperationMix,
+    value_bytes: int,
+    clients: int,
+) -> Case:
+    parameters: dict[str, str | int | float] = {
+        "operation": operation,
+        "read_share": mix.read + mix.scan + mix.read_modify_write / 2,
+        "distribution": mix.distribution,
+        "value_bytes": value_bytes,
+        "replicas": shape.replicas,
+        "protocol": shape.protocol,
+        "transport": shape.transport,
+        "storage": shape.storage,
+    }
+    parameters |= _roles(shape)
+    if clients:
+        parameters["clients"] = clients
+    voters, kind = shape.replicas, "replicas"
+    if shape.roles is not None:
+        voters, kind = shape.roles.acceptors, "acceptors"
+    place = "synced to the disks" if shape.storage == "disk" else "in the memory"
+    return Case(
+        name=name,
+        family=family,
+        subject=f"raycons, {PROTOCOL_NAMES[shape.protocol]}",
+        parameters=parameters,
+        durable=f"{place} of {voters // 2 + 1} of {voters} {kind}",
+    )
+
+
+def _roles(shape: Shape) -> dict[str, int]:
+    """The number of actors in each role, if the roles are separate."""
+    return msgspec.structs.asdict(shape.roles) if shape.roles is not None else {}
+
+
+def _name_suffix(shape: Shape) -> str:
+    """The suffix of a case's name: the settings that differ from the default cluster."""
+    usual = Shape()
+    parts = [
+        f"{value}-replicas" if field == "replicas" else str(value)
+        for field, value in msgspec.structs.asdict(shape).items()
+        if field != "roles" and value != getattr(usual, field)
+    ]
+    parts += [f"{number}-{role}" for role, number in _roles(shape).items()]
+    return "".join(f"-{part}" for part in parts)

@@ -1,0 +1,78 @@
+"""Runs clients in several processes: Ray actors, each with its own connection to the cluster.
+
+One Python process has a limit of its own, so only several of them reach the limit of the cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from types import TracebackType
+from typing import Any, Self
+
+import ray
+
+from raycons import aio
+from raycons.lab.bench.suite.loads.cases import LoadCase
+from raycons.lab.bench.suite.loads.table import RecordTable
+from raycons.lab.bench.workload import ClosedLoopResult, closed_loop
+
+
+class ClientProcess:
+    """An actor that runs a share of a load's clients."""
+
+    async def connect(self, cluster: str) -> None:
+        """Connect to a running cluster."""
+        self._cluster = await aio.connect(cluster)
+
+    async def load(self, planned: LoadCase, *, clients: int, seed: int) -> ClosedLoopResult:
+        """Run the load with this many clients, on existing records."""
+        table = RecordTable(self._cluster.kv(), planned.value_bytes, self._cluster.lock)
+        table.use_existing()
+        return await closed_loop(
+            table.operations(planned.mix, seed),
+            clients=clients,
+            seconds=planned.seconds,
+            warm_up_s=planned.warm_up_s,
+        )
+
+
+class ClientProcessPool:
+    """The client processes of one cluster, which start when a load first needs them."""
+
+    def __init__(self, cluster: str) -> None:
+        self._cluster = cluster
+        self._actors: list[Any] = []
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        for actor in self._actors:
+            ray.kill(actor)
+
+    async def load(self, planned: LoadCase, *, seed: int) -> list[ClosedLoopResult]:
+        """Run the load in all processes at the same time; returns the result of each."""
+        await self._start(planned.processes)
+        share = planned.clients // planned.processes
+        loads: list[ClosedLoopResult] = await asyncio.gather(
+            *(
+                actor.load.remote(
+                    planned,
+                    clients=share,
+                    seed=seed * planned.processes + number,
+                )
+                for number, actor in enumerate(self._actors[: planned.processes])
+            )
+        )
+        return loads
+
+    async def _start(self, count: int) -> None:
+        kind: Any = ray.remote(num_cpus=0)(ClientProcess)
+        new = [kind.remote() for _ in range(count - len(self._actors))]
+        self._actors += new
+        await asyncio.gather(*(actor.connect.remote(self._cluster) for actor in new))

@@ -1,0 +1,104 @@
+"""The records that a suite's loads use, and their operations."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Awaitable, Callable
+
+import numpy as np
+
+from raycons.kv.handle import AsyncKv
+from raycons.lab.bench.suite.loads.ycsb import KINDS, OperationMix, draw
+from raycons.locks.handles import AsyncLock
+
+RECORDS = 1000
+CONCURRENT_INSERTS = 64  # how many records are written concurrently before a load
+OPERATIONS_PER_ROUND = 1 << 16  # operations drawn before a round; a longer round repeats them
+
+
+class RecordTable:
+    """One cluster's records with values of one size."""
+
+    def __init__(
+        self,
+        kv: AsyncKv[bytes],
+        value_bytes: int,
+        lock: Callable[[str], AsyncLock] | None = None,
+    ) -> None:
+        """`lock` returns the lock with a name, for loads with locks."""
+        self._kv = kv
+        self._lock = lock
+        self._value = os.urandom(value_bytes)
+        self._prefix = b"suite/%d/" % value_bytes
+        self._end = b"suite/%d0" % value_bytes  # "0" follows "/"
+        self._keys: list[bytes] = []  # of the existing records, the newest last
+        self._begun = 0
+
+    def use_existing(self) -> None:
+        """Use the records that another process has inserted."""
+        self._keys = [self._key(number) for number in range(RECORDS)]
+        self._begun = RECORDS
+
+    async def fill(self) -> None:
+        """Insert the records that all loads need."""
+        while len(self._keys) < RECORDS:
+            missing = min(CONCURRENT_INSERTS, RECORDS - len(self._keys))
+            await asyncio.gather(*(self._insert() for _ in range(missing)))
+
+    def operations(self, mix: OperationMix, seed: int) -> Callable[[int], Awaitable[object]]:
+        """A function that performs operation number n of a load."""
+        draws = draw(np.random.default_rng(seed), mix, records=RECORDS, count=OPERATIONS_PER_ROUND)
+        kinds = [KINDS[kind] for kind in draws.kinds]
+        records, scanned = draws.records.tolist(), draws.scanned.tolist()
+        newest_first = mix.distribution == "latest"
+        kv, keys, value = self._kv, self._keys, self._value
+
+        def operation(number: int) -> Awaitable[object]:
+            at = number % OPERATIONS_PER_ROUND
+            key = keys[-1 - records[at] if newest_first else records[at]]
+            match kinds[at]:
+                case "read":
+                    return kv.get(key)
+                case "update":
+                    return kv.put(key, value)
+                case "scan":
+                    return self._scan(key, scanned[at])
+                case "insert":
+                    return self._insert()
+                case "lock":
+                    return self._lock_and_unlock(number)
+                case _:
+                    return self._read_modify_write(key)
+
+        return operation
+
+    async def compact(self) -> None:
+        """Have the cluster drop overwritten revisions."""
+        await self._kv.compact(await self._kv.put(self._keys[0], self._value))
+
+    def _key(self, number: int) -> bytes:
+        return b"%s%012d" % (self._prefix, number)
+
+    async def _insert(self) -> None:
+        key = self._key(self._begun)
+        self._begun += 1
+        await self._kv.put(key, self._value)
+        self._keys.append(key)  # only now, so that no client reads it before it exists
+
+    async def _lock_and_unlock(self, number: int) -> None:
+        assert self._lock is not None
+        async with self._lock(f"suite/{number % RECORDS}"):
+            pass
+
+    async def _scan(self, key: bytes, count: int) -> None:
+        """Read this many records from `key` on; a `range` would also count all later ones."""
+        found = 0
+        async for _ in self._kv.scan(start=key, end=self._end, page=count):
+            found += 1
+            if found == count:
+                return
+
+    async def _read_modify_write(self, key: bytes) -> None:
+        await self._kv.get(key)
+        await self._kv.put(key, self._value)

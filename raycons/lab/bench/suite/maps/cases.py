@@ -1,0 +1,52 @@
+"""Cases with different numbers and durations of units."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from raycons.lab.bench.arena import Shape
+from raycons.lab.bench.suite.plan import PlannedCase
+from raycons.lab.bench.suite.records import Case
+
+# What a host with two cores takes.
+ROUND_OVERHEAD_S = 8.0  # for the processes and the plain tasks
+UNITS_PER_SECOND = 20_000
+SLOTS = 2
+
+
+class MapCase(PlannedCase, frozen=True, kw_only=True):
+    """A batch, and plain Ray tasks of the same function."""
+
+    shape: Shape
+    units: int
+    unit_ms: float
+
+    @property
+    def round_s(self) -> float:
+        """The approximate duration of a round."""
+        both_s = 2 * self.unit_ms / 1e3 / SLOTS
+        return ROUND_OVERHEAD_S + self.units * (1 / UNITS_PER_SECOND + both_s)
+
+
+def quick() -> Iterator[MapCase]:
+    """Units that do nothing."""
+    yield map_case(10_000)
+
+
+def full() -> Iterator[MapCase]:
+    """Up to a million units that do nothing, and units that keep all slots busy."""
+    for units in (10_000, 100_000, 1_000_000):
+        yield map_case(units)
+    yield map_case(1000, unit_ms=20)
+
+
+def map_case(units: int, unit_ms: int = 0) -> MapCase:
+    """A case with so many units, each of which sleeps for this time."""
+    case = Case(
+        name=f"map-{units}-units-{unit_ms}-ms",
+        family="map",
+        subject="raycons, Raft",
+        parameters={"units": units, "unit_ms": unit_ms},
+        durable="synced to the disks of 2 of 3 replicas",
+    )
+    return MapCase(case=case, most_rounds=3, shape=Shape(), units=units, unit_ms=unit_ms)

@@ -1,0 +1,116 @@
+"""PySyncObj: a Raft library whose replicas are Python programs.
+
+The measuring process is the leader, and two other processes are the followers. The journal is a
+memory-mapped file, which the library never syncs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import json
+import os
+import sys
+from collections.abc import AsyncIterator, Callable
+from typing import Any
+
+from raycons.errors import ClusterError
+from raycons.lab.bench.suite.peers.contract import Client, Peer
+from raycons.lab.bench.suite.peers.installed import library_version
+from raycons.lab.bench.suite.peers.processes import ProcessGroup, free_ports
+from raycons.lab.bench.suite.peers.threads import ThreadsafeFutures
+
+REPLICAS = ("one", "two")
+MODULE = "raycons.lab.bench.suite.peers.syncobj_replica"
+STARTUP_SETTINGS = {"connectionRetryTime": 0.2}  # for faster connections at the start
+# By default PySyncObj batches commands for up to 0.1 s. With few clients it is best to send each
+# command at once, and with many to batch for 2 ms: 64 clients get 10,000 writes/s instead of 3,500.
+UNBATCHED_SETTINGS = {"appendEntriesUseBatch": False}
+BATCHED_SETTINGS = {"appendEntriesPeriod": 0.002, "autoTickPeriod": 0.001}
+FEW_CLIENTS = 16
+
+
+def settings(clients: int, *, tuned: bool) -> dict[str, Any]:
+    """The settings that differ from the defaults.
+
+    >>> settings(64, tuned=False), settings(1, tuned=True)
+    ({}, {'appendEntriesUseBatch': False})
+    """
+    return (
+        {} if not tuned else dict(UNBATCHED_SETTINGS if clients < FEW_CLIENTS else BATCHED_SETTINGS)
+    )
+
+
+@contextlib.asynccontextmanager
+async def _serve(
+    processes: ProcessGroup, clients: int, *, journal: bool, tuned: bool
+) -> AsyncIterator[Client]:
+    """Start two followers in other processes, and the leader in this one."""
+    library_version("pysyncobj")
+    from raycons.lab.bench.suite.peers.syncobj_replica import replica
+
+    def own(name: str) -> dict[str, Any]:
+        files = {
+            "journalFile": str(processes.folder / f"{name}.journal"),
+            "fullDumpFile": str(processes.folder / f"{name}.dump"),
+            "useFork": False,  # forking is unsafe with the threads of other libraries
+        }
+        return STARTUP_SETTINGS | settings(clients, tuned=tuned) | (files if journal else {})
+
+    ports = free_ports(1 + len(REPLICAS))
+    for name, port in zip(REPLICAS, ports[1:], strict=True):
+        others = [str(one) for one in ports if one != port]
+        processes.start(
+            name,
+            (sys.executable, "-m", MODULE, json.dumps(own(name)), str(port), *others),
+            {"PYTHONPATH": os.pathsep.join(sys.path)},
+        )
+    table = replica(ports[0], ports[1:], own("leader"))
+
+    async def leads() -> bool | None:
+        return bool(table._isLeader()) or None
+
+    try:
+        await processes.wait_until_ready(leads)
+        yield _client(table)
+    finally:
+        await asyncio.to_thread(table.destroy_synchronous)
+
+
+def _client(table: Any) -> Client:
+    answers = ThreadsafeFutures()
+
+    def asked(command: Callable[..., None], *arguments: bytes) -> asyncio.Future[Any]:
+        answer = answers.create_future()
+
+        def done(value: Any, reason: int) -> None:
+            error = (
+                ClusterError(f"PySyncObj refused a command, reason {reason}") if reason else None
+            )
+            answers.set_result(answer, value, error)
+
+        command(*arguments, callback=done)
+        return answer
+
+    return Client(
+        put=lambda key, value: asked(table.put, key, value), get=lambda key: asked(table.get, key)
+    )
+
+
+def _peer(*, journal: bool, tuned: bool) -> Peer:
+    return Peer(
+        name="pysyncobj" + "-journal" * journal + "-tuned" * tuned,
+        subject=f"PySyncObj {'tuned' if tuned else 'as shipped'}{', journal' * journal}",
+        client="a replica itself",
+        durable="in files of 2 of 3 replicas, not synced" if journal else "nothing: in memory only",
+        reads="linearizable, through the log",
+        find=lambda: library_version("pysyncobj"),
+        serve=functools.partial(_serve, journal=journal, tuned=tuned),
+        restless=tuned,
+    )
+
+
+PYSYNCOBJ = tuple(
+    _peer(journal=journal, tuned=tuned) for journal in (False, True) for tuned in (False, True)
+)

@@ -1,0 +1,68 @@
+"""The plan of a suite."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+import msgspec
+
+from raycons.errors import RayconsError
+from raycons.lab.bench.suite.records import Case, Family
+
+
+class NotMeasurable(RayconsError):
+    """A case cannot be measured here. This is no failure: the report says why, and what to do."""
+
+
+class NotInstalled(NotMeasurable):
+    """This host lacks a program or library; the message says how to install it."""
+
+
+class PlannedCase(msgspec.Struct, frozen=True, kw_only=True):
+    """A case and how to measure it; each kind of measurement has a subclass."""
+
+    case: Case
+    most_rounds: int = 5  # lower than the suite's number if a round takes long
+
+    @property
+    def settings(self) -> Mapping[str, int | float]:
+        """The settings of each round that the case's parameters lack; their names include units."""
+        return {}
+
+    @property
+    def round_s(self) -> float:
+        """The approximate duration of a round."""
+        raise NotImplementedError
+
+
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
+    """The cases that one run of a suite measures."""
+
+    profile: str
+    cases: tuple[PlannedCase, ...]
+    rounds: int
+    set_up_s: float = 0.0  # the approximate time to start all measured systems
+
+    @property
+    def expected_s(self) -> float:
+        """The approximate duration of the run."""
+        return self.set_up_s + sum(
+            self.rounds_of(planned) * planned.round_s for planned in self.cases
+        )
+
+    def rounds_of(self, planned: PlannedCase) -> int:
+        """The number of rounds of a case."""
+        return min(self.rounds, planned.most_rounds)
+
+    @property
+    def by_family(self) -> dict[Family, dict[str, int]]:
+        """The number of rounds of each case, in the form that a `Suite` stores."""
+        found: dict[Family, dict[str, int]] = {}
+        for planned in self.cases:
+            found.setdefault(planned.case.family, {})[planned.case.name] = self.rounds_of(planned)
+        return found
+
+    def only(self, families: Collection[Family]) -> Plan:
+        """The part of the plan with these families."""
+        kept = tuple(planned for planned in self.cases if planned.case.family in families)
+        return msgspec.structs.replace(self, cases=kept)

@@ -1,0 +1,53 @@
+"""The profiles of a suite: what `raycons bench suite --profile` measures, and for how long."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable
+
+from raycons.errors import BadArgument
+from raycons.lab.bench.suite.blocking import cases as blocking
+from raycons.lab.bench.suite.elections import cases as elections
+from raycons.lab.bench.suite.growth import cases as growth
+from raycons.lab.bench.suite.loads import cases as loads
+from raycons.lab.bench.suite.maps import cases as maps
+from raycons.lab.bench.suite.peers import cases as peers
+from raycons.lab.bench.suite.plan import Plan, PlannedCase
+from raycons.lab.bench.suite.watches import cases as watches
+
+
+def plan_of(profile: str) -> Plan:
+    """The plan of a profile. Raises BadArgument for an unknown name."""
+    kinds: tuple[Iterable[PlannedCase], ...]
+    match profile:
+        case "smoke":
+            rounds, kinds = 1, (loads.smoke(),)
+        case "quick":
+            rounds = 3
+            kinds = (
+                loads.quick(),
+                elections.quick(),
+                watches.quick(),
+                maps.quick(),
+                peers.quick(),
+                blocking.quick(),
+            )
+        case "full":
+            rounds = 5
+            kinds = (
+                loads.full(),
+                elections.full(),
+                growth.full(),
+                watches.full(),
+                maps.full(),
+                peers.full(),
+                blocking.full(),
+            )
+        case _:
+            raise BadArgument(
+                f"no profile {profile!r}; there are smoke (seconds, to see whether everything "
+                "works), quick (minutes) and full (an hour and more)"
+            )
+    cases = tuple(itertools.chain(*kinds))
+    set_up_s = sum(kind.setup_time_s(cases) for kind in (loads, elections, peers, blocking))
+    return Plan(profile=profile, cases=cases, rounds=rounds, set_up_s=set_up_s)

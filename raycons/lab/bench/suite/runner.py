@@ -1,0 +1,197 @@
+"""Runs the rounds of a plan in turns, and saves the result of each.
+
+Every case has its first round before any has its second, so a change of the host's speed affects
+all of them. An interrupted run can be resumed, because the saved results show what is missing. If a
+case fails, its result holds the reason, this run skips its further rounds, and the next run tries
+it again.
+
+The measuring function is a parameter, so tests need no cluster.
+"""
+
+from __future__ import annotations
+
+import datetime
+import random
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from typing import Any
+
+import msgspec
+
+from raycons.errors import BadArgument, RayconsError
+from raycons.lab.bench.suite.plan import NotMeasurable, Plan, PlannedCase
+from raycons.lab.bench.suite.records import Environment, Result, ResultStore, Round, Samples, Suite
+
+# These must not change between the rounds of a suite, which would not be comparable.
+SAME_ENVIRONMENT = (
+    "host", "machines", "processor", "cores", "disk", "python", "ray", "raycons", "revision",
+)  # fmt: skip
+
+SIMULATED = "elections"  # a profile with simulated elections only, which any suite can extend
+
+
+class Measurement(msgspec.Struct, frozen=True):
+    """The result of one round of a case."""
+
+    figures: Mapping[str, float]  # as in `Round`
+    samples: Samples
+
+
+Measure = Callable[[PlannedCase, int], Awaitable[Measurement]]  # takes a case and a round's number
+Progress = Callable[[int, str], None]  # called with the number of finished rounds and the next case
+Now = Callable[[], datetime.datetime]
+
+
+def utc_now() -> datetime.datetime:
+    """The current time, with UTC as its time zone."""
+    return datetime.datetime.now(datetime.UTC)
+
+
+def begin_suite(
+    records: ResultStore, plan: Plan, environment: Environment, now: Now = utc_now
+) -> Suite:
+    """Start a suite in the directory, or resume the one of the same plan that it holds.
+
+    Raises BadArgument if the directory holds something else or cannot be written.
+    """
+    held = records.suite()
+    if held is None:
+        _check_empty(records)
+        held = Suite(
+            profile=plan.profile,
+            started=now().isoformat(timespec="seconds"),
+            environment=environment,
+            cases=plan.by_family,
+        )
+    elif held.profile not in (plan.profile, SIMULATED):
+        raise BadArgument(
+            f"{records.path} holds a suite of the profile {held.profile!r}, asked for "
+            f"{plan.profile!r}: go on with that profile, or name another directory"
+        )
+    else:
+        _check_same(records, held, plan, environment)
+    # The directory may hold other families, for example from `raycons bench elections`.
+    cases = {**held.cases, **plan.by_family}
+    suite = msgspec.structs.replace(held, profile=plan.profile, cases=cases)
+    try:
+        records.begin(suite)
+    except OSError as error:
+        raise BadArgument(
+            f"{records.path} cannot be written ({error.strerror}); name another directory"
+        ) from error
+    return suite
+
+
+def missing_rounds(plan: Plan, records: ResultStore) -> list[tuple[int, PlannedCase]]:
+    """The missing rounds in order, each with its number from 0."""
+    held = {planned.case.name: records.result(planned.case.name) for planned in plan.cases}
+    done = {name: len(result.rounds) if result else 0 for name, result in held.items()}
+    return [
+        (number, planned)
+        for number in range(plan.rounds)
+        for planned in _shuffled(plan, number)
+        if done[planned.case.name] <= number < plan.rounds_of(planned)
+    ]
+
+
+def _shuffled(plan: Plan, number: int) -> list[PlannedCase]:
+    """Shuffle the cases for each round, so that none always follows the same heavy one."""
+    return random.Random(number).sample(plan.cases, len(plan.cases))
+
+
+async def run_rounds(
+    rounds: list[tuple[int, PlannedCase]],
+    records: ResultStore,
+    measure: Measure,
+    *,
+    progress: Progress,
+    now: Now = utc_now,
+) -> None:
+    """Run these rounds of a started suite, and save each result at once."""
+    suite = records.suite()
+    assert suite is not None
+    started = datetime.datetime.fromisoformat(suite.started)
+    failed: set[str] = set()
+    for over, (number, planned) in enumerate(rounds):
+        name = planned.case.name
+        progress(over, name)
+        if name in failed:
+            continue
+        held = records.result(name)
+        result = Result(
+            case=planned.case, settings=planned.settings, rounds=held.rounds if held else ()
+        )
+        at_s = (now() - started).total_seconds()
+        try:
+            measured = await measure(planned, number)
+            taken = Round(at_s=round(at_s, 3), figures=measured.figures)
+            records.save(
+                msgspec.structs.replace(result, rounds=(*result.rounds, taken)),
+                samples=measured.samples,
+            )
+        except Exception as error:  # noqa: BLE001  whatever it is, the other cases can be measured
+            failed.add(name)
+            absent = isinstance(error, NotMeasurable)
+            records.save(
+                msgspec.structs.replace(result, problem=failure_reason(error), absent=absent)
+            )
+
+
+def failure_reason(error: BaseException) -> str:
+    """The reason why a case has no more rounds, in one line."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    name, text = type(error).__name__, " ".join(str(error).split())
+    if not text:
+        return name
+    return text if isinstance(error, RayconsError) else f"{name}: {text}"
+
+
+def _check_empty(records: ResultStore) -> None:
+    path = records.path
+    try:
+        strange = next(path.iterdir(), None) if path.exists() else None
+    except OSError as error:
+        raise BadArgument(
+            f"{path} cannot be read as a directory ({error.strerror}); name another one"
+        ) from error
+    if strange is not None:
+        raise BadArgument(
+            f"{path} holds no suite, but other files ({strange.name}, ...): name a new directory"
+        )
+
+
+def _check_same(records: ResultStore, held: Suite, plan: Plan, environment: Environment) -> None:
+    change = next(_changes(records, held, plan, environment), None)
+    if change is not None:
+        raise BadArgument(
+            f"{records.path} holds rounds from other circumstances: {change}; new rounds could "
+            "not be compared with them: name another directory"
+        )
+
+
+def _changes(
+    records: ResultStore, held: Suite, plan: Plan, environment: Environment
+) -> Iterator[str]:
+    """The differences between this run and the existing rounds."""
+    before, after = (
+        {name: getattr(one, name) for name in SAME_ENVIRONMENT}
+        for one in (held.environment, environment)
+    )
+    yield from _differences(before, after)
+    for family, cases in plan.by_family.items():
+        other = held.cases.get(family, cases).keys() ^ cases.keys()
+        if other:
+            yield f"only one of both runs has {', '.join(sorted(other))}"
+    for planned in plan.cases:
+        result = records.result(planned.case.name)
+        if result is not None and result.rounds:
+            before = {**result.case.parameters, **result.settings}
+            after = {**planned.case.parameters, **planned.settings}
+            for change in _differences(before, after):
+                yield f"{change} ({planned.case.name})"
+
+
+def _differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> Iterator[str]:
+    for name in {**before, **after}:
+        if before.get(name) != after.get(name):
+            yield f"{name} was {before.get(name)!r} and is {after.get(name)!r}"

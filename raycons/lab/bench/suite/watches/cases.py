@@ -1,0 +1,57 @@
+"""Cases with different numbers of watchers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from raycons.lab.bench.arena import Shape
+from raycons.lab.bench.suite.plan import PlannedCase
+from raycons.lab.bench.suite.records import Case
+
+PROCESSES = 10
+ROUND_OVERHEAD_S = 4.0  # to start and end the processes
+CHANGES_PER_SECOND = 9
+
+
+class WatchCase(PlannedCase, frozen=True, kw_only=True):
+    """Changes of a key that many clients watch."""
+
+    shape: Shape
+    watchers: int
+    processes: int
+    changes: int  # in each round
+
+    @property
+    def settings(self) -> dict[str, int | float]:
+        """The duration of a round, as a setting."""
+        return {"changes": self.changes}
+
+    @property
+    def round_s(self) -> float:
+        """The approximate duration of a round."""
+        return ROUND_OVERHEAD_S + self.changes / CHANGES_PER_SECOND
+
+
+def quick() -> Iterator[WatchCase]:
+    """A thousand watchers."""
+    yield watch_case(1000, changes=20)
+
+
+def full() -> Iterator[WatchCase]:
+    """From one watcher in each process to a thousand watchers."""
+    for watchers in (10, 100, 1000, 10_000):
+        yield watch_case(watchers, changes=50)
+
+
+def watch_case(watchers: int, changes: int) -> WatchCase:
+    """A case with this many watchers, evenly spread over processes."""
+    case = Case(
+        name=f"watch-{watchers}-watchers",
+        family="watch",
+        subject="raycons, Raft",
+        parameters={"watchers": watchers, "processes": PROCESSES},
+        durable="synced to the disks of 2 of 3 replicas",
+    )
+    return WatchCase(
+        case=case, shape=Shape(), watchers=watchers, processes=PROCESSES, changes=changes
+    )

@@ -1,0 +1,115 @@
+"""Operations of an administrator under load: leadership transfers and membership changes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+
+from raycons.cluster.status import ClusterStatus
+from raycons.errors import NoSuchMember, OutcomeUnknown, RayconsError
+from raycons.lab.chaos.target import ClusterUnderTest, transfer_candidates
+
+TRANSFER_TIMEOUT_S = 10.0
+CHANGE_TIMEOUT_S = 60.0
+ADD_TIMEOUT_S = 30.0  # how long to wait for an addition with an unknown outcome
+PAUSE_S = 0.5
+
+
+class LeadershipTransfer:
+    """Transfers leadership to member `to`.
+
+    If that member was replaced in the meantime, another one outside `taken` becomes the leader; if
+    `taken` is None, none does.
+    """
+
+    def __init__(
+        self, target: ClusterUnderTest, to: int, taken: frozenset[int] | None = None
+    ) -> None:
+        self._target = target
+        self.to = to
+        self._taken = taken
+
+    async def inject(self) -> None:
+        """Transfer leadership.
+
+        Raises Unavailable if the member does not catch up in time, and NoSuchMember if it was
+        replaced and there is no alternative.
+        """
+        cluster = self._target.cluster
+        try:
+            await cluster.transfer_leader(self.to, timeout=TRANSFER_TIMEOUT_S)
+        except NoSuchMember:
+            if self._taken is None:
+                raise
+            others = transfer_candidates(await self._target.status(), self._taken)
+            if not others:
+                raise
+            await cluster.transfer_leader(others[0], timeout=TRANSFER_TIMEOUT_S)
+
+    async def heal(self) -> None:
+        """Do nothing, because any leader is fine."""
+
+
+class MembershipChurn:
+    """Adds a new member, and then removes an old one, possibly the leader.
+
+    The old one is `leaving`, unless members share a host: then it is one of those.
+    """
+
+    def __init__(self, target: ClusterUnderTest, leaving: int) -> None:
+        self._target = target
+        self._leaving = leaving
+
+    async def inject(self) -> None:
+        """Add a member; returns when it votes, even if the outcome of the request was unknown."""
+        try:
+            await self._target.cluster.add_member(timeout=CHANGE_TIMEOUT_S)
+        except OutcomeUnknown:
+            await self._until_added()
+
+    async def _until_added(self) -> None:
+        """Wait for a change that may be in progress; raises TimeoutError if there is none."""
+        async with asyncio.timeout(ADD_TIMEOUT_S):
+            while True:
+                if await self._is_larger():
+                    return
+                await asyncio.sleep(PAUSE_S)
+
+    async def _is_larger(self) -> bool:
+        with contextlib.suppress(RayconsError):
+            status = await self._target.status()
+            return len(status.voters) > self._target.cluster_spec.settings.replicas
+        return False
+
+    async def heal(self) -> None:
+        """Remove the old member as soon as possible.
+
+        If no member was added, none is removed, so the cluster keeps its size. Raises TimeoutError
+        if this is impossible.
+        """
+        async with asyncio.timeout(CHANGE_TIMEOUT_S):
+            while True:
+                try:
+                    return await self._remove()
+                except RayconsError:
+                    await asyncio.sleep(PAUSE_S)
+
+    async def _remove(self) -> None:
+        cluster = self._target.cluster
+        if len(await cluster.members()) > self._target.cluster_spec.settings.replicas:
+            leaving = member_to_remove(await self._target.status(), self._leaving)
+            with contextlib.suppress(NoSuchMember):
+                await cluster.remove_member(leaving, timeout=CHANGE_TIMEOUT_S)
+
+
+def member_to_remove(status: ClusterStatus, planned: int) -> int:
+    """The member to remove: `planned`, unless other members share a host.
+
+    Like an administrator who moves a member, this leaves no two members on one host, whose loss
+    would affect both.
+    """
+    voters = [one for one in status.replicas if one.id in status.voters]
+    load = Counter(one.host for one in voters)
+    crowded = [one.id for one in voters if load[one.host] == max(load.values())]
+    return planned if planned in crowded else min(crowded, default=planned)

@@ -1,0 +1,202 @@
+"""Groups results into lines, and lines into pictures."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from raycons.lab.bench.suite.records import Case, Result, Samples
+from raycons.lab.report.formatting import (
+    Value,
+    common_and_distinct,
+    format_figure,
+    format_parameter,
+    heading,
+    title_text,
+)
+from raycons.lab.report.noise import spread
+from raycons.lab.report.parts import LegendEntry, Picture
+from raycons.lab.report.plot import MAX_SERIES, Line, Point, bars, legend_mark, plot
+
+CDF_STEPS = 120  # the points of a line; more would be invisible
+MAX_BARS = 12  # in a picture
+
+
+class ParameterSweep(NamedTuple):
+    """Cases that differ only in one number."""
+
+    case: Case  # the first one, as a representative
+    results: list[Result]  # at least two, in the order of that number
+
+
+def numeric_parameters(results: Iterable[Result]) -> list[str]:
+    """The parameters with numbers, in the order of their appearance."""
+    names: dict[str, None] = {}
+    for result in results:
+        for name, value in result.case.parameters.items():
+            if not isinstance(value, str):
+                names[name] = None
+    return list(names)
+
+
+def sweeps(results: Sequence[Result], along: str) -> list[ParameterSweep]:
+    """The lines along a parameter, with everything else equal."""
+    groups: dict[object, dict[float, Result]] = {}
+    for result in results:
+        values = dict(result.case.parameters)
+        value = values.pop(along, "")
+        if not isinstance(value, str):
+            key = (result.case.subject, frozenset(values.items()))
+            groups.setdefault(key, {})[value] = result
+    found = []
+    for group in groups.values():
+        if len(group) > 1:
+            ordered = [group[value] for value in sorted(group)]
+            found.append(ParameterSweep(ordered[0].case, ordered))
+    return found
+
+
+def panels(cases: Sequence[Case], without: str = "", limit: int = MAX_SERIES) -> list[list[int]]:
+    """Distribute cases over readable pictures, as indexes into `cases`.
+
+    They are split by the parameter with the fewest values, so that each picture shows one value.
+    """
+    if len(cases) <= limit:
+        return [list(range(len(cases)))]
+    names = {name: None for case in cases for name in case.parameters if name != without}
+    traits = [[case.subject for case in cases]]
+    traits += [[str(case.parameters.get(name)) for case in cases] for name in names]
+    parting = [trait for trait in traits if 1 < len(set(trait)) < len(cases)]
+    if not parting:
+        pictures = -(-len(cases) // limit)
+        return [part.tolist() for part in np.array_split(np.arange(len(cases)), pictures)]
+    trait = min(parting, key=lambda values: len(set(values)))
+    dealt = []
+    for value in dict.fromkeys(trait):
+        part = [number for number, own in enumerate(trait) if own == value]
+        inner = panels([cases[number] for number in part], without, limit)
+        dealt += [[part[number] for number in panel] for panel in inner]
+    return dealt
+
+
+def plot_by_parameter(results: Sequence[Result], along: str, figure: str) -> Iterator[Picture]:
+    """A figure over a parameter, with one line for each group of otherwise equal cases."""
+    lines = []
+    for sweep in sweeps([result for result in results if result.values(figure)], along):
+        points = []
+        for result in sweep.results:
+            x = float(result.case.parameters[along])
+            y = spread(result.values(figure))
+            place = format_parameter(along, result.case.parameters[along])
+            hint = f"{place}: {median_text(figure, result)}"
+            points.append(Point(x, y.median, y.min, y.max, hint))
+        lines.append((sweep.case, points))
+    title = f"{title_text(figure)} against {title_text(along)}"
+    yield from _pictures(title, along, figure, lines, along)
+
+
+def throughput_latency(results: Sequence[Result], figure: str) -> Iterator[Picture]:
+    """A latency over the achieved throughput, from few clients to many."""
+    throughput = "operations_per_second"
+    whole = [result for result in results if result.values(figure) and result.values(throughput)]
+    lines = []
+    for sweep in sweeps(whole, "clients"):
+        points = []
+        for result in sweep.results:
+            y = spread(result.values(figure))
+            x = spread(result.values(throughput)).median
+            clients = format_parameter("clients", result.case.parameters["clients"])
+            hint = f"{clients}: {median_text(throughput, result)}, {median_text(figure, result)}"
+            points.append(Point(x, y.median, y.min, y.max, hint))
+        lines.append((sweep.case, points))
+    title = f"{title_text(figure)} against throughput"
+    yield from _pictures(title, throughput, figure, lines, "clients")
+
+
+def distributions(
+    results: Sequence[Result], samples: Mapping[str, Mapping[str, Samples]]
+) -> Iterator[Picture]:
+    """For each case, the share of its trials that ended within a given time."""
+    lines = []
+    for result in results:
+        values = pooled_samples(samples.get(result.case.name, {}))
+        if len(values) > 1:
+            shares = np.linspace(0, 1, min(len(values), CDF_STEPS) + 1)
+            times_ms = 1e3 * np.quantile(values, shares[1:], method="inverted_cdf")
+            percents = np.repeat(100 * shares, 2)[1:-1].tolist()
+            corners = zip(np.repeat(times_ms, 2).tolist(), percents, strict=True)
+            lines.append((result.case, [Point(x, y, y, y) for x, y in corners]))
+    title = "share of trials that ended in time"
+    yield from _pictures(title, "time_ms", "share_percent", lines, marked=False)
+
+
+def most_common_values(results: Sequence[Result]) -> dict[str, Value | None]:
+    """The most frequent value of each parameter; None: it is absent.
+
+    A suite varies one thing at a time; these are the values of everything else.
+    """
+    names = {name: None for result in results for name in result.case.parameters}
+    counts = {name: Counter(one.case.parameters.get(name) for one in results) for name in names}
+    return {name: values.most_common(1)[0][0] for name, values in counts.items()}
+
+
+def varying_only(results: Sequence[Result], varied: Collection[str]) -> list[Result]:
+    """The cases in which only `varied` differs from the usual values."""
+    common = {
+        name: value for name, value in most_common_values(results).items() if name not in varied
+    }
+    return [
+        result
+        for result in results
+        if all(result.case.parameters.get(name) == value for name, value in common.items())
+    ]
+
+
+def bar_chart(results: Sequence[Result], figure: str, title: str) -> Iterator[Picture]:
+    """One bar for each case, for cases without a common numeric parameter."""
+    whole = [result for result in results if result.values(figure)]
+    cases = [result.case for result in whole]
+    for panel in panels(cases, limit=MAX_BARS) if cases else ():
+        common, names = common_and_distinct([cases[number] for number in panel])
+        rows = []
+        for number in panel:
+            x = spread(whole[number].values(figure))
+            rows.append(Point(x.median, 0, x.min, x.max, median_text(figure, whole[number])))
+        yield Picture(title, bars(title, heading(figure), rows, names), note=common)
+
+
+def pooled_samples(rounds: Mapping[str, Samples]) -> Samples:
+    """The samples of all rounds, without those that are not numbers."""
+    arrays = [np.ravel(array) for array in rounds.values()]
+    together = np.concatenate(arrays) if arrays else np.empty(0)
+    return together[np.isfinite(together)]
+
+
+def median_text(figure: str, result: Result) -> str:
+    """A figure's median in words."""
+    return f"{heading(figure)} {format_figure(figure, spread(result.values(figure)).median)}"
+
+
+def _pictures(
+    title: str,
+    x: str,
+    y: str,
+    lines: Sequence[tuple[Case, Sequence[Point]]],
+    without: str = "",
+    *,
+    marked: bool = True,
+) -> Iterator[Picture]:
+    cases = [case for case, _ in lines]
+    for panel in panels(cases, without) if cases else ():
+        common, names = common_and_distinct([cases[number] for number in panel], without)
+        drawn = [Line(name, lines[number][1]) for name, number in zip(names, panel, strict=True)]
+        svg = plot(title, heading(x), heading(y), drawn, marked=marked)
+        keys = [LegendEntry(name, legend_mark(n, marked=marked)) for n, name in enumerate(names)]
+        yield Picture(_capitalize(title), svg, keys, common)
+
+
+def _capitalize(words: str) -> str:
+    return words[:1].upper() + words[1:]

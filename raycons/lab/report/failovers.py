@@ -1,0 +1,154 @@
+"""Pictures and tables of the wait after a fault, and of its effect on clients."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+from raycons.lab.bench.suite.records import Result, Samples
+from raycons.lab.report.curves import (
+    distributions,
+    plot_by_parameter,
+    pooled_samples,
+    sweeps,
+    varying_only,
+)
+from raycons.lab.report.formatting import (
+    common_and_distinct,
+    format_number,
+    format_parameters,
+    format_short,
+)
+from raycons.lab.report.noise import spread
+from raycons.lab.report.parts import LegendEntry, Picture, Table
+from raycons.lab.report.plot import Line, Point, legend_mark, plot, stacked_bars
+
+AllSamples = Mapping[str, Mapping[str, Samples]]
+Edges = npt.NDArray[np.floating[Any]]  # the limits of the steps of a histogram
+
+PHASES = {
+    "detection_ms": "detection",
+    "election_ms": "election",
+    "first_commit_ms": "first commit",
+}
+TIMEOUT = "election_timeout_ms"
+PERCENTS = (50, 90, 99, 100)
+
+STEP_S = 0.1  # the step of a timeline, or more if there were more than MAX_STEPS
+MAX_STEPS = 600
+# The range of the close-up, in lengths of the silence after the fault. Several of its steps lie
+# completely in the silence, so that it is visible as a gap.
+CLOSE_UP_RANGE = (-2.0, 8.0)
+CLOSE_UP_STEP = 0.2
+MIN_OUTAGE_S = 0.005  # the minimum, to avoid a division by zero
+
+
+def wait_plots(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
+    """Pictures of the waits for each fault, and for each election timeout."""
+    usual = varying_only(results, ["fault"])
+    yield from _phases(usual)
+    yield from distributions(usual, samples)
+    yield from plot_by_parameter(results, TIMEOUT, "p50_ms")
+    for sweep in sweeps(results, TIMEOUT):
+        yield from distributions(sweep.results, samples)
+
+
+def percentiles(results: Sequence[Result], samples: AllSamples) -> Iterator[Table]:
+    """The duration of trials, with all rounds together: a single round has too few for
+    percentiles.
+    """
+    pools = [(one, pooled_samples(samples.get(one.case.name, {}))) for one in results]
+    pools = [(one, values) for one, values in pools if len(values)]
+    if not pools:
+        return
+    common, labels = common_and_distinct([one.case for one, _ in pools])
+    rows = []
+    for label, (_, values) in zip(labels, pools, strict=True):
+        times_ms = 1e3 * np.percentile(values, PERCENTS, method="inverted_cdf")
+        rows.append([label, str(len(values)), *(format_number(float(time)) for time in times_ms)])
+    shared = f"; {common}" if common else ""
+    yield Table(
+        f"Percentiles: ms, over the trials of all rounds{shared}",
+        ["case", "trials", "median", "p90", "p99", "longest"],
+        rows,
+    )
+
+
+def _phases(results: Sequence[Result]) -> Iterator[Picture]:
+    """A bar for each case, divided into the phases of the failover."""
+    split = [result for result in results if all(result.values(phase) for phase in PHASES)]
+    if not split:
+        return
+    common, labels = common_and_distinct([result.case for result in split])
+    rows = [[spread(result.values(phase)).median for phase in PHASES] for result in split]
+    names = [
+        f"{label}: {' + '.join(map(format_short, row))} ms"
+        for label, row in zip(labels, rows, strict=True)
+    ]
+    title = "What the wait consists of"
+    keys = [
+        LegendEntry(name, legend_mark(place, marked=False))
+        for place, name in enumerate(PHASES.values())
+    ]
+    svg = stacked_bars(title, "ms, medians", rows, names, list(PHASES.values()))
+    yield Picture(title, svg, keys, common)
+
+
+def timelines(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
+    """The number of operations acknowledged around a fault, and the same as a close-up."""
+    for result in results:
+        rounds = list(samples.get(result.case.name, {}).items())
+        # Only the first round, because each round has its gap at a different time.
+        acknowledged_s = pooled_samples(dict(rounds[:1]))
+        if not len(acknowledged_s):
+            continue
+        end_s = max(float(acknowledged_s.max()), STEP_S)
+        faults = result.values("fault_at_s")
+        title = f"{result.case.subject}: acknowledged operations"
+        step_s = max(STEP_S, end_s / MAX_STEPS)
+        # Without the last step, which is incomplete.
+        edges: Edges = np.arange(int(end_s / step_s) + 1, dtype=np.float64) * step_s
+        yield _timeline(result, title, "seconds", acknowledged_s, edges, faults[:1])
+        if faults:
+            since_s = acknowledged_s - faults[0]
+            edges = _close_up_bins(since_s)
+            yield _timeline(result, f"{title}, close-up", "seconds since the fault", since_s, edges)
+
+
+def _close_up_bins(since_s: Samples) -> Edges:
+    """The steps of a close-up, from the times of acknowledged operations relative to the fault.
+
+    >>> edges = _close_up_bins(np.array([-0.1, 0.0, 0.1, 0.2]))
+    >>> len(edges), edges[[0, -1]].round(2).tolist()
+    (51, [-0.2, 0.8])
+    """
+    after = since_s[max(int(np.searchsorted(since_s, 0.0)) - 1, 0) :]
+    silences_s = np.diff(after)
+    if not len(silences_s):
+        return np.array(CLOSE_UP_RANGE)
+    longest = int(silences_s.argmax())
+    silence_s = max(float(silences_s[longest]), MIN_OUTAGE_S)
+    # The silence may come later than the fault, for example when the lost member returns.
+    end_s = max(CLOSE_UP_RANGE[1] * silence_s, float(after[longest]) + 2 * silence_s)
+    steps = min(
+        round((end_s - CLOSE_UP_RANGE[0] * silence_s) / (CLOSE_UP_STEP * silence_s)), MAX_STEPS
+    )
+    return np.linspace(CLOSE_UP_RANGE[0] * silence_s, end_s, steps + 1)
+
+
+def _timeline(
+    result: Result,
+    title: str,
+    x_title: str,
+    acknowledged_s: Samples,
+    edges: Edges,
+    moments: Sequence[float] = (0.0,),
+) -> Picture:
+    rates = (np.histogram(acknowledged_s, edges)[0] / (edges[1] - edges[0])).tolist()
+    points = [Point(float(x), y, y, y) for x, y in zip(edges[:-1], rates, strict=True)]
+    line = Line(result.case.subject, points)
+    svg = plot(title, x_title, "operations/s", [line], marked=False, moments=moments)
+    return Picture(title, svg, note=format_parameters(result.case.parameters))

@@ -1,0 +1,172 @@
+"""Readable names with units, and what distinguishes cases.
+
+Figures and parameters carry their unit at the end of their name: p50_ms, value_bytes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from raycons.lab.bench.suite.records import Case
+from raycons.lab.report.noise import spread
+
+Value = str | int | float
+
+UNITS = {"_per_second": "/s", "_ms": "ms", "_s": "s", "_bytes": "bytes", "_percent": "%"}
+TITLE_NAMES = {
+    "operations_per_second": "throughput",
+    "p50_ms": "median latency",
+    "p99_ms": "99th percentile of latency",
+    "value_bytes": "size of values",
+    "offered_per_second": "offered rate",
+    "resident_bytes": "memory of a member",
+    "store_bytes": "store of a member",
+    "snapshot_bytes": "data sent to a new member",
+    "idle_percent": "processor time of an idle cluster",
+    "p99_quiet_ms": "99th percentile of latency",
+    "p99_joining_ms": "the same while a member joins",
+    "join_s": "time until a new member votes",
+    "restart_s": "time from a member's start to serving",
+}
+# parameters that are shown without their names, because the values are clear
+UNLABELLED = ("operation", "transport", "storage", "fault", "distribution")
+# parameters that are not shown, because the subject and the operation imply them
+IMPLIED = ("protocol", "read_share")
+MORE_IS_BETTER = {"/s": True, "ms": False, "s": False, "bytes": False, "%": False}
+
+
+def split_unit(name: str) -> tuple[str, str]:
+    """A name without its unit, and the unit; "" for a plain number.
+
+    >>> split_unit("operations_per_second"), split_unit("p50_ms"), split_unit("clients")
+    (('operations', '/s'), ('p50', 'ms'), ('clients', ''))
+    """
+    for ending, unit in UNITS.items():
+        if name.endswith(ending) and name != ending:
+            return name.removesuffix(ending).replace("_", " "), unit
+    return name.replace("_", " "), ""
+
+
+def heading(name: str) -> str:
+    """The heading of a column or axis for a figure.
+
+    >>> heading("operations_per_second"), heading("p999_ms")
+    ('operations/s', 'p99.9, ms')
+    """
+    words, unit = split_unit(name)
+    words = {"p999": "p99.9"}.get(words, words)
+    return words + unit if unit == "/s" else f"{words}, {unit}" if unit else words
+
+
+def title_text(name: str) -> str:
+    """A figure or parameter in the title of a picture.
+
+    >>> title_text("p50_ms"), title_text("resident_bytes")
+    ('median latency', 'memory of a member')
+    """
+    return TITLE_NAMES.get(name, split_unit(name)[0])
+
+
+def format_number(value: float) -> str:
+    """A number with at least three significant digits.
+
+    >>> format_number(39612.4), format_number(4.126), format_number(0.0312), format_number(120.0)
+    ('39,612', '4.13', '0.0312', '120')
+    """
+    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
+
+
+def format_short(value: float) -> str:
+    """A number for narrow places.
+
+    >>> format_short(39612.4), format_short(1000), format_short(2.5e6), format_short(0.5)
+    ('39.6k', '1k', '2.5M', '0.5')
+    """
+    for size, letter in ((1e9, "G"), (1e6, "M"), (1e3, "k")):
+        if abs(value) >= size:
+            return f"{value / size:.3g}{letter}"
+    return f"{value:.3g}"
+
+
+def format_bytes(count: float) -> str:
+    """A number of bytes, with a suitable unit.
+
+    >>> format_bytes(1000), format_bytes(65536), format_bytes(1.5 * 1024**3)
+    ('1,000 B', '64 KiB', '1.5 GiB')
+    """
+    for power, unit in ((3, "GiB"), (2, "MiB"), (1, "KiB")):
+        if count >= 1024**power:
+            return f"{format_number(count / 1024**power)} {unit}"
+    return f"{format_number(count)} B"
+
+
+def format_figure(name: str, value: float) -> str:
+    """A figure's value for a table whose heading has the unit."""
+    return format_bytes(value) if split_unit(name)[1] == "bytes" else format_number(value)
+
+
+def with_spread(name: str, values: Sequence[float]) -> str:
+    """The median of the rounds, with the smallest and the largest.
+
+    >>> with_spread("p50_ms", [2.0, 1.0, 4.0]), with_spread("p50_ms", [2.0]), with_spread("x", [])
+    ('2 (1 to 4)', '2', '')
+    """
+    if not values:
+        return ""
+    middle, least, most = (format_figure(name, value) for value in spread(values))
+    return middle if least == most else f"{middle} ({least} to {most})"
+
+
+def format_parameter(name: str, value: Value) -> str:
+    """A parameter with its value, as text.
+
+    >>> format_parameter("clients", 64), format_parameter("replicas", 1)
+    ('64 clients', '1 replica')
+    >>> format_parameter("value_bytes", 1024)
+    'value 1 KiB'
+    >>> format_parameter("storage", "disk"), format_parameter("timeout_ms", "12-24")
+    ('disk', 'timeout 12-24 ms')
+    """
+    words, unit = split_unit(name)
+    if name in UNLABELLED:
+        return str(value)
+    if isinstance(value, str):
+        return f"{words} {value} {unit}".rstrip()
+    if words.endswith("s") and not unit:
+        return f"{format_number(value)} {words.removesuffix('s') if value == 1 else words}"
+    if unit == "bytes":
+        return f"{words} {format_bytes(value)}"
+    shown = f"{value:,}" if isinstance(value, int) else format_number(value)
+    return f"{words} {shown}{'' if unit == '/s' else ' '}{unit}".rstrip()
+
+
+def format_parameters(values: Mapping[str, Value]) -> str:
+    """Several parameters with their values, as text."""
+    return ", ".join(format_parameter(k, value) for k, value in values.items() if k not in IMPLIED)
+
+
+def common_and_distinct(cases: Sequence[Case], without: str = "") -> tuple[str, list[str]]:
+    """The common properties of all cases, and for each case those that distinguish it.
+
+    Args:
+        cases: at least one.
+        without: a parameter that is shown elsewhere, such as on an axis.
+    """
+    first = cases[0].parameters
+    common = {
+        name: value
+        for name, value in first.items()
+        if name != without and all(case.parameters.get(name) == value for case in cases)
+    }
+    one_subject = len({case.subject for case in cases}) == 1
+    labels = []
+    for case in cases:
+        own = {k: v for k, v in case.parameters.items() if k not in common and k != without}
+        told = format_parameters(own)
+        labels.append(_join_nonempty("" if one_subject and told else case.subject, told))
+    subject = "" if cases[0].subject in labels or not one_subject else cases[0].subject
+    return _join_nonempty(subject, format_parameters(common)), labels
+
+
+def _join_nonempty(*parts: str) -> str:
+    return ", ".join(part for part in parts if part)

@@ -1,0 +1,172 @@
+"""The beginning of a report: the few figures that most readers want."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from raycons.lab.bench.options import PROFILES
+from raycons.lab.bench.suite.records import CheckResult, Family, Result
+from raycons.lab.report.curves import varying_only
+from raycons.lab.report.formatting import (
+    format_number,
+    format_parameter,
+    format_parameters,
+    format_short,
+)
+from raycons.lab.report.loading import LoadedSuite
+from raycons.lab.report.noise import spread
+from raycons.lab.report.peers import OWN_PREFIX, Ratio, ratios
+
+THROUGHPUT = "operations_per_second"
+VARIED = ("clients", "operation", "read_share")  # loads of the headlines may differ in these
+
+
+class Headline(NamedTuple):
+    """A figure with its description."""
+
+    figure: str
+    words: str
+
+
+def headlines(results: Sequence[Result]) -> list[Headline]:
+    """The highest throughput, the lowest latency, the wait after faults, the closest other
+    systems.
+    """
+    found = [
+        *_load_headlines(_of_family(results, "throughput")),
+        *_fault_headlines(_of_family(results, "election")),
+        *_peer_headlines(_of_family(results, "peer")),
+    ]
+    return found or list(_election_headlines(_of_family(results, "simulated-election")))
+
+
+def describe_claim(claim: CheckResult) -> str:
+    """Whether a claim is proved, in a sentence that works without colours.
+
+    >>> describe_claim(CheckResult("nothing is lost", True, "900 writes"))
+    'Proved: nothing is lost (900 writes)'
+    """
+    verdict = "Proved" if claim.holds else "Not so"
+    return f"{verdict}: {claim.claim} ({claim.detail})"
+
+
+def common_parameters(results: Sequence[Result]) -> str:
+    """What the loads of the headlines have in common; "" if there are none."""
+    loads = varying_only(_of_family(results, "throughput"), VARIED)
+    if not loads:
+        return ""
+    case = loads[0].case
+    common = {name: value for name, value in case.parameters.items() if name not in VARIED}
+    return f"Reads and writes are those of {case.subject}: {format_parameters(common)}."
+
+
+def completeness(reading: LoadedSuite) -> str:
+    """How much of the plan was measured, with all rounds."""
+    if reading.suite is None:
+        measured = sum(bool(result.rounds) for result in reading.results)
+        return f"{measured} cases were measured; what else was planned is not known."
+    planned = reading.suite.rounds
+    taken = {result.case.name: len(result.rounds) for result in reading.results}
+    missing = {name for name, rounds in planned.items() if taken.get(name, 0) < rounds}
+    if not missing:
+        return f"All {len(planned)} planned cases were measured."
+    if missing <= {result.case.name for result in reading.results if result.problem}:
+        rest = "; the sections say why not all"
+    elif reading.problems:
+        rest = ""
+    elif reading.suite.profile in PROFILES:
+        again = f"raycons bench suite --profile {reading.suite.profile} --out {reading.path}"
+        rest = f" so far; the rest with: {again}"
+    else:
+        rest = " so far; the same command again measures the rest"
+    measured = len(planned) - len(missing)
+    return f"{measured} of {len(planned)} planned cases were measured in full{rest}."
+
+
+def _of_family(results: Sequence[Result], family: Family) -> list[Result]:
+    return [result for result in results if result.case.family == family]
+
+
+def _median(result: Result, figure: str) -> float:
+    return spread(result.values(figure)).median
+
+
+def _load_headlines(results: Sequence[Result]) -> Iterator[Headline]:
+    """For each operation, the highest throughput and the lowest latency of the usual cluster."""
+    operations: dict[str, list[Result]] = {}
+    for result in varying_only(results, VARIED):
+        if result.values(THROUGHPUT):
+            operation = str(result.case.parameters.get("operation", "operation"))
+            operations.setdefault(operation, []).append(result)
+    for operation, alike in operations.items():
+        most = max(alike, key=lambda result: _median(result, THROUGHPUT))
+        figure = f"{format_number(_median(most, THROUGHPUT))}/s"
+        yield Headline(figure, f"{operation}s{_clients_suffix(most)}")
+        timed = [result for result in alike if result.values("p50_ms")]
+        if timed:
+            least = min(timed, key=lambda result: _median(result, "p50_ms"))
+            figure = f"{format_number(_median(least, 'p50_ms'))} ms"
+            yield Headline(figure, f"for a {operation}, in the median{_clients_suffix(least)}")
+
+
+def _clients_suffix(result: Result) -> str:
+    clients = result.case.parameters.get("clients")
+    return "" if clients is None else f", by {format_parameter('clients', clients)}"
+
+
+def _processes_suffix(result: Result) -> str:
+    count = result.case.parameters["processes"]
+    return f", by {count} blocking {'process' if count == 1 else 'processes'}"
+
+
+def _fault_headlines(results: Sequence[Result]) -> Iterator[Headline]:
+    """The wait after each fault on the usual cluster."""
+    for result in varying_only(results, ["fault"]):
+        if result.values("p50_ms"):
+            fault = result.case.parameters.get("fault", "unknown")
+            yield Headline(
+                f"{format_number(_median(result, 'p50_ms'))} ms",
+                f"without service, in the median; fault: {fault}"
+                f"{_other_parameters(result, 'fault')}",
+            )
+
+
+def _election_headlines(results: Sequence[Result]) -> Iterator[Headline]:
+    """The fastest elections, if nothing else was measured."""
+    ours = [
+        one for one in results if one.case.subject.startswith(OWN_PREFIX) and one.values("p50_ms")
+    ]
+    if ours:
+        least = min(ours, key=lambda result: _median(result, "p50_ms"))
+        figure = f"{format_number(_median(least, 'p50_ms'))} ms"
+        told = format_parameters(least.case.parameters)
+        yield Headline(figure, f"the median of the quickest simulated elections: {told}")
+
+
+def _peer_headlines(results: Sequence[Result]) -> Iterator[Headline]:
+    """The comparison with each other system, for the writes with the most clients.
+
+    Coroutines and blocking processes have a headline each.
+    """
+    best = {
+        (ratio.other.case.subject, "processes" in ratio.other.case.parameters): ratio
+        for ratio in sorted(ratios(results, THROUGHPUT), key=_ratio_rank)
+    }
+    for (subject, blocking), ratio in best.items():
+        times = f"{format_short(ratio.spread.median)} ×"  # noqa: RUF001  a sign for "times"
+        operation = ratio.other.case.parameters.get("operation", "operation")
+        callers = _processes_suffix(ratio.other) if blocking else _clients_suffix(ratio.other)
+        yield Headline(times, f"as many {operation}s as {subject}{callers}")
+
+
+def _ratio_rank(ratio: Ratio) -> tuple[bool, float]:
+    given = ratio.other.case.parameters
+    clients = given.get("clients", 0)
+    return given.get("operation") == "write", 0.0 if isinstance(clients, str) else clients
+
+
+def _other_parameters(result: Result, told: str) -> str:
+    """The parameters of a result, without the one already shown."""
+    others = {name: value for name, value in result.case.parameters.items() if name != told}
+    return f", {format_parameters(others)}" if others else ""

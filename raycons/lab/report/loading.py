@@ -1,0 +1,87 @@
+"""Reads the records of a benchmark suite, even if some of them are damaged."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import NamedTuple
+
+from raycons.errors import BadArgument
+from raycons.lab.bench.suite.records import (
+    NAME,
+    SUITE,
+    Family,
+    Result,
+    ResultStore,
+    Samples,
+    Suite,
+    UnsupportedFormat,
+)
+
+# The families whose raw samples are drawn. The others have one for each operation: too many.
+PLOTTED_FAMILIES: tuple[Family, ...] = ("election", "simulated-election", "failover", "partition")
+
+
+class LoadedSuite(NamedTuple):
+    """The content of a directory."""
+
+    path: Path
+    suite: Suite | None  # None: its file is damaged or missing
+    results: list[Result]  # in the order of the plan, at least one
+    # For the families in `PLOTTED_FAMILIES`, in seconds, by the name of the case and the number of
+    # the round.
+    samples: dict[str, dict[str, Samples]]
+    problems: list[str]  # what is unreadable, and what to do about it
+
+
+def read(path: str | os.PathLike[str]) -> LoadedSuite:
+    """Read everything that is readable.
+
+    Raises BadArgument if nothing is readable, or if another release wrote the directory.
+    """
+    directory = Path(path)
+    if not directory.is_dir():
+        raise BadArgument(f"there is no directory {directory}; {_advice(directory)}")
+    records = ResultStore(directory)
+    problems: list[str] = []
+    suite: Suite | None = None
+    try:
+        suite = records.suite()
+    except UnsupportedFormat:
+        raise
+    except BadArgument as error:
+        problems.append(str(error))
+    names = suite.rounds if suite is not None else _cases_on_disk(directory)
+    results: list[Result] = []
+    samples: dict[str, dict[str, Samples]] = {}
+    for name in names:
+        try:
+            result = records.result(name)
+            if result is None:
+                continue
+            results.append(result)
+            if result.case.family in PLOTTED_FAMILIES:
+                samples[name] = records.samples(name)
+        except ValueError as error:  # a damaged file, or a plan with an invalid name
+            problems.append(str(error))
+    if not results:
+        if problems:
+            raise BadArgument(f"nothing in {directory} can be reported: {problems[0]}")
+        what = "no case has been measured yet" if suite is not None else "it holds no measurements"
+        raise BadArgument(f"nothing in {directory} to report: {what}; {_advice(directory)}")
+    if suite is None and not problems:
+        problems.append(
+            f"{directory / SUITE} is missing, so the plan and the properties of the host are "
+            "unknown"
+        )
+    return LoadedSuite(directory, suite, results, samples, problems)
+
+
+def _advice(directory: Path) -> str:
+    return f"measure first, with: raycons bench suite --out {directory}"
+
+
+def _cases_on_disk(directory: Path) -> list[str]:
+    """The cases with a file, if the plan is unreadable."""
+    names = sorted(file.stem for file in (directory / "results").glob("*.json"))
+    return [name for name in names if NAME.fullmatch(name)]

@@ -1,0 +1,170 @@
+"""The report as one HTML file without scripts and external resources."""
+
+from __future__ import annotations
+
+import base64
+import html
+import re
+from collections.abc import Iterator, Sequence
+
+from raycons.lab.report.archive import Archive
+from raycons.lab.report.headlines import common_parameters, completeness, describe_claim, headlines
+from raycons.lab.report.loading import LoadedSuite
+from raycons.lab.report.noise import Significance
+from raycons.lab.report.parts import Picture, Section, Table
+from raycons.lab.report.regressions import changes, comparison, summarize_changes
+from raycons.lab.report.sections import sections
+from raycons.lab.report.style import STYLE
+from raycons.lab.report.text import environment, methodology, subtitle
+
+# Prevents loading anything, even by mistake.
+CONTENT_SECURITY_POLICY = "default-src 'none'; style-src 'unsafe-inline'"
+MAX_EXPANDED_ROWS = 16  # longer tables are collapsed at first
+MAX_NARROW_COLUMNS = 3  # a table with more columns does not fit beside a picture
+NUMERIC = re.compile(r"[-+]?[\d.,]+( \w+)?( \(.*\)| %)?|")
+
+
+def page(reading: LoadedSuite, archive: Archive, before: LoadedSuite | None = None) -> str:
+    """The whole page.
+
+    Args:
+        reading: what to report.
+        archive: its raw data, to download from the page.
+        before: another run, to compare with.
+    """
+    parts = sections(reading)
+    if before is not None:
+        parts.insert(0, comparison(before, reading))
+    title = "raycons benchmark report"
+    ends = (("method", "Method"), ("environment", "Environment"), ("data", "Raw data"))
+    links = [(part.anchor, part.title) for part in parts] + list(ends)
+    return "\n".join(
+        [
+            '<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">',
+            f'<meta http-equiv="Content-Security-Policy" content="{CONTENT_SECURITY_POLICY}">',
+            '<meta name="viewport" content="width=device-width, initial-scale=1">',
+            f"<title>{title}</title>\n<style>{STYLE}</style>\n</head>\n<body>",
+            '<a class="skip" href="#verdict">Skip to the verdict</a>',
+            f'<header><h1>{title}</h1><p class="soft">{_escape(subtitle(reading))}</p></header>',
+            "<main>",
+            *_verdict(reading, before),
+            '<nav aria-label="Contents"><ul>',
+            *(f'<li><a href="#{anchor}">{_escape(words)}</a></li>' for anchor, words in links),
+            "</ul></nav>",
+            *(line for part in parts for line in _section(part)),
+            *_section(Section("method", "Method", methodology(reading))),
+            *_section(Section("environment", "Environment", [], tables=environment(reading))),
+            *_data(reading, archive),
+            "</main>\n<footer>Written by <code>raycons report</code>.</footer>\n</body>\n</html>\n",
+        ]
+    )
+
+
+def _verdict(reading: LoadedSuite, before: LoadedSuite | None) -> Iterator[str]:
+    yield '<section id="verdict" aria-labelledby="verdict-title" tabindex="-1">'
+    yield '<h2 id="verdict-title">Verdict</h2>'
+    if before is not None:
+        found = changes(before.results, reading.results)
+        yield f"<p><strong>{_escape(summarize_changes(found))}</strong>"
+        if any(one.judgement in (Significance.BETTER, Significance.WORSE) for one in found):
+            yield ' <a href="#against">Which?</a>'
+        yield "</p>"
+    figures = headlines(reading.results)
+    if figures:
+        yield '<dl class="headlines">'
+        yield from (
+            f"<div><dt>{_escape(one.words)}</dt><dd>{_escape(one.figure)}</dd></div>"
+            for one in figures
+        )
+        yield "</dl>"
+    if reading.suite is not None and reading.suite.claims:
+        yield '<ul class="claims">'
+        for claim in reading.suite.claims:
+            kind = "holds" if claim.holds else "broken"
+            yield f'<li class="{kind}">{_escape(describe_claim(claim))}</li>'
+        yield "</ul>"
+    scope = f"{common_parameters(reading.results)} {completeness(reading)}"
+    yield f"<p>{_escape(scope.strip())}</p>"
+    if reading.problems:
+        yield '<div class="problems"><strong>Not all could be read:</strong><ul>'
+        yield from (f"<li>{_escape(problem)}</li>" for problem in reading.problems)
+        yield "</ul></div>"
+    yield "</section>"
+
+
+def _section(section: Section) -> Iterator[str]:
+    anchor = section.anchor
+    yield f'<section id="{anchor}" aria-labelledby="{anchor}-title">'
+    yield f'<h2 id="{anchor}-title">{_escape(section.title)}</h2>'
+    yield from (f"<p>{_escape(words)}</p>" for words in section.words)
+    if section.pictures or section.tables:
+        yield '<div class="parts">'
+        yield from (_picture(picture) for picture in section.pictures)
+        has_gap = len(section.pictures) % 2 == 1
+        yield from (_table(table, has_gap=has_gap) for table in section.tables)
+        yield "</div>"
+    yield "</section>"
+
+
+def _picture(picture: Picture) -> str:
+    keys = "".join(f"<li>{key.mark}{_escape(key.name)}</li>" for key in picture.legend)
+    legend = f'<ul class="legend">{keys}</ul>' if keys else ""
+    note = f'<p class="note">{_escape(picture.note)}</p>' if picture.note else ""
+    return (
+        f"<figure><figcaption><h3>{_escape(picture.title)}</h3>{note}</figcaption>"
+        f"{picture.svg}{legend}</figure>"
+    )
+
+
+def _table(table: Table, *, has_gap: bool) -> str:
+    """A collapsible table; `has_gap` is true if there is room beside the last picture."""
+    columns = zip(*table.rows, strict=True)
+    kinds = ["" if all(map(NUMERIC.fullmatch, cells)) else ' class="words"' for cells in columns]
+    heads = "".join(
+        f'<th scope="col"{kind}>{_escape(head)}</th>'
+        for head, kind in zip(table.heads, kinds, strict=True)
+    )
+    rows = "".join(f"<tr>{_row(row, kinds)}</tr>\n" for row in table.rows)
+    name, _, rest = table.caption.partition(":")
+    note = f'<p class="note">{_escape(rest.strip())}</p>' if rest else ""
+    count = f"{len(table.rows)} row{'s' if len(table.rows) > 1 else ''}"
+    wide = "" if has_gap and len(table.heads) <= MAX_NARROW_COLUMNS else ' class="wide"'
+    # Keyboard users scroll the focused element.
+    return (
+        f"<details{wide}{' open' if len(table.rows) <= MAX_EXPANDED_ROWS else ''}>"
+        f"<summary>{_escape(name)} ({count})</summary>{note}"
+        f'<div class="scroll" role="region" tabindex="0" aria-label="{_escape(name)}, table">'
+        f"<table><thead><tr>{heads}</tr></thead>\n<tbody>{rows}</tbody></table>"
+        "</div></details>"
+    )
+
+
+def _row(cells: Sequence[str], kinds: Sequence[str]) -> str:
+    first, *others = cells
+    return f'<th scope="row">{_escape(first)}</th>' + "".join(
+        f"<td{kind}>{_escape(cell)}</td>" for cell, kind in zip(others, kinds[1:], strict=True)
+    )
+
+
+def _data(reading: LoadedSuite, archive: Archive) -> Iterator[str]:
+    name = f"{reading.path.resolve().name}.zip"
+    content = base64.b64encode(archive.content).decode()
+    yield '<section id="data" aria-labelledby="data-title"><h2 id="data-title">Raw data</h2>'
+    yield (
+        f'<p><a download="{_escape(name)}" href="data:application/zip;base64,{content}">'
+        f"Download {_escape(name)}</a> ({len(archive.content) / 1024:,.0f} KiB):"
+        " every round of every"
+        " case as JSON, and samples as numpy arrays. Unpacked, <code>raycons report</code> reads it"
+        " again.</p>"
+    )
+    if archive.left_out:
+        yield (
+            f"<p>The samples of {len(archive.left_out)} cases are too large for this page. They"
+            f" are in <code>{_escape(str(reading.path.resolve() / 'samples'))}</code> on the host"
+            " that measured.</p>"
+        )
+    yield "</section>"
+
+
+def _escape(words: str) -> str:
+    return html.escape("".join(letter for letter in words if letter.isprintable()))

@@ -1,0 +1,305 @@
+"""Plots as SVG with the colours of the page, so that one picture works in light and dark mode.
+
+Their viewBox is about as wide as a phone, so that text stays readable on a narrow page.
+"""
+
+from __future__ import annotations
+
+import html
+import math
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from raycons.lab.report.formatting import format_short
+
+WIDTH, HEIGHT = 420, 270
+LEFT, RIGHT, TOP, BOTTOM = 50, 20, 12, 44
+BAR = 38  # the height of a bar with its name, in pixels
+MAX_SERIES = 8  # distinguishable colours, marks and dashes
+MARKS = (
+    "M-4 0a4 4 0 1 0 8 0a4 4 0 1 0-8 0z",  # a circle
+    "M-3.7-3.7h7.4v7.4h-7.4z",
+    "M0-5l4.8 8.4h-9.6z",
+    "M0-5.2l5.2 5.2l-5.2 5.2l-5.2-5.2z",
+)
+# Above this ratio of the largest to the smallest value, the scale is logarithmic.
+LOG_SCALE_RATIO = 20.0
+
+
+class Point(NamedTuple):
+    """A median with its spread, and the text of its tooltip."""
+
+    x: float
+    y: float
+    low: float
+    high: float
+    hint: str = ""
+
+
+class Line(NamedTuple):
+    """The points of one line, with its name."""
+
+    name: str
+    points: Sequence[Point]
+
+
+class Scale(NamedTuple):
+    """Maps values to pixels."""
+
+    least: float
+    most: float
+    is_log: bool
+    begin: float
+    end: float
+
+    def at(self, value: float) -> float:
+        """The position of a value, limited to the ends of the scale."""
+        low, high = self._transform(self.least), self._transform(self.most)
+        share = (self._transform(min(max(value, self.least), self.most)) - low) / (high - low)
+        return self.begin + share * (self.end - self.begin)
+
+    def _transform(self, value: float) -> float:
+        return math.log10(value) if self.is_log else value
+
+
+def scale(values: Sequence[float], begin: float, end: float, *, from_zero: bool = True) -> Scale:
+    """A scale for these values, which begins at zero, or is logarithmic for a wide range."""
+    least, most = min(values), max(values)
+    if least > 0 and most / least > LOG_SCALE_RATIO:
+        return Scale(_round_down(least), _round_up(most), True, begin, end)
+    return _linear(0.0 if from_zero and least >= 0 else least, most, begin, end)
+
+
+def ticks(scale: Scale) -> list[float]:
+    """About five round values on a scale.
+
+    >>> ticks(Scale(0, 100, False, 0, 1)), ticks(Scale(1, 100, True, 0, 1))
+    ([0.0, 20.0, 40.0, 60.0, 80.0, 100.0], [1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0])
+    """
+    if not scale.is_log:
+        step = _step(scale.most - scale.least)
+        first, last = math.ceil(scale.least / step - 1e-9), math.floor(scale.most / step + 1e-9)
+        return [step * number for number in range(first, last + 1)]
+    decades = range(math.floor(math.log10(scale.least)), math.ceil(math.log10(scale.most)) + 1)
+    factors = (1, 2, 5) if scale.most <= 200 * scale.least else (1,)
+    found = [float(f"{factor}e{decade}") for decade in decades for factor in factors]
+    return [value for value in found if scale.least <= value <= scale.most]
+
+
+def plot(
+    title: str,
+    x_title: str,
+    y_title: str,
+    lines: Sequence[Line],
+    *,
+    marked: bool = True,
+    moments: Sequence[float] = (),
+    from_zero: bool = False,
+    x_covers: Sequence[float] = (),
+    filled: bool = False,
+) -> str:
+    """A plot with lines.
+
+    Args:
+        title: the beginning of the text alternative.
+        x_title: the title of the x axis, with its unit.
+        y_title: the title of the y axis, with its unit.
+        lines: up to MAX_SERIES lines, each with at least one point.
+        marked: whether to draw the points with their spread.
+        moments: positions on the x axis to mark with a vertical line.
+        from_zero: whether the y axis always begins at zero.
+        x_covers: positions that the x axis includes, besides those of the points.
+        filled: whether to shade the area below each line.
+    """
+    points = [point for line in lines for point in line.points]
+    xs = scale([*x_covers, *(point.x for point in points)], LEFT, WIDTH - RIGHT, from_zero=marked)
+    reach = [value for point in points for value in (point.y, point.low, point.high)]
+    ys = scale([0.0, *reach] if from_zero else reach, HEIGHT - BOTTOM, TOP + 14)
+    drawn = [*_frame(xs, ys, x_title, y_title)]
+    for moment in moments:
+        x = xs.at(moment)
+        drawn.append(f'<path class="moment" d="M{x:.1f} {TOP + 14}V{HEIGHT - BOTTOM}"/>')
+    for number, line in enumerate(lines):
+        if filled:
+            drawn.append(_area(number, line, xs, ys))
+        drawn += _line(number, line, xs, ys, marked=marked)
+    return _svg(alt_text(title, x_title, y_title, lines), HEIGHT, drawn)
+
+
+def alt_text(title: str, x_title: str, y_title: str, lines: Sequence[Line]) -> str:
+    """The text alternative: the first, last and highest point of each line."""
+    told = []
+    for line in lines:
+        first, last = line.points[0], line.points[-1]
+        top = max(line.points, key=lambda point: point.y)
+        ends = (
+            f"from {format_short(first.y)} at {format_short(first.x)}"
+            f" to {format_short(last.y)} at {format_short(last.x)}"
+        )
+        peak = (
+            ""
+            if top in (first, last)
+            else f", at most {format_short(top.y)} at {format_short(top.x)}"
+        )
+        told.append(f"{line.name}: {ends}{peak}")
+    return f"{title}. {y_title}, against {x_title}. {'; '.join(told)}."
+
+
+def bars(
+    title: str, x_title: str, rows: Sequence[Point], names: Sequence[str], origin: float = 0.0
+) -> str:
+    """A plot with a bar for each value and its spread.
+
+    Args:
+        title: the beginning of the text alternative.
+        x_title: the title of the axis, with its unit.
+        rows: `x` is the value, `low` and `high` its spread; `y` is not used.
+        names: the names of the rows.
+        origin: the value at which bars begin. It is 1 for ratios, whose scale is logarithmic, so
+            that 0.5 and 2 have the same distance from it.
+    """
+    height = BAR * len(rows) + BOTTOM + 4
+    values = [origin, *(value for row in rows for value in (row.x, row.low, row.high))]
+    ends = 8.0, WIDTH - 58.0
+    if origin:
+        xs = Scale(_round_down(min(values)), _round_up(max(values) * 1.01), True, *ends)
+    else:
+        xs = _linear(0.0, max(values), *ends)
+    drawn = [*_ticks_below(xs, height, x_title, 0)]
+    begin = xs.at(origin)
+    for number, (row, name) in enumerate(zip(rows, names, strict=True)):
+        y = BAR * number + 16
+        x = xs.at(row.x)
+        drawn.append(
+            f'<g class="s0"><title>{html.escape(row.hint)}</title>'
+            f'<rect class="fill bar" x="{min(begin, x):.1f}" y="{y + 5}" height="10"'
+            f' width="{max(abs(x - begin), 1):.1f}"/>'
+            f'<path class="spread" d="M{xs.at(row.low):.1f} {y + 10}H{xs.at(row.high):.1f}"/>'
+            f'<text class="name" x="8" y="{y}">{html.escape(name)}</text>'
+            f'<text class="value" x="{xs.at(max(row.high, row.x, origin)) + 6:.1f}" y="{y + 14}">'
+            f"{format_short(row.x)}</text></g>"
+        )
+    told = "; ".join(
+        f"{name}: {format_short(row.x)}" for name, row in zip(names, rows, strict=True)
+    )
+    return _svg(f"{title}. {x_title}. {told}.", height, drawn)
+
+
+def stacked_bars(
+    title: str,
+    x_title: str,
+    rows: Sequence[Sequence[float]],
+    names: Sequence[str],
+    parts: Sequence[str],
+) -> str:
+    """A plot with a bar for each row, which consists of several parts.
+
+    Args:
+        title: the beginning of the text alternative.
+        x_title: the title of the axis, with its unit.
+        rows: the lengths of the parts.
+        names: the names of the rows.
+        parts: the names of the parts, as in the legend.
+    """
+    height = BAR * len(rows) + BOTTOM + 4
+    xs = _linear(0.0, max(map(sum, rows)), 8.0, WIDTH - RIGHT)
+    drawn = [*_ticks_below(xs, height, x_title, 0)]
+    for place, (row, name) in enumerate(zip(rows, names, strict=True)):
+        y = BAR * place + 16
+        drawn.append(f'<text class="name" x="8" y="{y}">{html.escape(name)}</text>')
+        end = 0.0
+        for number, (part, length) in enumerate(zip(parts, row, strict=True)):
+            begin, end = end, end + length
+            drawn.append(
+                f'<g class="s{number}"><title>{html.escape(part)}: {format_short(length)}</title>'
+                f'<rect class="fill bar" x="{xs.at(begin):.1f}" y="{y + 5}" height="10"'
+                f' width="{max(xs.at(end) - xs.at(begin), 1):.1f}"/></g>'
+            )
+    told = f"{', then '.join(parts)}. {'; '.join(names)}"
+    return _svg(f"{title}. {x_title}. {told}.", height, drawn)
+
+
+def legend_mark(number: int, *, marked: bool = True) -> str:
+    """A sample of a line for the legend."""
+    mark = _mark(number, 15, 7) if marked else ""
+    return (
+        f'<svg class="key s{number}" viewBox="0 0 30 14" aria-hidden="true">'
+        f'<path class="line" d="M1 7H29"/>{mark}</svg>'
+    )
+
+
+def _svg(told: str, height: int, drawn: Sequence[str]) -> str:
+    return (
+        f'<svg viewBox="0 0 {WIDTH} {height}" role="img" aria-label="{html.escape(told)}">'
+        f"{''.join(drawn)}</svg>"
+    )
+
+
+def _frame(xs: Scale, ys: Scale, x_title: str, y_title: str) -> Iterator[str]:
+    yield from _ticks_below(xs, HEIGHT, x_title, TOP + 14)
+    for value in ticks(ys):
+        y = ys.at(value)
+        yield f'<path class="grid" d="M{LEFT} {y:.1f}H{WIDTH - RIGHT}"/>'
+        yield f'<text class="end" x="{LEFT - 6}" y="{y + 4:.1f}">{format_short(value)}</text>'
+    yield f'<text class="title" x="4" y="{TOP + 1}">{html.escape(y_title)}</text>'
+
+
+def _ticks_below(xs: Scale, height: int, title: str, top: int) -> Iterator[str]:
+    taken = -math.inf
+    for value in ticks(xs):
+        x, words = xs.at(value), format_short(value)
+        yield f'<path class="grid" d="M{x:.1f} {top}V{height - BOTTOM}"/>'
+        if x - 4 * len(words) > taken:
+            yield f'<text class="middle" x="{x:.1f}" y="{height - BOTTOM + 16}">{words}</text>'
+            taken = x + 4 * len(words)
+    yield (f'<text class="title end" x="{xs.end:.0f}" y="{height - 8}">{html.escape(title)}</text>')
+
+
+def _line(number: int, line: Line, xs: Scale, ys: Scale, *, marked: bool) -> Iterator[str]:
+    places = [(xs.at(point.x), ys.at(point.y)) for point in line.points]
+    path = "L".join(f"{x:.1f} {y:.1f}" for x, y in places)
+    yield f'<g class="s{number}"><path class="line" d="M{path}"/>'
+    if marked:
+        for point, (x, y) in zip(line.points, places, strict=True):
+            low, high = ys.at(point.low), ys.at(point.high)
+            yield (
+                f"<g><title>{html.escape(point.hint)}</title>"
+                f'<path class="spread" d="M{x:.1f} {low:.1f}V{high:.1f}"/>'
+                f"{_mark(number, x, y)}</g>"
+            )
+    yield "</g>"
+
+
+def _area(number: int, line: Line, xs: Scale, ys: Scale) -> str:
+    path = "L".join(f"{xs.at(point.x):.1f} {ys.at(point.y):.1f}" for point in line.points)
+    below = f"V{HEIGHT - BOTTOM}H{xs.at(line.points[0].x):.1f}z"
+    return f'<g class="s{number}"><path class="fill area" d="M{path}{below}"/></g>'
+
+
+def _mark(number: int, x: float, y: float) -> str:
+    shape = MARKS[number % len(MARKS)]
+    return f'<path class="fill" transform="translate({x:.1f} {y:.1f})" d="{shape}"/>'
+
+
+def _linear(least: float, most: float, begin: float, end: float) -> Scale:
+    if most <= least:
+        most = least + (abs(least) or 1.0)
+    step = _step(most - least)
+    return Scale(math.floor(least / step) * step, math.ceil(most / step) * step, False, begin, end)
+
+
+def _step(span: float) -> float:
+    """The round step that divides a span into about five parts."""
+    rough = span / 5
+    power = 10.0 ** math.floor(math.log10(rough))
+    return power * next(factor for factor in (1, 2, 5, 10) if factor * power >= rough * 0.999)
+
+
+def _round_down(value: float) -> float:
+    power = 10.0 ** math.floor(math.log10(value))
+    return power * max(factor for factor in (1, 2, 5) if factor * power <= value * 1.000001)
+
+
+def _round_up(value: float) -> float:
+    power = 10.0 ** math.floor(math.log10(value))
+    return power * min(factor for factor in (1, 2, 5, 10) if factor * power >= value * 0.999999)

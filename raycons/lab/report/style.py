@@ -1,0 +1,119 @@
+"""The style sheet of the page, for phones and desktops, in light and dark mode."""
+
+from __future__ import annotations
+
+from raycons.lab.report.plot import MAX_SERIES
+
+# The colours of lines also differ in lightness. Their contrast to the background is at least 3:1,
+# which graphics need (WCAG 2.2, 1.4.11).
+LIGHT = (
+    "#0b5cad", "#c2410c", "#14804a", "#8e3bb5", "#8a6a00", "#0e7490", "#be185d", "#57534e"
+)  # fmt: skip
+COLOURS = (
+    f":root {{ {'; '.join(f'--s{n}: {colour}' for n, colour in enumerate(LIGHT))} }}"
+    """
+:root {
+  color-scheme: light dark;
+  --page: #fbfbfa; --card: #fff; --ink: #1c2330; --soft: #5a6475; --rule: #dfe3e8;
+  --accent: #0b5cad; --good: #14713d; --bad: #b3261e;
+}
+@media (prefers-color-scheme: dark) {
+  :root {
+    --page: #12151b; --card: #1a1f27; --ink: #e8ebf0; --soft: #a3adbd; --rule: #323a46;
+    --accent: #7db8ff; --good: #6fd39b; --bad: #ff9a90;
+    --s0: #7db8ff; --s1: #ff9d66; --s2: #5fd39a; --s3: #d3a2f2;
+    --s4: #e6c35c; --s5: #62d0e6; --s6: #ff94c2; --s7: #c3bdb6;
+  }
+}
+"""
+)
+_PAGE = """* { box-sizing: border-box }
+body {
+  margin: 0; background: var(--page); color: var(--ink);
+  font: 16px/1.55 system-ui, -apple-system, "Segoe UI", Roboto, sans-serif;
+  overflow-wrap: break-word;
+}
+header, main, footer { max-width: 1120px; margin: 0 auto; padding: 0 20px }
+header { padding-top: 36px }
+h1 { font-size: 1.9rem; line-height: 1.2; margin: 0 0 4px; letter-spacing: -.01em }
+h2 { font-size: 1.35rem; line-height: 1.3; margin: 52px 0 8px }
+h3 { font-size: 1rem; line-height: 1.35; margin: 0 }
+p { max-width: 72ch; margin: 8px 0 }
+a { color: var(--accent) }
+:focus-visible { outline: 3px solid var(--accent); outline-offset: 2px; border-radius: 3px }
+.skip { position: absolute; left: -999px }
+.skip:focus { left: 12px; top: 8px; background: var(--card); padding: 6px 12px }
+.soft, .note { color: var(--soft) }
+.note { font-size: .85rem; margin: 2px 0 0 }
+nav ul { display: flex; flex-wrap: wrap; gap: 4px 18px; list-style: none; padding: 0;
+  margin: 18px 0 }
+nav a { display: inline-block; padding: 4px 0 }
+.headlines, .parts { display: grid; gap: 16px }
+.headlines { grid-template-columns: repeat(auto-fit, minmax(160px, 1fr)); margin: 16px 0 }
+.headlines div, figure, details, .problems {
+  background: var(--card); border: 1px solid var(--rule); border-radius: 10px;
+}
+.headlines div { padding: 14px 16px; display: flex; flex-direction: column-reverse;
+  justify-content: flex-end }
+.headlines dd { margin: 0; font-size: 1.5rem; line-height: 1.25; font-weight: 650;
+  white-space: nowrap;
+  font-variant-numeric: tabular-nums }
+.headlines dt { color: var(--soft); font-size: .88rem; line-height: 1.4; margin-top: 4px }
+.problems { border-left: 4px solid var(--bad); padding: 10px 16px; margin: 16px 0 }
+.problems ul { padding-left: 20px; margin: 6px 0 }
+.claims { list-style: none; padding: 0; margin: 16px 0 }
+.claims li { border-left: 4px solid var(--good); padding: 2px 12px; margin: 6px 0 }
+.claims .broken { border-color: var(--bad); font-weight: 650 }
+.parts { margin: 16px 0; align-items: start }
+@media (min-width: 900px) {
+  .headlines { grid-template-columns: repeat(4, 1fr) }
+  .parts { grid-template-columns: 1fr 1fr }
+  .wide { grid-column: 1 / -1 }
+  .wide th:first-child { min-width: 17rem }
+}
+figure { margin: 0; padding: 14px 14px 12px; min-width: 0 }
+figure > svg { display: block; width: 100%; height: auto; margin-top: 10px }
+.legend { display: flex; flex-wrap: wrap; gap: 2px 16px; list-style: none; padding: 0;
+  margin: 6px 0 0; font-size: .85rem }
+.legend li { display: flex; align-items: center; gap: 6px }
+.key { width: 30px; height: 14px; flex: none }
+details { padding: 0 16px; min-width: 0 }
+summary { cursor: pointer; padding: 12px 0; font-weight: 600 }
+.scroll { overflow-x: auto; margin: 0 -16px; padding: 0 16px 12px }
+table { border-collapse: separate; border-spacing: 0; font-size: .88rem;
+  font-variant-numeric: tabular-nums }
+details .note { margin: -4px 0 8px }
+th, td { text-align: right; padding: 6px 12px; border-top: 1px solid var(--rule);
+  vertical-align: top; white-space: nowrap }
+th:first-child, .words { text-align: left; white-space: normal; min-width: 9rem;
+  max-width: 24rem }
+th:first-child { padding-left: 0 }
+thead th { border-top: 0; color: var(--soft); font-weight: 600 }
+tbody th { font-weight: 500 }
+th:first-child { position: sticky; left: 0; background: var(--card) }
+footer { padding: 40px 20px 48px; color: var(--soft); font-size: .9rem }
+@media print { details > * { display: block } body { background: #fff } }
+"""
+PLOTS = (
+    """figure text { fill: var(--soft); font-size: 14px }
+@media (min-width: 600px) { figure text { font-size: 12px } }
+figure text.title, figure text.name, figure text.value { fill: var(--ink) }
+figure text.value { font-weight: 650 }
+.end { text-anchor: end } .middle { text-anchor: middle }
+.grid { stroke: var(--rule); fill: none }
+.moment { stroke: var(--bad); stroke-width: 1.5; stroke-dasharray: 5 4; fill: none }
+.line { fill: none; stroke-width: 2; stroke-linejoin: round }
+.spread { fill: none; stroke-width: 1.4; opacity: .75 }
+.bar { opacity: .85 }
+.area { opacity: .12 }
+
+.s4 .line, .s5 .line, .s6 .line, .s7 .line { stroke-dasharray: 6 3 }
+"""
+    + "".join(
+        f".s{n} .line, .s{n} .spread {{ stroke: var(--s{n}) }}\n"
+        f".s{n} .fill {{ fill: var(--s{n}) }}\n"
+        for n in range(MAX_SERIES)
+    )
+    + ".s0 .bar + .spread { stroke: var(--ink) }\n"
+)
+STYLE = COLOURS + _PAGE + PLOTS  # the dashboard has the first and the last, too

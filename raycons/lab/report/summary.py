@@ -1,0 +1,72 @@
+"""The report in Markdown, for a pull request or a chat: the verdict and the tables."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from raycons.lab.report.headlines import common_parameters, completeness, describe_claim, headlines
+from raycons.lab.report.loading import LoadedSuite
+from raycons.lab.report.parts import Section, Table
+from raycons.lab.report.regressions import comparison
+from raycons.lab.report.sections import sections
+from raycons.lab.report.text import environment, methodology, subtitle
+
+
+def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
+    """The whole text; `before` is another run, to compare with."""
+    parts = sections(reading)
+    if before is not None:
+        parts.insert(0, comparison(before, reading))
+    lines = [
+        "# raycons benchmark report",
+        "",
+        _escape_markdown(subtitle(reading)),
+        "",
+        "## Verdict",
+        "",
+    ]
+    lines += [
+        f"- **{_escape_markdown(one.figure)}** {_escape_markdown(one.words)}"
+        for one in headlines(reading.results)
+    ]
+    if reading.suite is not None and reading.suite.claims:
+        lines += [
+            "",
+            *(f"- {_escape_markdown(describe_claim(claim))}" for claim in reading.suite.claims),
+        ]
+    lines += ["", _escape_markdown(f"{common_parameters(reading.results)} {completeness(reading)}")]
+    if reading.problems:
+        lines += [
+            "",
+            "Not all could be read:",
+            "",
+            *(f"- {_escape_markdown(one)}" for one in reading.problems),
+        ]
+    parts += [
+        Section("method", "Method", methodology(reading)),
+        Section("environment", "Environment", [], tables=environment(reading)),
+    ]
+    for part in parts:
+        lines += ["", f"## {_escape_markdown(part.title)}"]
+        for words in part.words:
+            lines += ["", _escape_markdown(words)]
+        for table in part.tables:
+            lines += ["", *_table(table)]
+    return "\n".join(lines) + "\n"
+
+
+def _table(table: Table) -> Iterator[str]:
+    yield f"{_escape_markdown(table.caption)}:"
+    yield ""
+    yield f"| {' | '.join(map(_escape_markdown, table.heads))} |"
+    yield f"|{'---|' * len(table.heads)}"
+    for row in table.rows:
+        yield f"| {' | '.join(map(_escape_markdown, row))} |"
+
+
+def _escape_markdown(words: str) -> str:
+    """Text on one line, without characters that Markdown interprets."""
+    line = " ".join(words.split())
+    for sign in "\\`*_[]<>|":
+        line = line.replace(sign, f"\\{sign}")
+    return line

@@ -1,0 +1,76 @@
+"""Text about a whole run, for the page and the summary."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from raycons.cluster.supervision.slow_disks import ENOUGH
+from raycons.config import RaftSettings
+from raycons.lab.bench.suite.records import Environment
+from raycons.lab.report.formatting import format_bytes, format_number
+from raycons.lab.report.loading import LoadedSuite
+from raycons.lab.report.parts import Table
+
+ROUNDS = (
+    "Each case is measured in several rounds, in turns with the others, so that a slow minute of"
+    " the host affects all of them. A figure is the median of the rounds, followed by the least"
+    " and the most. Lines through points show the same spread."
+)
+ONCE = "Each case was measured once, so it is unknown how much the figures vary."
+CLOCK = (
+    "Clients measure with a monotonic clock: from the start of an operation, or at a fixed rate"
+    " from the moment at which it is due, to its answer. The warm-up is left out. A percentile"
+    " covers all operations of one round."
+)
+
+
+def methodology(reading: LoadedSuite) -> list[str]:
+    """How the figures were measured, in paragraphs."""
+    several = any(len(one.rounds) > 1 for one in reading.results)
+    return [ROUNDS if several else ONCE, CLOCK, *_slow_disk(reading)]
+
+
+def _slow_disk(reading: LoadedSuite) -> Iterator[str]:
+    sync_ms = reading.suite.environment.sync_ms if reading.suite is not None else 0.0
+    timeout_ms = 1e3 * RaftSettings().election_timeout_s
+    if sync_ms * ENOUGH > timeout_ms:
+        yield (
+            f"The disk took {format_number(sync_ms)} ms for a sync, too long for the usual election"
+            f" timeout of {format_number(timeout_ms)} ms: the figures are those of the disk."
+            " Set TMPDIR to measure on another disk."
+        )
+
+
+def subtitle(reading: LoadedSuite) -> str:
+    """The run in one line."""
+    if reading.suite is None:
+        return str(reading.path)
+    suite = reading.suite
+    when = suite.started.replace("T", " ").removesuffix("Z").split("+")[0].split(".")[0]
+    machine = suite.environment
+    return f"profile {suite.profile}, {when} UTC, {_machines(machine)} with {machine.cores} cores"
+
+
+def _machines(known: Environment) -> str:
+    """The host, and for several hosts their number."""
+    return known.host if known.machines == 1 else f"{known.host}, one of {known.machines} hosts"
+
+
+def environment(reading: LoadedSuite) -> list[Table]:
+    """The host and the software; empty if unknown."""
+    if reading.suite is None:
+        return []
+    known = reading.suite.environment
+    rows = [
+        ["host", _machines(known)],
+        ["processor", f"{known.processor}, {known.cores} cores"],
+        ["memory", format_bytes(known.memory_bytes)],
+        ["kernel", known.kernel],
+        ["disk", known.disk],
+        ["a synced write of 4 KiB", f"{format_number(known.sync_ms)} ms"],
+        ["load before the start", format_number(known.load_average)],
+        ["Python", known.python],
+        ["Ray", known.ray],
+        ["raycons", known.raycons + (f", revision {known.revision}" if known.revision else "")],
+    ]
+    return [Table("Host and software", ["what", "which"], rows)]

@@ -1,0 +1,234 @@
+"""A copy of what one replica has written to its disk, to check the replica's messages against.
+
+A mirror follows the replica's `Persist` and `InstallSnapshot` effects, and knows which of them the
+disk has synced. It computes everything itself, and trusts no other statement of the replica.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Collection
+
+import msgspec
+
+from raycons.consensus.configuration import Configuration
+from raycons.consensus.contract import (
+    Entry,
+    EntryId,
+    EntryKind,
+    HardState,
+    InstallSnapshot,
+    Persist,
+    Term,
+)
+from raycons.consensus.quorum import Index, ReplicaId
+from raycons.consensus.raft.log import Log
+from raycons.lab.simulation.world import Violation
+
+READ_BYTES = 1 << 20
+
+decode_configuration = msgspec.msgpack.Decoder(Configuration).decode
+
+
+def _quorums_overlap(old: Configuration, new: Configuration) -> bool:
+    """Whether every quorum of one meets every quorum of the other (Raft paper, section 6).
+
+    Either the voters stay the same, or a joint configuration of old and new voters begins or ends.
+    """
+    if not old.peers:
+        return True  # a joining replica has no configuration yet
+    if new.voters == old.voters:
+        return new.outgoing in (old.outgoing, frozenset())
+    return not old.outgoing and new.outgoing == old.voters
+
+
+class UnsyncedWrite:
+    """A write that the disk may still lose."""
+
+    __slots__ = ("hard_state", "last", "number", "position")
+
+    def __init__(self, number: int, last: Index, hard_state: HardState | None) -> None:
+        self.number = number  # the replica's number of the write
+        self.last = last  # the log's last index after it; later writes may lower it
+        self.hard_state = hard_state
+        self.position = 0  # how many batches the disk had written with this one; 0: none yet
+
+
+class RaftDiskMirror:
+    """The log and hard state of one replica: as written, and as far as they are durable."""
+
+    def __init__(self, id: ReplicaId, configuration: Configuration) -> None:
+        self.id = id
+        self.base = EntryId(0, 0)
+        self.terms: list[Term] = []  # of the entries after `base`
+        self.configurations: list[tuple[Index, Configuration]] = [(0, configuration)]
+        self.hard_state = HardState()  # as written
+        self.durable_hard_state = HardState()
+        self.durable_last: Index = 0  # the last index whose current entry survives a crash
+        self._writes: deque[UnsyncedWrite] = deque()
+
+    @property
+    def last_index(self) -> Index:
+        """Where the log ends."""
+        return self.base.index + len(self.terms)
+
+    @property
+    def last(self) -> tuple[Index, Term]:
+        """Index and term of the last entry, or of the base if there is none after it."""
+        terms = self.terms
+        return (self.base.index + len(terms), terms[-1]) if terms else self.base
+
+    @property
+    def configuration(self) -> Configuration:
+        """The latest in the log, committed or not."""
+        return self.configurations[-1][1]
+
+    @property
+    def logged_configurations(self) -> list[tuple[Index, Configuration]]:
+        """The configurations that are in force, or may come into force."""
+        return self.configurations[-2:]
+
+    def term(self, index: Index) -> Term | None:
+        """The term of an entry, or of the base; None if the log does not hold it."""
+        if index == self.base.index:
+            return self.base.term
+        offset = index - self.base.index - 1
+        return self.terms[offset] if 0 <= offset < len(self.terms) else None
+
+    def holds_durably(self, index: Index, term: Term) -> bool:
+        """Whether the entry survives a crash, in the log or in a snapshot."""
+        if index > self.durable_last:
+            return False
+        return index < self.base.index or self.term(index) == term
+
+    @property
+    def reported_durable(self) -> EntryId:
+        """The last entry that the disk has reported as durable."""
+        return EntryId(self.durable_last, self.term(self.durable_last) or 0)
+
+    def holds(self, vouched: EntryId) -> bool:
+        """Whether this entry, and so all before it, survives a crash here."""
+        return self.holds_durably(vouched.index, vouched.term)
+
+    # --- what the replica writes ------------------------------------------------------------------
+
+    def persist(self, write: Persist) -> None:
+        """Follow a `Persist` effect; its entries must continue the log."""
+        if write.truncate_from and write.truncate_from <= self.last_index:
+            self._truncate(write.truncate_from)
+        for entry in write.entries:
+            self.append(entry)
+        self._update_hard_state(write.hard_state)
+        self._writes.append(UnsyncedWrite(write.number, self.last_index, write.hard_state))
+
+    def _update_hard_state(self, new: HardState | None) -> None:
+        """Check that a written vote does not change within its term."""
+        if new is None:
+            return
+        old, self.hard_state = self.hard_state, new
+        if new.term == old.term and old.vote not in (0, new.vote):
+            raise Violation(
+                "vote-once",
+                f"replica {self.id} voted for {old.vote} in term {old.term}, "
+                f"and now writes {new.vote}",
+            )
+
+    def append(self, entry: Entry) -> None:
+        """The log grows by one entry."""
+        self.terms.append(entry.term)
+        if entry.kind == EntryKind.CONFIGURATION:
+            configuration = decode_configuration(entry.data)
+            if not _quorums_overlap(self.configuration, configuration):
+                raise Violation(
+                    "configuration",
+                    f"entry {entry.index} makes {configuration} of {self.configuration}, "
+                    "whose quorums need not meet",
+                )
+            self.configurations.append((entry.index, configuration))
+
+    def _truncate(self, first: Index) -> None:
+        del self.terms[first - self.base.index - 1 :]
+        while len(self.configurations) > 1 and self.configurations[-1][0] >= first:
+            self.configurations.pop()
+        # What earlier writes put there is no longer in the log.
+        self.durable_last = min(self.durable_last, first - 1)
+        for earlier in self._writes:
+            earlier.last = min(earlier.last, first - 1)
+
+    def install(self, write: InstallSnapshot) -> None:
+        """Follow an `InstallSnapshot` effect: the log has a new base, and no entries."""
+        self.base = EntryId(*write.meta.last)
+        self.terms = []
+        self.configurations = [(write.meta.configuration_index, write.meta.configuration)]
+        self.durable_last = min(self.durable_last, self.base.index)
+        for earlier in self._writes:
+            earlier.last = min(earlier.last, self.base.index)
+        self._update_hard_state(write.hard_state)
+        self._writes.append(UnsyncedWrite(write.number, self.base.index, write.hard_state))
+
+    def on_compacted(self, base: EntryId) -> None:
+        """The log was compacted up to `base`."""
+        del self.terms[: base.index - self.base.index]
+        self.base = base
+        while len(self.configurations) > 1 and self.configurations[1][0] <= base.index:
+            del self.configurations[0]
+
+    def on_write_submitted(self, number: int, batches: int) -> None:
+        """The replica's writes up to `number` are in the disk's first `batches` batches."""
+        for write in reversed(self._writes):
+            if write.position:
+                return
+            if write.number <= number:
+                write.position = batches
+
+    def on_synced(self, batches: int) -> None:
+        """The disk has synced its first `batches` batches."""
+        while self._writes and 0 < self._writes[0].position <= batches:
+            write = self._writes.popleft()
+            self.durable_last = max(self.durable_last, write.last)
+            if write.hard_state is not None:
+                self.durable_hard_state = write.hard_state
+
+    def disk_lost_data(self) -> None:
+        """The disk lost data that it had reported as durable, but neither the vote nor the term.
+
+        The replica's next start shows what is left.
+        """
+        self.durable_last = 0
+        self._writes.clear()
+
+    # --- crashes ----------------------------------------------------------------------------------
+
+    def on_recovered(
+        self,
+        base: EntryId,
+        terms: list[Term],
+        configurations: list[tuple[Index, Configuration]],
+        hard_state: HardState,
+    ) -> None:
+        """The process has restarted, and read this from its disk: all of it is durable now."""
+        self.base, self.terms, self.configurations = base, terms, configurations
+        self.hard_state = self.durable_hard_state = hard_state
+        self.durable_last = self.last_index
+        self._writes.clear()
+
+
+def is_quorum(configuration: Configuration, members: Collection[ReplicaId]) -> bool:
+    """Whether `members` include a majority of the voters, and one of the outgoing voters.
+
+    Counted without the shipped code.
+    """
+    present = set(members)
+    return all(
+        2 * len(half & present) > len(half)
+        for half in (configuration.voters, configuration.outgoing)
+        if half
+    )
+
+
+def all_entries(log: Log) -> list[Entry]:
+    """All entries of a log."""
+    entries: list[Entry] = []
+    while (first := log.base.index + len(entries) + 1) <= log.last_index:
+        entries += log.slice(first, log.last_index, READ_BYTES)
+    return entries

@@ -1,0 +1,35 @@
+"""Mutants of replica identities."""
+
+from __future__ import annotations
+
+from raycons.consensus import membership
+from raycons.lab.simulation.mutants import scenarios
+from raycons.lab.simulation.mutants.patch import Patch
+from raycons.lab.simulation.mutants.registry import mutant
+from raycons.member import admission
+from raycons.member.serving import management
+from raycons.member.storage.peers import PeerTable
+
+
+@mutant("dissertation, section 4.1: ids are never used twice", scenarios.membership_churn)
+def removed_replica_re_added_under_its_old_id(patch: Patch) -> None:
+    """A new replica gets the lowest free id, which a removed one had."""
+    lowest = "next(id for id in range(1, 99) if id not in configuration.ids)"
+    patch.edit(
+        membership.reserve,
+        "(*configuration.reserved, configuration.next_id)[-8:]",
+        f"(*configuration.reserved, {lowest})[-8:]",
+    )
+    patch.edit(management.plan_change, "configuration.next_id, lambda", f"{lowest}, lambda")
+
+
+@mutant("a member that was restored from an old disk image votes again", scenarios.with_impostors)
+def twin_not_fenced(patch: Patch) -> None:
+    """Members accept connections from an old copy of a store."""
+    patch.edit(PeerTable.rejection_reason, "known.nonce != greeting.nonce", "True")
+
+
+@mutant("Ray may restart an actor where its disk is missing", scenarios.with_impostors)
+def restart_on_an_empty_store_under_its_old_identity(patch: Patch) -> None:
+    """Members accept a new, empty store in place of the one with the same id that was lost."""
+    patch.edit(admission.rejection_reason, "listed.nonce != greeting.nonce", "False")

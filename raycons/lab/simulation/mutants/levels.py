@@ -1,0 +1,45 @@
+"""Mutants of session reads, and of reads with a limited age."""
+
+from __future__ import annotations
+
+from raycons.client.requests.core import ClientCore
+from raycons.lab.simulation.mutants import scenarios
+from raycons.lab.simulation.mutants.patch import Patch
+from raycons.lab.simulation.mutants.registry import mutant
+from raycons.member.serving.bounded_reads import BoundedStalenessReads
+
+
+@mutant(
+    "Terry and others 1994: the guarantees outlive a change of server", scenarios.session_readers
+)
+def session_lost_on_a_reconnect(patch: Patch) -> None:
+    """A client that loses a connection forgets which revision it has seen."""
+    patch.edit(
+        ClientCore.lost,
+        "self.routing.disconnect(member)",
+        "self.routing.disconnect(member); self.seen.revision = 0",
+    )
+
+
+@mutant(
+    "Raft paper, section 7: a snapshot is whole or it is nothing",
+    scenarios.new_readers_during_snapshots,
+)
+def snapshot_served_half_installed(patch: Patch) -> None:
+    """A member counts a snapshot as its state while the pieces still arrive."""
+    patch.edit(BoundedStalenessReads.handle_read, "if self._replica.incoming:", "if False:")
+    patch.edit(BoundedStalenessReads._serve_waiting, "if self._replica.incoming:", "if False:")
+    patch.edit(
+        BoundedStalenessReads.serve,
+        "self._index <= self._state.applied[0]",
+        "(self._index <= self._state.applied[0] or self._replica.incoming)",
+    )
+
+
+@mutant(
+    "a lease counts from the sending, too: dissertation, section 6.4.1",
+    scenarios.new_readers_far_away,
+)
+def lag_counted_from_the_receipt(patch: Patch) -> None:
+    """The age of a state counts from the leader's answer, not from the question before it."""
+    patch.edit(BoundedStalenessReads.serve, "self._asked_at)", "now)")

@@ -1,0 +1,230 @@
+"""Mutants of MultiPaxos: mistakes that papers warn of, or that implementations have made."""
+
+from __future__ import annotations
+
+from raycons.consensus.paxos.multipaxos import eras
+from raycons.consensus.paxos.multipaxos.core import Core
+from raycons.consensus.paxos.multipaxos.deciding import Deciding
+from raycons.consensus.paxos.multipaxos.delegating import Delegating
+from raycons.consensus.paxos.multipaxos.eras import Era
+from raycons.consensus.paxos.multipaxos.leadership import Leadership
+from raycons.consensus.paxos.multipaxos.learning import Learning
+from raycons.consensus.paxos.multipaxos.proxy import ProxyLeader
+from raycons.consensus.paxos.multipaxos.reads import Reads
+from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
+from raycons.consensus.paxos.multipaxos.slots import Slots
+from raycons.consensus.shapes import Sizes
+from raycons.lab.simulation.mutants import scenarios
+from raycons.lab.simulation.mutants.patch import Patch
+from raycons.lab.simulation.mutants.registry import mutant
+from raycons.member.storage.paxos_storage import MultiPaxosStorage
+
+SIMPLE = "Paxos Made Simple"
+COMPARTMENTS = "Scaling Replicated State Machines with Compartmentalization"
+
+
+@mutant(f"{SIMPLE}, section 2.5: stable storage", scenarios.dueling_candidates)
+def promise_forgotten(patch: Patch) -> None:
+    """Promises are not written to disk, so a restart forgets them."""
+    patch.edit(Core.promise, "self.hard_state_dirty = True", "pass")
+
+
+@mutant(f"{SIMPLE}, P1a", scenarios.dueling_candidates)
+def accepted_below_the_promise(patch: Patch) -> None:
+    """An acceptor accepts a proposal though it has promised a higher ballot."""
+    patch.edit(
+        MultiPaxosReplica.receive,
+        "if message.ballot < self.term:",
+        "if message.ballot < self.term and self.role == 'leader':",
+    )
+
+
+@mutant(f"{SIMPLE}, P2c", scenarios.stale_leaders)
+def own_value_though_one_was_accepted(patch: Patch) -> None:
+    """A new leader proposes its own commands in slots where others may be chosen."""
+    patch.edit(
+        Deciding.become_leader,
+        "self.next_slot = max([self.commit, *self.reported]) + 1",
+        "self.next_slot = self.commit + 1\n    self.reported = {}",
+    )
+
+
+@mutant(f"{SIMPLE}, P2c: the highest-numbered proposal", scenarios.dueling_candidates)
+def value_of_the_lowest_proposal(patch: Patch) -> None:
+    """Of the values accepted in a slot, a new leader proposes the one with the lowest ballot."""
+    patch.edit(
+        Leadership._note_reported,
+        "proposal.ballot > known.ballot",
+        "proposal.ballot < known.ballot",
+    )
+
+
+@mutant("Flexible Paxos, 2016: quorums of the two phases must meet")
+def quorums_that_do_not_meet(patch: Patch) -> None:
+    """One acceptor less than a majority counts as a quorum of phase 2."""
+    patch.edit(
+        Era.chooses,
+        "self.quorums.chooses(accepted)",
+        "len(self.configuration.voters.intersection(accepted)) "
+        ">= max(1, len(self.configuration.voters) // 2)",
+    )
+
+
+@mutant(
+    "Flexible Paxos, 2016: quorums of the two phases must meet",
+    scenarios.churn_with_flexible_quorums,
+)
+def sizes_kept_when_a_voter_joins(patch: Patch) -> None:
+    """The quorums of both phases do not grow when a voter joins."""
+    patch.edit(Sizes.adding, "Sizes(self.prepare + 1, self.accept)", "self")
+
+
+@mutant(
+    "a lease must bind a member of every electing quorum", scenarios.leased_with_flexible_quorums
+)
+def slot_lease_of_who_can_prepare(patch: Patch) -> None:
+    """A quorum of phase 1 is enough for a lease, though another such quorum can elect a leader."""
+    patch.edit(Reads.lease_holds, "self.chosen_by", "self.prepared_by")
+    # Candidates first ask a quorum that can also choose values. It would always include an acceptor
+    # that is bound by the lease, and so hide the mistake.
+    patch.edit(Core.could_serve, " and self.chosen_by(granted)", "")
+
+
+@mutant("a promise reports how far its sender's log is compacted", scenarios.small_logs)
+def slot_reused_after_compaction(patch: Patch) -> None:
+    """A candidate leads though it lacks slots that others have already compacted."""
+    patch.edit(Leadership.conclude, "if through > self.proposed():", "if through < 0:")
+
+
+@mutant(
+    "Paxos Made Moderately Complex, section 2: slots are executed in order", scenarios.stale_leaders
+)
+def hole_skipped_in_execution(patch: Patch) -> None:
+    """A replica skips a slot that is not known to be chosen if a later one is."""
+    patch.edit(
+        Core.advance,
+        "while self.commit + 1 in chosen:\n",
+        "while chosen and max(chosen) > self.commit:\n"
+        "        if self.commit + 1 not in chosen:\n"
+        "            log.open.pop(self.commit + 1, None)\n"
+        "            log.decided += 1\n"
+        "            self.commit += 1\n"
+        "            continue\n",
+    )
+
+
+@mutant("dissertation on Raft, section 6.4.1: bounded clock drift", scenarios.leased_with_drift)
+def slot_lease_without_a_margin(patch: Patch) -> None:
+    """The leader's lease is as long as the promise, though an acceptor's clock may be faster."""
+    patch.edit(Reads.round_confirmed, "* (1 - self.settings.lease_margin)", "* 1.0")
+
+
+@mutant("a lease ends when its leader hands over", scenarios.leased_with_transfers)
+def slot_lease_kept_during_transfer(patch: Patch) -> None:
+    """A leader still reads by its lease after it has told another replica to campaign."""
+    patch.edit(Reads.lease_holds, "self.leases_ended or", "")
+
+
+@mutant("another ballot may have another value", scenarios.stale_leaders)
+def watermark_trusted_in_another_ballot(patch: Patch) -> None:
+    """A follower considers its accepted values chosen, even those of another ballot."""
+    patch.edit(
+        Core.learn_watermark, "held is not None and held.ballot == ballot", "held is not None"
+    )
+
+
+@mutant(f"{SIMPLE}, section 2.5: stable storage")
+def slot_acknowledged_before_fsync(patch: Patch) -> None:
+    """An acceptor answers before its write is on disk."""
+    patch.edit(Deciding.send_acknowledgement, "self.after_everything()", "0")
+
+
+@mutant(f"{SIMPLE}, section 2.5: stable storage", scenarios.dueling_candidates)
+def promised_before_fsync(patch: Patch) -> None:
+    """An acceptor sends a promise before it is on disk."""
+    patch.edit(Leadership.receive_prepare, "self.after_everything()", "0")
+
+
+@mutant(
+    f"{SIMPLE}, section 2.5: a proposal number is never used twice", scenarios.dueling_candidates
+)
+def ballot_used_before_it_is_on_disk(patch: Patch) -> None:
+    """A candidate may use the same ballot again after a restart."""
+    patch.edit(
+        Leadership._prepare,
+        "self.reply(peer, Prepare(self.term, first, self.campaign_released))",
+        "self.send(peer, Prepare(self.term, first, self.campaign_released))",
+    )
+
+
+@mutant("Paxos Made Live, 2007: all that was accepted", scenarios.duplicated_small_appends)
+def promise_cut_short(patch: Patch) -> None:
+    """A promise that is too large for one message is sent as complete."""
+    patch.edit(Leadership._accepted_from, "return held, slot", "return held, 0")
+
+
+@mutant("Reconfiguring a State Machine, 2010, section 3", scenarios.membership_churn)
+def reconfiguration_at_once(patch: Patch) -> None:
+    """A new configuration applies from the next slot on, which the old one may be deciding."""
+    patch.edit(eras.era_of, "slot + configuration.window if slot", "slot + 1 if slot")
+
+
+@mutant("old acceptors may be removed once the new ones serve", scenarios.membership_churn)
+def era_opened_without_its_past(patch: Patch) -> None:
+    """New acceptors take over before a quorum of them holds all earlier slots."""
+    patch.edit(Deciding.may_propose, "slot != era.first or", "True or")
+
+
+@mutant("values accepted after a snapshot may already be chosen", scenarios.small_logs)
+def snapshot_empties_the_slots_above(patch: Patch) -> None:
+    """Installing a snapshot also drops the slots after it."""
+    patch.edit(Slots.reset, "if slot > base.index", "if False")
+    patch.edit(MultiPaxosStorage._replace_log, "self._keys.entry(last + 1)", "self._keys.log_end")
+
+
+@mutant("a deposed leader may not know it yet", scenarios.stale_leaders)
+def slot_read_without_asking_anybody(patch: Patch) -> None:
+    """A leader reads without confirming that it still leads."""
+    patch.edit(Reads.lease_holds, "return self.chosen_by(bound | {self.id})", "return True")
+    patch.edit(Reads.lease_holds, "if not self.lease_s or", "if")
+
+
+@mutant("a read must see what earlier leaders committed", scenarios.stale_leaders)
+def slot_read_before_the_past_is_known(patch: Patch) -> None:
+    """A new leader reads before the values that it proposes again are chosen."""
+    patch.edit(Reads.knows_past, "self.commit >= self.term_start and", "")
+
+
+@mutant(f"{COMPARTMENTS}, section 3.1: proxy leaders", scenarios.separate_roles)
+def proxy_settles_one_short(patch: Patch) -> None:
+    """A proxy leader reports a value as chosen one acceptance too early."""
+    patch.edit(
+        ProxyLeader._count,
+        "proposed.era.chooses(proposed.accepted)",
+        "proposed.era.chooses({*proposed.accepted, "
+        "*sorted(proposed.era.configuration.voters - proposed.accepted)[:1]})",
+    )
+
+
+@mutant("replicas learn of chosen values before the leader does", scenarios.separate_roles)
+def read_at_what_the_leader_knows(patch: Patch) -> None:
+    """A read waits only for what the leader knows to be chosen, though clients may know more."""
+    patch.edit(Delegating.may_be_answered, "if self.configuration.has_separate_roles", "if False")
+
+
+@mutant(
+    "acceptors have no state that could replace their log", scenarios.separate_roles_with_small_logs
+)
+def log_cut_before_replicas_have_it(patch: Patch) -> None:
+    """Acceptors drop chosen values before most replicas hold them."""
+    patch.edit(Learning.apply_kept, "self.kept if self.duty.logs", "self.commit if self.duty.logs")
+
+
+@mutant(
+    "others may have dropped a slot that was reported", scenarios.separate_roles_with_small_logs
+)
+def knowledge_in_memory_only(patch: Patch) -> None:
+    """Acceptors and replicas report chosen slots that they no longer know after a restart."""
+    patch.edit(
+        Core.flush_writes, "self.hard_state_dirty or self.duty.vouches", "self.hard_state_dirty"
+    )

@@ -1,0 +1,109 @@
+"""Mutants of log replication."""
+
+from __future__ import annotations
+
+from raycons.consensus.raft.core import Core
+from raycons.consensus.raft.progress import Progress
+from raycons.consensus.raft.replica import RaftReplica
+from raycons.consensus.raft.replication import Replication
+from raycons.lab.simulation.mutants import scenarios
+from raycons.lab.simulation.mutants.patch import Patch
+from raycons.lab.simulation.mutants.registry import mutant
+
+
+@mutant("NATS 7564: acknowledged before fsync")
+def acknowledged_before_fsync(patch: Patch) -> None:
+    """Followers acknowledge entries that are not on disk yet."""
+    patch.attribute(Core, "after_everything", lambda replica: 0)
+
+
+@mutant("Raft paper, figure 2, AppendEntries step 3", scenarios.duplicated_messages)
+def truncated_without_a_conflict(patch: Patch) -> None:
+    """A delayed Append truncates later entries."""
+    patch.edit(
+        Replication.receive_append,
+        "if entry.index <= self.log.base.index or self.log.term(entry.index) == entry.term:",
+        "if entry.index <= self.commit:",
+    )
+
+
+@mutant("Raft paper, section 5.3", scenarios.uncommitted_tails)
+def logs_never_compared(patch: Patch) -> None:
+    """A follower appends entries without checking the entry before them."""
+    patch.edit(
+        Replication.receive_append,
+        "elif not self.log.holds(message.previous):",
+        "elif previous > self.log.last_index:",
+    )
+
+
+@mutant("Raft paper, section 5.1", scenarios.reelected_leaders)
+def acknowledgements_of_another_term_counted(patch: Patch) -> None:
+    """Acknowledgements to a leader of an earlier term count for the current one."""
+    patch.edit(
+        RaftReplica.receive,
+        "elif message.term < self.term:",
+        "elif message.term < self.term and kind is not Appended:",
+    )
+
+
+@mutant("Raft TLA+: matchIndex never falls while a leader leads", scenarios.duplicated_messages)
+def match_lowered_by_an_old_acknowledgement(patch: Patch) -> None:
+    """A delayed acknowledgement lowers the match index."""
+    patch.edit(Progress.acknowledged, "if news:", "if news or matched < self.match:")
+
+
+@mutant(
+    "Raft paper, figure 2: matchIndex is reinitialized after election", scenarios.uncommitted_tails
+)
+def match_kept_across_elections(patch: Patch) -> None:
+    """A leader starts with the match indexes of its last term as leader."""
+    patch.edit(
+        Replication.become_leader,
+        "self.heartbeat_due = now\n",
+        "for peer, kept in getattr(self, 'kept', {}).items():\n"
+        "        if peer in self.progress:\n"
+        "            self.progress[peer].match = kept\n"
+        "    self.heartbeat_due = now\n",
+    )
+    patch.edit(
+        Core.stop_leading,
+        "self.progress = {}",
+        "self.kept = {peer: progress.match for peer, progress in self.progress.items()}\n"
+        "    self.progress = {}",
+    )
+
+
+@mutant("a leak in the flow control")
+def bytes_in_flight_leaked(patch: Patch) -> None:
+    """The end of a connection resets the number of messages in flight, but not their bytes."""
+    patch.edit(Progress._forget_inflight, "self.inflight_bytes = 0", "pass")
+
+
+@mutant("off by one where a size limit ends a batch", scenarios.duplicated_small_appends)
+def entry_skipped_at_an_append_limit(patch: Patch) -> None:
+    """An Append that cannot hold all remaining entries skips one."""
+    patch.edit(
+        Replication.send_append,
+        "size = sum(",
+        "end = previous + len(entries)\n"
+        "        if end < self.log.last_index:\n"
+        "            entries = (*entries[:-1], *self.log.slice(end + 1, end + 1, 1))\n"
+        "        size = sum(",
+    )
+
+
+@mutant("ABA problem: an index alone does not identify an entry", scenarios.slow_disks)
+def durable_index_without_the_term(patch: Patch) -> None:
+    """A finished write counts for a newer entry that has since replaced the written one."""
+    patch.edit(Core.note_durable, "self.log.holds(end)", "end.index <= self.log.last_index")
+
+
+@mutant("Raft paper, section 5.3: retried until all logs agree")
+def rejection_ignored(patch: Patch) -> None:
+    """A leader does not go back to where the follower's log differs."""
+    patch.edit(
+        Replication.receive_append_rejected,
+        "if stale or progress.mode is Mode.SNAPSHOT:",
+        "if stale or progress.mode is not Mode.REPLICATE:",
+    )

@@ -1,0 +1,453 @@
+"""A simulated member's process: the shipped engine, with a virtual disk, clock and network.
+
+It does exactly what the member's shell does in production: it passes events to the engine, ends
+turns, keeps the timer, exchanges greetings with peers, and tells clients the members' addresses.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from random import Random
+from typing import Any
+
+from raycons.consensus.configuration import Configuration, Duty
+from raycons.consensus.quorum import ReplicaId
+from raycons.errors import StoreCorrupt, StoreError
+from raycons.lab.simulation.environment.clock import Clock
+from raycons.lab.simulation.environment.disk import Disk
+from raycons.lab.simulation.environment.network import EndpointId, Network, replica_at
+from raycons.lab.simulation.scenario import Scenario
+from raycons.lab.simulation.world import World
+from raycons.machines.contract import Machine, State
+from raycons.member.admission import rejection_reason
+from raycons.member.engine import Engine, bootstrap
+from raycons.member.storage.peers import PeerTable
+from raycons.store.incarnations import Incarnation, record_opening
+from raycons.transport.contract import SUPPORTED_VERSIONS, ClientId, Greeting
+
+GROUP = 1
+CLUSTER = "simulated"
+
+Event = Callable[[float], None]  # takes the process's time
+MakeMachine = Callable[[State], Machine]
+EventCounter = Callable[[str, dict[str, Any]], None]
+
+
+class MemberProcess:
+    """A replica's process, which may be down, and its disk, which stays. Implements `Ports`.
+
+    `id` is the replica's id, `address` the process's place in the network. Only impostors have an
+    address that differs from the id.
+    """
+
+    # As in `raft.core`, a small `__dict__` makes calls faster. An tracer needs the `__dict__`.
+    __slots__ = (
+        "__dict__", "_asked_sync", "_book", "_clients", "_counted", "_due_at", "_endpoints",
+        "_greeting", "_inbox", "_known_configuration", "_make_machine", "_met", "_network",
+        "_next_client", "_peers", "_random", "_scenario", "_timer_at", "_timer_for", "_turn_owed",
+        "_turn_scheduled", "_world", "address", "clock", "destroyed", "disk", "duty", "engine",
+        "id", "incarnation", "nonce", "paused", "running", "sent", "stays_down",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        id: ReplicaId,
+        world: World,
+        network: Network,
+        scenario: Scenario,
+        make_machine: MakeMachine,
+        counted: EventCounter,
+        address: EndpointId | None = None,
+        duty: Duty = Duty.ALL,
+    ) -> None:
+        self.id = id
+        self.duty = duty
+        self.address = id if address is None else address
+        self.incarnation = 0
+        self.running = False
+        self.paused = False
+        self.destroyed = False
+        self.stays_down = False  # no restart before the faults have ended
+        self.engine: Engine | None = None
+        self._world = world
+        self._network = network
+        self._scenario = scenario
+        self._make_machine = make_machine
+        self._counted = counted
+        self._random = world.random(f"member {self.address}")
+        self.disk = Disk(world, world.random(f"disk {self.address}"), scenario.sync_s)
+        self.disk.failed = self._disk_failed
+        self.clock = Clock(self._random.uniform(1.0, 1000.0), self.draw_rate())
+        self.sent: Counter[type] = Counter()
+        self._inbox: list[Event] = []
+        self._turn_owed = False  # whether the engine may have work for the end of the turn
+        self._turn_scheduled = False
+        self._due_at = float("inf")  # the engine's deadline at the end of the last turn
+        self._timer_at = float("inf")  # virtual time
+        self._timer_for = float("inf")  # the same on the process's own clock
+        self._asked_sync = 0
+        self._clients: dict[EndpointId, ClientId] = {}
+        self._endpoints: dict[ClientId, EndpointId] = {}
+        self._next_client: ClientId = 1
+        self._peers: dict[ReplicaId, EndpointId] = {}  # the connected ones
+        # Recorded incarnations of peers, and how many batches must be durable to include each.
+        self._met: dict[ReplicaId, tuple[int, int]] = {}
+        self.nonce = self._random.getrandbits(48)
+
+    def __repr__(self) -> str:
+        return f"member {self.address}"
+
+    # --- life -------------------------------------------------------------------------------------
+
+    def bootstrap(self, configuration: Configuration) -> None:
+        """Make the store of a fresh replica."""
+        protocol = self._scenario.protocol
+        bootstrap(self.disk, GROUP, self.id, self.nonce, configuration, protocol, self.duty)
+        self.disk.sync()
+
+    def start(self) -> None:
+        """Start the process with what its disk holds."""
+        assert not self.running
+        self.incarnation += 1
+        self.running, self.paused = True, False
+        self._world.log_event("start", f"{self}", f"incarnation {self.incarnation}")
+        self._inbox.clear()
+        self._timer_at = self._timer_for = float("inf")
+        self._asked_sync = 0
+        try:
+            self._open()
+            self._network.on_started(self.address)
+            self._end_turn(self.now)
+        except StoreError as error:
+            self._disk_failed(error)
+
+    def _open(self) -> None:
+        opening = record_opening(self.disk, partial(self._random.getrandbits, 63))
+        self._greeting = self._make_greeting(opening)
+        self._book = PeerTable(self.disk)
+        self.engine = self._open_engine(
+            self._world.random(f"engine {self.address} {self.incarnation}")
+        )
+        self._refresh_addresses()
+
+    def _open_engine(self, random: Random) -> Engine:
+        return Engine(
+            group=GROUP,
+            store=self.disk,
+            make_machine=self._make_machine,
+            ports=self,
+            raft=self._scenario.raft,
+            member=self._scenario.member,
+            random=random,
+            now=self.now,
+        )
+
+    def _make_greeting(self, opening: Incarnation) -> Greeting:
+        return Greeting(
+            versions=SUPPORTED_VERSIONS,
+            cluster=CLUSTER,
+            id=self.id,
+            nonce=self.nonce,
+            incarnation=opening.incarnation,
+            opening=opening.opening,
+            address=("", self.address),
+            earlier=opening.earlier,
+        )
+
+    def crash(self) -> None:
+        """Crash the process; its disk loses what it had not synced."""
+        if not self.running:
+            return
+        self.running, self.paused = False, False
+        self.engine = None
+        self._inbox.clear()
+        self._clients.clear()
+        self._endpoints.clear()
+        self._peers.clear()
+        lost = self.disk.crash()
+        durable = self.disk.batches_durable
+        self._met = {id: met for id, met in self._met.items() if met[1] <= durable}
+        self._world.log_event("crash", f"{self}", f"{lost} batches lost")
+        self._network.on_died(self.address)
+
+    def _disk_failed(self, error: StoreError) -> None:
+        """End the process, as in production: it recovers in a restart, and never repeats a write.
+
+        A replica that finds a damaged record never serves again.
+        """
+        self._counted(type(error).__name__, {})
+        self._world.log_event("disk-failed", f"{self}", error)
+        self.crash()
+        if isinstance(error, StoreCorrupt):
+            self.destroyed = True
+        else:
+            self._world.after(self._random.uniform(0.02, 1.0), self.restart)
+
+    def restart(self, _: Any = None) -> None:
+        """Start the process, unless it is running or must stay down."""
+        if not (self.running or self.destroyed or self.stays_down):
+            self.start()
+
+    def pause(self) -> None:
+        """Pause the process; its connections stay open and its clock runs on."""
+        if self.running and not self.paused:
+            self.paused = True
+            self._world.log_event("pause", f"{self}")
+
+    def resume(self) -> None:
+        """Resume the process: it handles what has arrived before it looks at its clock."""
+        if self.running and self.paused:
+            self.paused = False
+            self._world.log_event("resume", f"{self}")
+            self._run_turn(None)
+
+    # --- time -------------------------------------------------------------------------------------
+
+    @property
+    def now(self) -> float:
+        """The time on this member's own clock."""
+        return self.clock.read(self._world.now)
+
+    def change_clock(self, rate: float, forward_s: float) -> None:
+        """Let the clock jump ahead, and run at another rate from then on."""
+        self.clock.jump(forward_s)
+        self.clock.set_rate(rate, self._world.now)
+        self._timer_for = float("inf")
+        self._world.log_event("clock", f"{self}", f"+{forward_s:.3f} s, rate {rate:.3f}")
+        if self.running and not self.paused:
+            self._timer_at = float("inf")
+            assert self.engine is not None
+            self._set_timer(self.engine.next_deadline())
+
+    def draw_rate(self) -> float:
+        """Draw a rate for the clock, within the scenario's drift."""
+        drift = self._scenario.drift
+        return self._random.uniform(1 - drift, 1 + drift)
+
+    def _set_timer(self, deadline: float) -> None:
+        # As in the shell, an earlier timer stays, and sets the next one when it fires.
+        if deadline >= self._timer_for:
+            return
+        at = self.clock.virtual_time_of(deadline)
+        if at < self._timer_at:
+            self._timer_at, self._timer_for = at, deadline
+            self._world.at(at, self._timer_fired, (self.incarnation, at))
+
+    def _timer_fired(self, timer: tuple[int, float]) -> None:
+        incarnation, at = timer
+        if incarnation != self.incarnation or at != self._timer_at or not self.running:
+            return
+        self._timer_at = self._timer_for = float("inf")
+        if not self.paused:
+            try:
+                self._tick_if_due(self.now)
+            except StoreError as error:
+                self._disk_failed(error)
+
+    def _tick_if_due(self, now: float) -> None:
+        engine = self.engine
+        assert engine is not None
+        deadline = engine.next_deadline()
+        if now >= deadline:
+            engine.tick(now)
+            self._end_turn(now)
+        else:
+            self._set_timer(deadline)
+
+    # --- connections ------------------------------------------------------------------------------
+
+    @property
+    def greeting(self) -> Greeting:
+        """See Endpoint."""
+        return self._greeting
+
+    def admits(self, peer: EndpointId, greeting: Greeting | None) -> bool:
+        """See Endpoint. As in production, a second process with a connected id is refused."""
+        if greeting is None:
+            return self.duty.applies  # clients connect only to members that apply commands
+        assert self.engine is not None
+        if self._peers.get(greeting.id, peer) != peer:
+            return False
+        reason = rejection_reason(self._greeting, self.engine.configuration, self._book, greeting)
+        if reason is not None:
+            self._world.log_event("refused", peer, "->", self.address, reason)
+            self._counted("peer-refused", {})
+        return reason is None
+
+    def connected(self, peer: EndpointId, greeting: Greeting | None) -> None:
+        """See Endpoint."""
+        if greeting is None:
+            client = self._next_client
+            self._next_client += 1
+            self._clients[peer], self._endpoints[client] = client, peer
+            self._handle_or_defer(self._greet, client)
+        else:
+            self._peers[greeting.id] = peer
+            self._handle_or_defer(self._record_peer, greeting)
+
+    def disconnected(self, peer: EndpointId) -> None:
+        """See Endpoint."""
+        if peer > 0:
+            id = replica_at(peer)
+            if self._peers.get(id) == peer:
+                del self._peers[id]
+            self._handle_or_defer(self._on_peer_lost, id)
+        else:
+            client = self._clients.pop(peer, None)
+            if client is not None:
+                del self._endpoints[client]
+                self._handle_or_defer(self._on_client_gone, client)
+
+    def _greet(self, client: ClientId, now: float) -> None:
+        """Tell the client who leads, which needs no end of turn."""
+        assert self.engine is not None
+        self.engine.client_connected(client)
+
+    def _record_peer(self, greeting: Greeting, now: float) -> None:
+        """Record the peer's incarnation; repeating the last sync request makes that durable."""
+        before = self._book.addresses.get(greeting.id)
+        if self._book.record_peer(greeting):
+            self._met[greeting.id] = greeting.incarnation, self.disk.batches_written
+            self.disk.request_sync(
+                self._asked_sync, partial(self._became_durable, self.incarnation)
+            )
+
+        if self._book.addresses.get(greeting.id) != before:
+            self._refresh_addresses()
+
+    def _refresh_addresses(self) -> None:
+        """Have the engine tell clients the addresses of the members."""
+        assert self.engine is not None
+        self._known_configuration = configuration = self.engine.configuration
+        addresses = {**self._book.addresses, self.id: ("", self.address)}
+        ids = configuration.ids or addresses.keys()
+        self.engine.update_addresses(
+            tuple((id, *at) for id, at in sorted(addresses.items()) if id in ids)
+        )
+
+    def has_recorded_incarnation(self, peer: ReplicaId, incarnation: int) -> bool:
+        """Whether its disk durably records this incarnation of the peer, or a later one."""
+        met = self._met.get(peer)
+        return met is not None and met[0] >= incarnation and met[1] <= self.disk.batches_durable
+
+    def _on_peer_lost(self, peer: ReplicaId, now: float) -> None:
+        assert self.engine is not None
+        self._world.log_event("lost", peer, "->", self.address)
+        self._turn_owed = True
+        self.engine.connection_lost(peer, now)
+
+    def _on_client_gone(self, client: ClientId, now: float) -> None:
+        assert self.engine is not None
+        self._turn_owed = True
+        self.engine.client_disconnected(client)
+
+    # --- events -----------------------------------------------------------------------------------
+
+    def on_message(self, source: EndpointId, message: Any) -> None:
+        """See Endpoint."""
+        self._world.log_event("deliver", source, "->", self.address, message)
+        if source > 0:
+            self._handle_or_defer(self._receive, replica_at(source), message)
+        else:
+            client = self._clients.get(source)
+            if client is not None:
+                self._handle_or_defer(self._serve, client, message)
+
+    def _handle_or_defer(self, event: Callable[..., None], *arguments: Any) -> None:
+        """Handle the event now, or with others in a later turn."""
+        if self.paused or self._scenario.turn_s or self._inbox:
+            self._inbox.append(partial(event, *arguments))
+            if not self._turn_scheduled and not self.paused:
+                self._turn_scheduled = True
+                self._world.after(self._scenario.turn_s, self._run_turn)
+        else:
+            try:
+                now = self.clock.read(self._world.now)
+                event(*arguments, now)
+                if self._turn_owed:
+                    self._end_turn(now)
+            except StoreError as error:
+                self._disk_failed(error)
+
+    def _run_turn(self, _: Any) -> None:
+        self._turn_scheduled = False
+        if not self.running or self.paused:
+            return
+        events, self._inbox = self._inbox, []
+        now = self.clock.read(self._world.now)
+        try:
+            for event in events:
+                event(now)
+            if self._turn_owed:
+                self._end_turn(now)
+                if now < self._due_at:
+                    return
+            self._tick_if_due(now)
+        except StoreError as error:
+            self._disk_failed(error)
+
+    def _receive(self, sender: ReplicaId, message: Any, now: float) -> None:
+        assert self.engine is not None
+        if self.engine.receive(sender, message, now):
+            self._turn_owed = True
+
+    def _serve(self, client: ClientId, message: Any, now: float) -> None:
+        assert self.engine is not None
+        self._turn_owed = True
+        self.engine.handle_client(client, message, now)
+
+    def _became_durable(self, incarnation: int, number: int) -> None:
+        """The disk has finished a sync, without a crash since it began."""
+        if incarnation == self.incarnation and self.running:
+            self._handle_or_defer(self._report_durable, number)
+
+    def _report_durable(self, number: int, now: float) -> None:
+        assert self.engine is not None
+        if self.engine.durable(number, now):
+            self._turn_owed = True
+
+    def _end_turn(self, now: float) -> None:
+        self._turn_owed = False
+        engine = self.engine
+        assert engine is not None
+        engine.end_of_turn(now)
+        if engine.configuration is not self._known_configuration:
+            self._refresh_addresses()
+        self._due_at = engine.next_deadline()
+        self._set_timer(self._due_at)
+
+    # --- calls from the engine (Ports) ------------------------------------------------------------
+
+    def send(self, to: ReplicaId, message: Any) -> None:
+        """See Ports."""
+        self.sent[type(message)] += 1
+        self._network.send(self.address, self._peers.get(to, to), message)
+
+    def respond(self, client: ClientId, message: Any) -> None:
+        """See Ports."""
+        endpoint = self._endpoints.get(client)
+        if endpoint is not None:
+            self._network.send(self.address, endpoint, message)
+
+    def is_connected(self, client: ClientId) -> bool:
+        """See Ports."""
+        endpoint = self._endpoints.get(client)
+        return endpoint is not None and not self._network.is_blocked(self.address, endpoint)
+
+    def flush(self) -> None:
+        """See Ports."""
+
+    def flush_and_yield(self) -> None:
+        """See Ports."""
+
+    def sync(self, number: int) -> None:
+        """See Ports."""
+        self._asked_sync = number
+        self.disk.request_sync(number, partial(self._became_durable, self.incarnation))
+
+    def event(self, name: str, fields: dict[str, Any]) -> None:
+        """See Ports."""
+        self._world.log_event(name, f"{self}", fields)
+        self._counted(name, fields)

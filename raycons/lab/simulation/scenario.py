@@ -1,0 +1,288 @@
+"""Scenarios: the sizes, timings, limits and kinds of faults that a seed draws at the start.
+
+Each seed switches off some kinds of faults, and draws the rates of the others over two orders of
+magnitude ("swarm testing": Groce and others, ISSTA 2012). If every run had all faults at their
+average rates, some states would never be reached.
+"""
+
+from __future__ import annotations
+
+from random import Random
+
+import msgspec
+from msgspec.structs import replace
+
+from raycons.client.settings import ClientSettings
+from raycons.config import MemberSettings, RaftSettings, RegisterSettings, Roles
+from raycons.lab.simulation.checks.quorums import KINDS, Kind
+from raycons.lab.simulation.coordination.scenario import LockScenario, draw_lock_scenario
+from raycons.lab.simulation.environment.network import NetworkConditions
+from raycons.lab.simulation.nemesis.buggify import MULTIPAXOS_POINTS, draw_rates
+from raycons.lab.simulation.processes.read_levels import ReadLevelShares, draw_levels
+from raycons.lab.simulation.world import World
+from raycons.machines.kv.settings import KeyValueSettings
+
+# The kinds of faults, with the highest rate (per virtual second) that a seed may draw.
+FAULTS: dict[str, float] = {
+    "crash": 1.0,
+    "crash-all": 0.15,
+    "pause": 0.8,
+    "partition": 0.8,
+    "tear": 0.5,
+    "weather": 0.6,
+    "reset": 1.5,
+    "slow-disk": 0.5,
+    "stalled-disk": 0.3,
+    "clock": 0.5,
+    "transfer": 0.5,
+    "membership": 0.6,
+    "lost-disk": 0.3,
+    "client-crash": 0.3,
+    "clog": 0.8,
+    "swizzle": 0.2,
+    "io-error": 0.3,
+    "disk-full": 0.2,
+    "bit-rot": 0.2,
+    "lost-fsync": 0.2,
+    "impostor": 0.5,
+}
+# No seed has both these faults and impostors: a joining replica cannot tell a copy from the
+# original (see `impostors`).
+MEMBERSHIP_FAULTS = ("membership", "lost-disk", "bit-rot", "lost-fsync")
+# Groups with separate roles do not have these faults: their leader does not know what an acceptor
+# acknowledged.
+COLOCATED_ONLY_FAULTS = ("impostor", "lost-fsync")
+SHARE_OF_SEPARATE_ROLES = 0.25  # how many seeds of MultiPaxos have separate roles
+MAX_MEMBERS = 7
+SHARE_OF_FAULTS = 0.55  # the probability that a seed has a given kind
+# The operations of clients, with average weights; a seed changes each by up to a factor of five.
+OPERATION_WEIGHTS: dict[str, float] = {
+    "get": 0.25,
+    "scan": 0.05,
+    "put": 0.3,
+    "swap": 0.2,
+    "append": 0.15,
+    "move": 0.1,  # a transaction that writes one key and deletes another
+    "compare": 0.1,  # a transaction with a condition and two branches
+}
+LEASE_DRIFT = 0.04  # the most that clocks drift if there are leases: less than half the margin
+
+
+class Scenario(msgspec.Struct, frozen=True):
+    """What one seed has drawn."""
+
+    voters: int
+    learners: int  # at the start; with the voters, at most seven
+    clients: int
+    work: dict[str, float]  # weights of the kinds of operations
+    stale_share: float  # of the reads
+    concurrency: int  # operations that a client has in progress at once
+    keys: int
+    think_s: float  # mean pause between a client's operations
+    value_bytes: int  # the size of the larger values
+    timeout_s: float  # of a client's operation
+    lease_s: float
+    drift: float  # clocks run between 1 - drift and 1 + drift
+    jumps: bool  # whether clocks may jump ahead
+    turn_s: float  # how long a member collects events for a turn; 0: one turn for each event
+    sync_s: float
+    weather: NetworkConditions
+    raft: RaftSettings
+    member: MemberSettings
+    client: ClientSettings
+    keep_revisions: int  # old revisions that are kept from compaction
+    rates: dict[str, float]  # of each kind of fault, per second
+    bends: dict[str, float]  # the probability of a bend at each bent point
+    protocol: str = "raft"
+    window: int = 0  # as in a Configuration
+    quorums: Kind = "majority"
+    roles: Roles | None = None  # separate roles of MultiPaxos; they replace `voters` and `learners`
+    registers: RegisterSettings = RegisterSettings()
+    sharing: LockScenario | None = None  # clients with locks and watches, in some seeds
+    levels: ReadLevelShares | None = None  # session reads, in some seeds
+    long_share: float = 0.0  # of the operations, those that change all keys
+    part_work: int = 5000  # of the parts in which members answer scans and watches
+
+    @property
+    def key_value(self) -> KeyValueSettings:
+        """The limits on keys, values and answers, and how many old revisions stay."""
+        if self.sharing is not None:
+            return KeyValueSettings(
+                max_value_bytes=self.member.max_value_bytes,
+                keep_revisions=self.sharing.keep_revisions,
+                recent_bytes=self.sharing.recent_bytes,
+                sweep_records=8,
+                short_range=1,
+                short_txn=1,
+                carried_records=2,
+                part_work=self.part_work,
+            )
+        return KeyValueSettings(
+            max_value_bytes=self.member.max_value_bytes,
+            keep_revisions=self.keep_revisions,
+            sweep_records=8,
+            short_range=1,
+            short_txn=1,
+            carried_records=2,
+            part_work=self.part_work,
+        )
+
+
+def draw_seed(seed: int, protocol: str = "raft") -> Scenario:
+    """The scenario of a seed of a group with a log."""
+    world = World(seed)
+    drawn = draw(world.random("scenario"), protocol)
+    sharing = draw_lock_scenario(world.random("sharing"))
+    long_share = world.random("long").choice([0.0, 0.0, 0.02, 0.1])
+    part_work = world.random("parts").choice([5, 20, 5000])
+    return replace(
+        drawn,
+        sharing=sharing,
+        levels=draw_levels(world.random("levels")),
+        long_share=long_share,
+        part_work=part_work,
+    )
+
+
+def draw(random: Random, protocol: str = "raft") -> Scenario:
+    """Draw a scenario. Equal generators give equal ones, except for what one protocol adds."""
+    scenario = _draw(random)
+    if protocol == "multipaxos":
+        bends = {**scenario.bends, **draw_rates(random, MULTIPAXOS_POINTS)}
+        window = random.choice([1, 2, 5, 20, 128])
+        quorums = random.choice(KINDS)
+        scenario = replace(scenario, protocol=protocol, window=window, bends=bends, quorums=quorums)
+        if random.random() < SHARE_OF_SEPARATE_ROLES:
+            scenario = with_separate_roles(scenario, _draw_roles(random))
+    return scenario
+
+
+def draw_separate_roles(random: Random) -> Scenario:
+    """Draw MultiPaxos with separate roles, mostly with a short window before changes apply."""
+    scenario = draw(random, "multipaxos")
+    if scenario.roles is None:
+        scenario = with_separate_roles(scenario, _draw_roles(random))
+    return replace(scenario, window=random.choice([1, 2, scenario.window]))
+
+
+def _draw_roles(random: Random) -> Roles:
+    return Roles(
+        proposers=random.choice([1, 2, 2, 3]),
+        proxies=random.choice([1, 2, 2, 3]),
+        acceptors=random.choice([1, 3, 3, 5]),
+        replicas=random.choice([1, 2, 3, 3]),
+    )
+
+
+def with_separate_roles(scenario: Scenario, roles: Roles) -> Scenario:
+    """The same scenario, for a group with separate roles."""
+    rates = {
+        kind: rate for kind, rate in scenario.rates.items() if kind not in COLOCATED_ONLY_FAULTS
+    }
+    return replace(scenario, roles=roles, rates=rates, quorums="majority")
+
+
+def _draw(random: Random) -> Scenario:
+    election_s = random.choice([0.1, 0.15, 0.2, 0.4])
+    leased = random.random() < 0.3
+    value_bytes = random.choice([16, 64, 400, 2000])
+    session_ttl_s = random.choice([1.5, 3.0, 60.0])
+    rates = {
+        kind: highest * 10 ** random.uniform(-1.3, 0.0)
+        for kind, highest in FAULTS.items()
+        if random.random() < SHARE_OF_FAULTS
+    }
+    if "impostor" in rates and random.random() < 0.5:
+        rates = {kind: rate for kind, rate in rates.items() if kind not in MEMBERSHIP_FAULTS}
+    elif any(kind in rates for kind in MEMBERSHIP_FAULTS):
+        rates.pop("impostor", None)
+    voters = random.choice([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 6, 7])
+    scenario = Scenario(
+        voters=voters,
+        learners=min(random.choice([0, 0, 0, 1, 2]), MAX_MEMBERS - voters),
+        clients=random.randint(1, 3),
+        work={
+            kind: weight * 5 ** random.uniform(-1, 1) for kind, weight in OPERATION_WEIGHTS.items()
+        },
+        stale_share=random.choice([0.0, 0.1, 0.5]),
+        concurrency=random.choice([1, 1, 2, 4]),
+        keys=random.choice([1, 3, 8]),
+        think_s=random.choice([0.02, 0.05, 0.1]),
+        value_bytes=value_bytes,
+        timeout_s=random.choice([0.3, 1.0, 3.0]),
+        lease_s=election_s * random.uniform(0.5, 2.0) if leased else 0.0,
+        drift=LEASE_DRIFT if leased else random.choice([0.0, 0.01, 0.2]),
+        jumps=not leased,
+        turn_s=random.choice([0.0, 0.0, 0.0001, 0.001]),
+        sync_s=random.choice([0.0001, 0.0005, 0.005]),
+        weather=_draw_network_conditions(random),
+        raft=RaftSettings(
+            election_timeout_s=election_s,
+            heartbeat_interval_s=election_s * random.choice([0.2, 0.25, 0.4]),
+            max_inflight_messages=random.choice([1, 2, 8]),
+            max_inflight_bytes=random.choice([1000, 8_000_000]),
+            max_append_bytes=random.choice([1, 200, 2000, 1_000_000]),
+            max_uncommitted_bytes=random.choice([3000, 64_000_000]),
+            max_tail_bytes=random.choice([500, 5000, 8_000_000]),
+            caught_up_entries=random.choice([1, 8, 64]),
+            reconnect_stagger_s=random.choice([0.0, 0.004, 0.05]),
+            disk_stall_s=random.choice([0.3, 1.0]),
+            transfer_timeout_s=random.choice([0.3, 1.0]),
+        ),
+        member=MemberSettings(
+            log_limit_bytes=random.choice([3_000, 10_000, 40_000, 64_000_000]),
+            # Small enough that a snapshot takes a while, but not the whole run.
+            snapshot_chunk_bytes=random.choice([300 + 4 * value_bytes, 128_000]),
+            write_behind_s=random.choice([0.02, 0.1, 0.5]),
+            session_ttl_s=session_ttl_s,
+            max_pending_reads=random.choice([1, 4, 100_000, 100_000]),
+            max_value_bytes=3 * value_bytes,  # for any put value and a few appends
+        ),
+        client=ClientSettings(
+            session_ttl_s=session_ttl_s,
+            max_frame_operations=random.choice([2, 128]),
+            attempt_timeout_s=random.choice([0.2, 0.5, 1.0]),
+            last_attempt_timeout_s=2.0,
+        ),
+        keep_revisions=random.choice([50, 200, 1000]),
+        rates=rates,
+        bends=draw_rates(random),
+    )
+    # Clients rarely pause for long, so a group counts as idle sooner than in production.
+    idle_after_s, idle_pace = random.choice([0.02, 0.1, 1.0]), random.choice([1, 3, 5])
+    head_start = random.choice([0.0, 0.1, 0.1])  # 0: votes may split
+    thrift_s = random.choice([0.0, 0.1, 0.01])  # 0: the leader sends to all followers at once
+    raft = replace(
+        scenario.raft,
+        idle_after_s=idle_after_s,
+        idle_pace=idle_pace,
+        head_start=head_start,
+        thrift_s=thrift_s,
+    )
+    return replace(scenario, raft=raft)
+
+
+def _draw_network_conditions(random: Random) -> NetworkConditions:
+    delay_s = random.choice([0.0001, 0.0005, 0.003])
+    return NetworkConditions(
+        delay_s=delay_s,
+        jitter_s=delay_s * random.choice([0.2, 1.0, 3.0]),
+        loss=random.choice([0.0, 0.0, 0.001, 0.02]),
+        duplication=random.choice([0.0, 0.0, 0.02]),
+        reordering=random.choice([0.0, 0.0, 0.05]),
+    )
+
+
+def draw_degraded_network(random: Random, calm: NetworkConditions) -> NetworkConditions:
+    """Draw bad weather: one or two properties of the links become much worse."""
+    kind = random.choice(["loss", "delay", "chaos"])
+    if kind == "loss":
+        return replace(calm, loss=random.uniform(0.05, 0.4))
+    if kind == "delay":
+        return replace(calm, jitter_s=random.uniform(0.02, 0.15))
+    return replace(
+        calm,
+        duplication=random.uniform(0.05, 0.3),
+        reordering=random.uniform(0.1, 0.5),
+        jitter_s=random.uniform(0.005, 0.05),
+    )

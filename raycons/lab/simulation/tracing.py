@@ -1,0 +1,152 @@
+"""Records what the processes of a simulated group do, for charts.
+
+A tracer wraps methods of the processes and of the network in one simulated world, without
+changing what they do. Campaigns have no tracer, and so no cost from it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any
+
+from raycons.charts.events import Event, Kind
+from raycons.consensus.quorum import ReplicaId
+from raycons.lab.simulation.environment.network import EndpointId, Network
+from raycons.lab.simulation.processes.member_process import MemberProcess
+from raycons.lab.simulation.processes.members import VirtualMember
+from raycons.lab.simulation.world import World
+from raycons.member.monitoring.trace_recorder import TraceRecorder, member_label
+
+TRACED_METHODS = (
+    "start", "crash", "pause", "resume", "send", "event", "_receive", "_on_peer_lost", "_end_turn",
+)  # fmt: skip
+
+
+class GroupTracer:
+    """Records these processes, which must not have started yet, and all that join later."""
+
+    def __init__(self, world: World, network: Network, processes: Iterable[MemberProcess]) -> None:
+        self._world = world
+        self._network = network
+        self._watched: dict[EndpointId, _ProcessTracer] = {}
+        for process in processes:
+            self._trace(process)
+        _wrap_method(network, "add", self._on_endpoint_added)
+        _wrap_method(network, "block", self._links_changed)
+        _wrap_method(network, "unblock", self._links_changed)
+
+    def histories(self) -> list[list[Event]]:
+        """What each process did, in order.
+
+        Messages in flight are received at time infinity, to distinguish them from lost ones.
+        """
+        late = []
+        for (source, target), message in self._network.in_flight():
+            if source in self._watched and target in self._watched:
+                late.append(TraceRecorder(target, lambda: float("inf")))
+                late[-1].received(source, message)
+        witnesses = [watched.witness for watched in self._watched.values()]
+        return [witness.take() for witness in witnesses + late]
+
+    def _trace(self, process: MemberProcess) -> None:
+        self._watched[process.address] = _ProcessTracer(process, lambda: self._world.now)
+
+    def _on_endpoint_added(self, add: Callable[[Any], None], endpoint: Any) -> None:
+        if isinstance(endpoint, MemberProcess):
+            self._trace(endpoint)
+        add(endpoint)
+
+    def _links_changed(self, change: Callable[..., None], *arguments: Any) -> None:
+        change(*arguments)
+        present = [id for id, watched in self._watched.items() if not watched.process.destroyed]
+        for id in present:
+            apart = [other for other in present if self._network.is_blocked(id, other)]
+            self._watched[id].on_partitioned(apart if 2 * len(apart) >= len(present) else [])
+
+
+class _ProcessTracer:
+    """Wraps the methods of a process: each method here receives the original of the same name."""
+
+    def __init__(self, process: MemberProcess, clock: Callable[[], float]) -> None:
+        self.process = process
+        self.witness = TraceRecorder(process.address, clock)
+        self._cut_off = ""  # from whom, in words, while it is disconnected from most members
+        self._silence = ""  # why it is silent though it runs
+        for name in TRACED_METHODS:
+            _wrap_method(process, name, getattr(self, name))
+
+    def start(self, start: Callable[[], None]) -> None:
+        """The process starts or restarts."""
+        process = self.process
+        if process.incarnation:
+            self.witness.note(Kind.RESTARTED)
+        self._record_outage(self._cut_off)
+        start()
+        if process.engine is not None:
+            status = process.engine.status(process.now)
+            self.witness.role_changed(status["role"], status["term"], "started")
+
+    def crash(self, crash: Callable[[], None]) -> None:
+        """Crash the process."""
+        if self.process.running:
+            self.witness.note(Kind.CRASHED)
+            self._silence = ""
+        crash()
+
+    def pause(self, pause: Callable[[], None]) -> None:
+        """Pause the process."""
+        if self.process.running:
+            self._record_outage("stands still")
+        pause()
+
+    def resume(self, resume: Callable[[], None]) -> None:
+        """Resume the process."""
+        if self.process.running:
+            self._record_outage(self._cut_off)
+        resume()
+
+    def on_partitioned(self, others: Iterable[EndpointId]) -> None:
+        """Record the members that it cannot reach; `others` is empty unless these are most."""
+        names = ", ".join(map(member_label, others))
+        self._cut_off = f"cut off from {names}" if names else ""
+        if self.process.running and not self.process.paused:
+            self._record_outage(self._cut_off)
+
+    def _record_outage(self, why: str) -> None:
+        if why != self._silence:
+            self._silence = why
+            self.witness.note(Kind.CUT if why else Kind.HEALED, why or "is back")
+
+    def send(self, send: Callable[..., None], to: ReplicaId, message: Any) -> None:
+        """The process sends a message."""
+        self.witness.sent(self._address(to), message)
+        send(to, message)
+
+    def _receive(
+        self, receive: Callable[..., None], sender: ReplicaId, message: Any, now: float
+    ) -> None:
+        self.witness.received(self._address(sender), message)
+        receive(sender, message, now)
+
+    def _on_peer_lost(self, lose: Callable[..., None], peer: ReplicaId, now: float) -> None:
+        self.witness.lost(peer)
+        lose(peer, now)
+
+    def _address(self, peer: ReplicaId) -> EndpointId:
+        """The address of the process that is connected under this id."""
+        return self.process._peers.get(peer, peer)
+
+    def event(self, event: Callable[..., None], name: str, fields: dict[str, Any]) -> None:
+        """The engine reports an event."""
+        self.witness.event(name, fields)
+        event(name, fields)
+
+    def _end_turn(self, end_turn: Callable[[float], None], now: float) -> None:
+        end_turn(now)
+        if isinstance(self.process, VirtualMember) and self.process.replica is not None:
+            self.witness.committed(self.process.replica.commit)
+
+
+def _wrap_method(owner: Any, name: str, watcher: Callable[..., None]) -> None:
+    setattr(owner, name, partial(watcher, getattr(owner, name)))

@@ -1,8 +1,0 @@
-"""The results of a benchmark suite, as one web page and a summary in Markdown.
-
-`reading`, `archive` and `writing` use files; the rest is pure: records in, text out.
-"""
-
-from raycons.report.writing import Report, write
-
-__all__ = ["Report", "write"]

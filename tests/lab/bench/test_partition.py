@@ -1,0 +1,54 @@
+"""The bench of a partition: the age of answers, and what is kept."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+
+from raycons.lab.bench.partition import (
+    SIDES,
+    WRITES,
+    CapReport,
+    Cut,
+    Line,
+    _AcknowledgedWrites,
+    read_levels,
+    summarize_side,
+)
+from raycons.lab.bench.partition_records import begin_records, save_results
+from raycons.lab.report import write
+
+
+def test_an_answer_ages_from_the_acknowledgement_of_the_next_write() -> None:
+    writes = _AcknowledgedWrites()
+    for revision, at in ((1, 1.0), (3, 4.0), (2, 3.0)):  # the answers came in another order
+        writes.add(revision, at)
+    assert [writes.age(revision, 5.0) for revision in (0, 1, 2, 3)] == [4.0, 2.0, 1.0, 0.0]
+    assert writes.age(2, 3.5) == 0.0  # the next write was not acknowledged yet
+
+
+def requests(side: str) -> list[Line]:
+    asked_s = np.arange(0.0, 7.0, 0.05)
+    lines = []
+    for level in (WRITES, *read_levels(1.0)):
+        refused = (side == "minority") & (level != "stale") & (asked_s > 1) & (asked_s < 5)
+        latencies = np.where(refused, np.nan, 0.002)
+        lines.append(Line(side, level, np.stack((asked_s, latencies, 0 * latencies), axis=1)))
+    return lines
+
+
+def test_what_was_measured_is_drawn_by_a_report(tmp_path: Path) -> None:
+    cut = Cut(1.0, 5.0, [line for side in SIDES for line in requests(side)])
+    report = CapReport(
+        served=tuple(summarize_side(line, cut.began_s, cut.healed_s) for line in cut.lines),
+        cut_off=1, cut_off_led=True, seconds=4.0, requests_per_second=20.0, timeout_ms=500.0,
+        replicas=3, protocol="raft",
+    )  # fmt: skip
+    for _ in range(2):  # a second partition replaces the first
+        records = begin_records(str(tmp_path / "cap"), seconds=4.0, rate=20.0, max_lag_s=1.0)
+        save_results(records, report, cut)
+    page = write(tmp_path / "cap", None, tmp_path / "report.html").page.read_text()
+    assert page.count("<figure>") == 6
+    assert "Clients with the minority: answered requests" in page
+    assert "All 10 planned cases were measured." in page

@@ -1,0 +1,75 @@
+"""How an interruption is split into phases, from the members' reports."""
+
+from __future__ import annotations
+
+import platform
+
+import pytest
+
+from raycons.cluster.status import ClusterStatus, ReplicaStatus
+from raycons.lab.bench.phases import Interruption, Phases, split_into_phases
+from raycons.member.monitoring.report import RoleChange
+
+OUTAGE = Interruption(10.0, 10.5)
+LOST = 1
+
+
+def change(at_s: float, role: str, leader: int = 0) -> RoleChange:
+    return RoleChange(at_s, role, 2, leader, "because")
+
+
+SINCE_LONG = change(1.0, "follower", LOST)
+
+
+def status(*told: tuple[RoleChange, ...], hostname: str | None = None) -> ClusterStatus:
+    """Of a cluster whose members 1, 2, ... tell of these changes."""
+    replicas = tuple(
+        ReplicaStatus(
+            id=id, state="serving", hostname=hostname or platform.node(), role_changes=changes
+        )
+        for id, changes in enumerate(told, 1)
+    )
+    return ClusterStatus(
+        name="c", uuid="u", leader=2, term=2, commit=0, configuration_index=0, voters=(1, 2, 3),
+        tolerates=0, storage="disk", transport="tcp", reads="read-index", replicas=replicas,
+    )  # fmt: skip
+
+
+def test_the_parts_add_up_to_the_whole() -> None:
+    after = status(
+        (change(10.01, "pre-candidate"),),  # the lost one, cut off, asks in vain
+        (SINCE_LONG, change(10.3, "pre-candidate"), change(10.31, "candidate"),
+         change(10.4, "leader", 2), change(11.0, "leader", 2)),
+        (SINCE_LONG, change(10.25, "pre-candidate"), change(10.35, "follower")),
+    )  # fmt: skip
+    parts = split_into_phases(OUTAGE, LOST, after)
+    assert parts == pytest.approx(Phases(0.25, 0.15, 0.1))
+    assert parts is not None
+    assert sum(parts) == pytest.approx(OUTAGE.seconds)
+
+
+def test_a_leader_that_did_not_last_counts_to_the_election() -> None:
+    elected_twice = (
+        SINCE_LONG, change(10.1, "candidate"), change(10.2, "leader", 2),
+        change(10.3, "candidate"), change(10.4, "leader", 2),
+    )  # fmt: skip
+    assert split_into_phases(OUTAGE, LOST, status((), elected_twice)) == pytest.approx(
+        Phases(0.1, 0.3, 0.1)
+    )
+
+
+ELECTION = (change(10.1, "candidate"), change(10.2, "leader", 2))
+
+
+@pytest.mark.parametrize(
+    "after",
+    [
+        status((), (SINCE_LONG, *ELECTION), hostname="elsewhere"),  # by another clock
+        status((), ELECTION),  # what was before is forgotten: perhaps the first to notice
+        status((), (SINCE_LONG,), (SINCE_LONG,)),  # nobody was elected
+        status((), (SINCE_LONG, change(10.2, "leader", 2))),  # by a campaign from before the fault
+        status((), ()),  # a protocol without roles
+    ],
+)
+def test_phases_that_no_member_reports_are_not_guessed(after: ClusterStatus) -> None:
+    assert split_into_phases(OUTAGE, LOST, after) is None

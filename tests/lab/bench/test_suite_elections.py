@@ -1,0 +1,76 @@
+"""The election cases of a suite: their plan, their figures, and one on a real cluster."""
+
+from __future__ import annotations
+
+import asyncio
+
+import numpy as np
+import pytest
+
+from raycons.config import RaftSettings
+from raycons.errors import ClusterError
+from raycons.lab.bench.failover import milliseconds
+from raycons.lab.bench.runs import FailoverReport
+from raycons.lab.bench.suite.elections import cases
+from raycons.lab.bench.suite.elections.clusters import ElectionRunner, summarize_round
+from raycons.lab.bench.suite.elections.timeline import failover_measurement
+
+
+def test_timeouts_are_varied_around_the_usual_ones() -> None:
+    planned = [one for one in cases.full() if isinstance(one, cases.ElectionCase)]
+    paused = [one for one in planned if one.fault == "pause"]
+    timeouts_ms = {one.case.parameters["election_timeout_ms"] for one in paused}
+    assert timeouts_ms == {12, 25, 50, 100, 200, 300}
+    for one in paused:
+        raft = one.shape.raft or RaftSettings()
+        assert raft.election_timeout_s * 1e3 == one.case.parameters["election_timeout_ms"]
+        assert raft.heartbeat_interval_s <= raft.election_timeout_s / 2
+
+
+def report(**parts: list[float]) -> FailoverReport:
+    seconds = {f"{name}_ms": milliseconds(values) for name, values in parts.items()}
+    return FailoverReport(
+        fault="kill", trials=2, restless=1, replicas=3, storage="disk", protocol="raft",
+        transport="tcp", **seconds,
+    )  # fmt: skip
+
+
+def test_a_round_has_the_median_of_each_part() -> None:
+    split = {"detection": [0.01, 0.03], "election": [0.2, 0.2], "first_commit": [0.005, 0.007]}
+    measured = summarize_round(report(failover=[0.215, 0.237], **split))
+    assert measured.samples.tolist() == [0.215, 0.237]
+    assert measured.figures == {
+        "p50_ms": 226.0,
+        "max_ms": 237.0,
+        "detection_ms": 20.0,
+        "election_ms": 200.0,
+        "first_commit_ms": 6.0,
+        "restless_percent": 50.0,
+    }
+
+
+def test_parts_that_no_member_reported_are_left_out() -> None:
+    figures = summarize_round(report(failover=[0.2, 0.3])).figures
+    assert set(figures) == {"p50_ms", "max_ms", "restless_percent"}
+
+
+def test_a_failover_without_an_answer_after_the_fault_is_none() -> None:
+    with pytest.raises(ClusterError, match="no write was acknowledged after the fault"):
+        failover_measurement(np.array([0.1, 0.2]), fault_at_s=0.3)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("ray_session")
+def test_a_leader_that_stands_still_is_noticed_by_the_timeout() -> None:
+    async def measure() -> dict[str, float]:
+        async with ElectionRunner() as elections:
+            measured = await elections.measure_elections(cases.election_case("pause", trials=1))
+        return dict(measured.figures)
+
+    figures = asyncio.run(measure())
+    timeout_ms = RaftSettings().election_timeout_s * 1e3
+    heartbeat_ms = RaftSettings().heartbeat_interval_s * 1e3
+    # The last heartbeat came up to an interval before the fault.
+    assert figures["detection_ms"] > timeout_ms - heartbeat_ms - 10
+    parts = ("detection_ms", "election_ms", "first_commit_ms")
+    assert sum(figures[part] for part in parts) == pytest.approx(figures["p50_ms"], abs=0.3)

@@ -1,0 +1,123 @@
+"""The fault `everything`: each proof can fail, and all hold while Ray and its disks are lost."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from raycons.cli.main import run
+from raycons.lab.bench.archive.minio import minio_server
+from raycons.lab.bench.postgres import PostgresServer
+from raycons.lab.chaos.losses.journal import (
+    Journal,
+    Kind,
+    Note,
+    Outcome,
+    one_result_each,
+    other_proofs,
+    read,
+)
+from raycons.lab.chaos.losses.run import LossPlan, run_losses
+from tests.cli.sandbox import Sandbox
+from tests.lab.simulation.seeds import first_seed
+
+ANSWERS = [
+    Note(Kind.RESULT, 0, "a"),
+    Note(Kind.TICKET, 11, "1"),
+    Note(Kind.RECEIPT, 11, "r"),
+    Note(Kind.WRITE, 5, "50"),
+    Note(Kind.TOKEN, 0, "7"),
+]
+CONFIRMED = [note._replace(confirmed=True) for note in ANSWERS]
+LOST = [Note(Kind.RESULT, 1, "x"), Note(Kind.TICKET, 12, "2"), Note(Kind.WRITE, 6, "51")]
+NOTES = [Note(Kind.PUT, 11), Note(Kind.PUT, 12), *ANSWERS, *CONFIRMED, *LOST]
+OUTCOME = Outcome([(0, "a"), (1, "b")], {"r": 11}, {5: 50})
+
+
+def failing(*more: Note, **changed: object) -> list[str]:
+    notes, outcome = [*NOTES, *more], OUTCOME._replace(**changed)
+    proofs = [one_result_each(notes, outcome, 2), *other_proofs(notes, outcome)]
+    return [proof.detail for proof in proofs if not proof.holds]
+
+
+def test_each_proof_fails_where_its_claim_is_not_true() -> None:
+    assert failing() == []
+    assert failing(results=[(0, "a")]) == ["1 results for 2 units"]
+    assert failing(results=[(0, "c"), (1, "b")]) == ["1 changed, unit 0 first"]
+    assert failing(receipts={}) == ["1 were lost, item 11 first", "1 are, receipt 11 first"]
+    assert failing(receipts={"r": 11, "s": 11}) == ["1 were finished twice, item 11 first"]
+    assert failing(writes={}) == failing(writes={5: 49}) == ["1 are, write 5 first"]
+    assert failing(Note(Kind.TOKEN, 0, "7")) == ["token 7 came after 7"]
+    assert failing(Note(Kind.TICKET, 13, "2")) == ["ticket 2 came after 2"]
+
+
+def test_a_sync_confirms_only_the_answers_before_it(tmp_path: Path) -> None:
+    file = tmp_path / "journal"
+    file.write_text("write 1 1")  # torn by a kill
+    journal = Journal(file)
+    journal.note(Kind.WRITE, 2, 20)
+    journal.confirm(lambda: journal.note(Kind.WRITE, 3, 30))
+    assert [(each.subject, each.confirmed) for each in read(file)] == [
+        (2, False),
+        (3, False),
+        (2, True),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        ("--losses=2", "--faults everything"),
+        ("--faults=everything,kill", "comes alone"),
+        ("--faults=everything --name=prod", "not with --name"),
+        ("--faults=everything --protocol=caspaxos", "a protocol with a log"),
+    ],
+)
+def test_options_that_do_not_fit(
+    options: str, said: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(["chaos", *options.split()]) == 2
+    assert said in capsys.readouterr().err
+
+
+@pytest.mark.long  # the demo in `tests/test_promises.py` has such a loss, too
+def test_a_map_and_a_queue_go_on_after_a_loss(sandbox: Sandbox) -> None:
+    options = ("--faults=everything", "--losses=1", "--replicas=1")
+    done = subprocess.run(
+        [sys.executable, "-m", "raycons.cli", "chaos", *options, "--format=json"],
+        env=sandbox.environment,
+        capture_output=True,
+        timeout=280,
+        check=False,
+    )
+    assert done.returncode == 0, (done.stdout + done.stderr).decode()
+    report = json.loads(done.stdout)
+    assert (report["losses"], len(report["proofs"])) == (1, 5)
+
+
+@pytest.mark.long
+@pytest.mark.alone  # its programs and its twenty starts of Ray leave no core for other tests
+@pytest.mark.timeout(3600)
+def test_twenty_losses_with_a_bucket(
+    sandbox: Sandbox, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with minio_server() as server, PostgresServer() as left, PostgresServer() as right:
+        for name in [name for name in os.environ if name.startswith(("AWS_", "RAY_"))]:
+            monkeypatch.delenv(name)
+        for name, value in (sandbox.environment | server.environment).items():
+            if not name.startswith("AWS_") or name in server.environment:
+                monkeypatch.setenv(name, value)
+        report = run_losses(
+            {"archive": server.new_url()},
+            LossPlan(losses=20, seed=first_seed(0)),
+            scratch=tmp_path,  # kept after a failure, with the programs' output
+            progress=print,
+            databases=(left, right),
+        )
+    assert report.verdict and report.losses == 20, str(report)  # pytest shortens only objects
+    print(report)  # noqa: T201  the figures, for `pytest -s`

@@ -1,0 +1,73 @@
+"""The report in a browser, if one and its driver are on the PATH."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from raycons.lab.report import write
+from tests.browser import Browser, needs_browser
+from tests.lab.report.suites import fill
+
+pytestmark = needs_browser
+
+PHONE, DESK = 390, 1280
+# What is wider than its place, of all but the tables, which are scrolled; and what is not told.
+LOOK = """
+const all = (selector) => [...document.querySelectorAll(selector)];
+const right = (e) => e.getBoundingClientRect().right;
+const isWide = (e) => e.ownerSVGElement
+  ? right(e) > right(e.ownerSVGElement) + 1
+  : !e.closest(".scroll") && (right(e) > innerWidth + 1 || e.scrollWidth > e.clientWidth + 1);
+return {
+  width: innerWidth,
+  background: getComputedStyle(document.body).backgroundColor,
+  wide: all("body *").filter(isWide).map((e) => e.outerHTML.slice(0, 80)),
+  unnamed: all("svg, img").filter((e) => !e.ariaHidden && !e.ariaLabel && !e.alt).length,
+  pictures: all("figure > svg").map((e) => e.clientHeight),
+}"""
+# Keeps what the keyboard comes to, and whether that is seen; gives what it should come to.
+FOLLOW = """
+window.reached = [];
+document.addEventListener("focusin", ({ target }) => {
+  const { outlineStyle, outlineWidth } = getComputedStyle(target);
+  const box = target.getBoundingClientRect();
+  const isSeen = outlineStyle !== "none" && parseFloat(outlineWidth) >= 2 &&
+    box.width && box.right > 0 && box.bottom > 0 && box.top < innerHeight;
+  reached.push([target.outerHTML.slice(0, 80), Boolean(isSeen)]);
+});
+return [...document.querySelectorAll("a, summary, button, input, select, [tabindex='0']")]
+  .filter((e) => e.checkVisibility()).map((e) => e.outerHTML.slice(0, 80));
+"""
+
+
+def test_a_report_is_whole_on_phone_and_desk_in_the_dark_and_by_keyboard(tmp_path: Path) -> None:
+    directory = tmp_path / "a_directory_with_a_name_that_is_much_longer_than_a_phone_is_wide"
+    fill(directory)
+    report = write(directory, directory, tmp_path / "report.html")
+    with Browser(tmp_path) as browser:
+        colours = set()
+        for width, scheme in ((PHONE, "light"), (DESK, "dark")):
+            browser.show_as(width, scheme)
+            browser.open(report.page)
+            seen = browser.run(LOOK)
+            assert seen["width"] == width
+            assert seen["wide"] == []
+            assert seen["unnamed"] == 0
+            assert len(seen["pictures"]) > 15
+            assert min(seen["pictures"]) > 80
+            colours.add(seen["background"])
+        assert len(colours) == 2
+
+        wanted = browser.run(FOLLOW)
+        assert len(wanted) > 20
+        browser.tab(len(wanted))
+        assert browser.run("return reached") == [[element, True] for element in wanted]
+        assert browser.console() == []
+
+        # That it would see an error and a request, it proves last.
+        bad = tmp_path / "bad.html"
+        address = "http://127.0.0.1:9/x.png"
+        bad.write_text(f"<img src='{address}'><script>console.error('planted')</script>")
+        browser.open(bad)
+        assert any("planted" in line for line in browser.console())
+        assert set(browser.close()) == {address}

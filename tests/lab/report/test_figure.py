@@ -1,0 +1,30 @@
+"""A figure contains everything that it needs."""
+
+from __future__ import annotations
+
+from xml.etree import ElementTree
+
+import pytest
+
+from raycons.lab.report.figure import Figure
+
+SVG = "{http://www.w3.org/2000/svg}"
+
+
+def test_it_has_its_title_its_lines_and_their_names() -> None:
+    lines = {"read <here>": [(0.0, 1.0), (2.0, 3.0)], "read there": [(0.0, 2.0), (2.0, 2.0)]}
+    figure = Figure("How old?", "seconds", "age, s", lines, moments=[1.0])
+    picture = ElementTree.fromstring(figure._repr_svg_())
+    texts = [element.text for element in picture.iter(f"{SVG}text")]
+    assert {"How old?", "seconds", "age, s", "read <here>", "read there"} <= {*texts}
+    drawn = [element.get("class") for element in picture.iter(f"{SVG}path")]
+    assert drawn.count("moment") == 1
+    assert drawn.count("line") == 4  # and each again in the legend
+
+
+@pytest.mark.parametrize(("from_zero", "highest"), [(False, "100"), (True, "80")])
+def test_a_wide_span_is_shown_in_logarithms_unless_from_zero(from_zero: bool, highest: str) -> None:
+    figure = Figure("", "", "", {"line": [(0, 1), (1, 80)]}, from_zero=from_zero)
+    picture = ElementTree.fromstring(figure.svg())
+    texts = [e.text for e in picture.iter(f"{SVG}text") if e.get("class") == "end"]
+    assert texts[-1] == highest

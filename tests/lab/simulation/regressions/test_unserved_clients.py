@@ -1,0 +1,30 @@
+"""Clients find the present members, although former ones still answer."""
+
+from __future__ import annotations
+
+from raycons.client.requests.discovery_schedule import DiscoverySchedule
+from raycons.errors import Unavailable
+from raycons.lab.simulation.mutants.patch import Patch
+from raycons.machines.kv.commands import PutDone
+
+from .group import Group
+
+
+def put_after_every_member_was_replaced() -> object:
+    """The client slept meanwhile, and its connections are to the former members."""
+    group = Group()
+    assert isinstance(group.put(b"k", b"first"), PutDone)
+    group.isolate_client()
+    for member in [*group.members.values()]:
+        group.replace(member)
+    group.wait(1.0)
+    group.heal()
+    assert set(group.client.core.routing.connected) == {1, 2, 3}
+    return group.put(b"k", b"second")
+
+
+def test_a_client_finds_the_present_members_though_the_former_ones_answer() -> None:
+    assert isinstance(put_after_every_member_was_replaced(), PutDone)
+    with Patch() as patch:
+        patch.edit(DiscoverySchedule.due, "return max(", "return float('inf') + max(")
+        assert isinstance(put_after_every_member_was_replaced(), Unavailable)

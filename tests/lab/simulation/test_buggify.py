@@ -1,0 +1,87 @@
+"""Every marked point of the code is varied by the simulator, which finds rare bugs this way."""
+
+from __future__ import annotations
+
+import msgspec
+from click.testing import CliRunner
+
+from raycons.buggify import buggify_points
+from raycons.cli.tools.simulate import command
+from raycons.lab.simulation.nemesis.buggify import (
+    MULTIPAXOS_POINTS,
+    POINTS,
+    WRAPPERS,
+    instrumented_parts,
+)
+from raycons.lab.simulation.processes.members import VirtualMember
+from raycons.lab.simulation.rare_events import RAFT_EVENTS, never_reached
+from raycons.lab.simulation.run import LogRun
+from raycons.lab.simulation.scenario import draw
+from raycons.lab.simulation.world import World
+
+
+def bent_run(seed: int, bends: dict[str, float], protocol: str = "raft") -> LogRun:
+    scenario = draw(World(seed).random("scenario"), protocol)
+    return LogRun(seed, msgspec.structs.replace(scenario, bends=bends, rates={}, voters=3))
+
+
+def a_member(run: LogRun) -> VirtualMember:
+    member = run.members[1]
+    member.start()
+    return member
+
+
+def test_every_point_is_marked_once_and_has_a_bend() -> None:
+    engine = a_member(bent_run(1, {})).engine
+    assert engine is not None
+    found = [
+        point for part in instrumented_parts(engine) for point, _ in buggify_points(type(part))
+    ]
+    assert sorted([*found, "late-sync"]) == sorted(POINTS)
+    of_raft = [point for point in WRAPPERS if point not in MULTIPAXOS_POINTS]
+    assert sorted(found) == sorted(of_raft)
+
+
+def test_multipaxos_has_points_of_its_own() -> None:
+    bends = {**POINTS, **dict.fromkeys(MULTIPAXOS_POINTS, 0.5)}
+    run = bent_run(1, bends, "multipaxos")
+    engine = a_member(run).engine
+    assert engine is not None
+    found = {
+        point for part in instrumented_parts(engine) for point, _ in buggify_points(type(part))
+    }
+    assert found == set(WRAPPERS) - {"early-snapshot"}
+    reached: set[str] = set()
+    for seed in range(4):
+        outcome = bent_run(seed, bends, "multipaxos").execute(5.0)
+        assert outcome.violation is None, (seed, outcome.violation)
+        reached |= {name for name in outcome.coverage if name.startswith("bend ")}
+    assert reached == {f"bend {point}" for point in [*found, "late-sync"]}
+
+
+def test_only_the_points_that_a_seed_drew_are_bent() -> None:
+    plain, bent = a_member(bent_run(1, {})).engine, a_member(bent_run(1, POINTS)).engine
+    assert plain is not None and bent is not None
+    for part in instrumented_parts(plain):
+        assert not {name for _, name in buggify_points(type(part))} & set(vars(part))
+    for part in instrumented_parts(bent):
+        assert {name for _, name in buggify_points(type(part))} <= set(vars(part))
+
+
+def test_every_point_is_reached_and_breaks_nothing() -> None:
+    reached: set[str] = set()
+    for seed in range(3):
+        run = bent_run(seed, POINTS)
+        outcome = run.execute(5.0)
+        assert outcome.violation is None, (seed, outcome.violation)
+        reached |= {name for name in outcome.coverage if name.startswith("bend ")}
+    assert reached == {f"bend {point}" for point in POINTS}
+
+
+def test_what_was_never_reached_is_named_and_may_be_an_error() -> None:
+    assert never_reached({}) == list(RAFT_EVENTS)
+    arguments = ["--seeds", "1", "--seconds", "0.1"]
+    told = CliRunner().invoke(command, arguments)
+    assert told.exit_code == 0, told.output
+    assert "never reached: " in told.output and "fault bit-rot" in told.output
+    assert CliRunner().invoke(command, [*arguments, "--require-coverage"]).exit_code == 3
