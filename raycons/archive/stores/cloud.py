@@ -38,10 +38,7 @@ class Cloud(Prefetching):
         super().__init__()
         self.url = url
         try:
-            options: dict[str, Any] = {"client_options": {**TIMEOUTS}, "retry_config": RETRIES}
-            if url.startswith("s3:"):
-                _add_for_s3(options)
-            self._store = from_url(url, **options)
+            self._store = open_store(url)
         except Exception as error:  # boto3 and obstore have no common class for them
             raise self._error("opened", error) from error
 
@@ -84,13 +81,24 @@ class Cloud(Prefetching):
             raise self._error(what, error) from error
 
     def _error(self, what: str, error: Exception) -> ArchiveError:
-        text = str(error)
-        said = _CODE.search(text)
-        cause = f"{said[1]}: {said[2]}" if said else text.partition("\n\nDebug source")[0]
-        return ArchiveError(
-            f"the archive {self.url} cannot be {what}: {cause} (with the credentials and the "
-            f"settings of the environment on {os.uname().nodename})"
-        )
+        return ArchiveError(f"the archive {self.url} cannot be {what}: {cause_of(error)}")
+
+
+def open_store(url: str) -> Any:
+    """The store of obstore for an address, with the settings of the environment. May block."""
+    options: dict[str, Any] = {"client_options": {**TIMEOUTS}, "retry_config": RETRIES}
+    if url.startswith("s3:"):
+        _add_for_s3(options)
+    return from_url(url, **options)
+
+
+def cause_of(error: Exception) -> str:
+    """An error of obstore or boto3 in one line, and whose settings were used."""
+    text = str(error)
+    said = _CODE.search(text)
+    cause = f"{said[1]}: {said[2]}" if said else text.partition("\n\nDebug source")[0]
+    host = os.uname().nodename
+    return f"{cause} (with the credentials and the settings of the environment on {host})"
 
 
 def _add_for_s3(options: dict[str, Any]) -> None:

@@ -1,0 +1,108 @@
+"""Lists and reads files in S3, GCS and Azure, with the archive's settings."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+from collections.abc import Iterator
+from typing import Any
+
+from raycons.errors import RayconsError, Unsupported
+from raycons.sources.errors import FileChanged, FileUnreachable
+from raycons.sources.file import File
+from raycons.sources.patterns import Pattern
+
+MAX_REQUEST_BYTES = 16 << 20  # so that a slow link stays within the time limit of a request
+
+
+def find(path: str) -> File | None:
+    """The object at exactly this address."""
+    bucket, key = _split(path)
+    with _store(bucket, path) as store, contextlib.suppress(FileNotFoundError):
+        return _file(bucket, store.head(key)) if key else None
+    return None
+
+
+def walk(pattern: Pattern) -> Iterator[File]:
+    """The objects that match."""
+    bucket, prefix = _split(pattern.root)
+    with _store(bucket, pattern.root) as store:
+        found = list(_objects(store, pattern, prefix))
+    # Some tools, and Azure itself, keep an empty object for each folder.
+    folders = {each["path"].rpartition("/")[0] for each in found}
+    for each in found:
+        key = each["path"]
+        if key.startswith(f"{prefix}/" if prefix else "") and (each["size"] or key not in folders):
+            if pattern.matches(key[len(prefix) :].lstrip("/")):
+                yield _file(bucket, each)
+
+
+def _objects(store: Any, pattern: Pattern, prefix: str) -> Iterator[Any]:
+    if len(pattern.parts) == 1:  # leaves out the folders below, which may be far larger
+        yield from store.list_with_delimiter(prefix or None)["objects"]
+    else:  # a request for a thousand objects, and not one for each folder
+        for page in store.list(prefix or None, chunk_size=1000):
+            yield from page
+
+
+class Reader:
+    """Reads ranges of one version of an object."""
+
+    def __init__(self, file: File) -> None:
+        self._file = file
+
+    def read(self, offset: int, size: int) -> bytes:
+        """At most `size` bytes."""
+        path = self._file.path
+        bucket, key = _split(path)
+        with _store(bucket, path) as store:
+            end = offset + min(size, MAX_REQUEST_BYTES)
+            try:
+                answer = store.get(key, options={"range": (offset, end)})
+                if _file(bucket, answer.meta) == self._file:
+                    return bytes(answer.bytes())
+            except Exception:
+                # The range of a shorter version fails with an error that has no class of its own.
+                if find(path) == self._file:
+                    raise
+        raise FileChanged(f"{path} was changed or deleted after it was listed: run the job again")
+
+    def close(self) -> None:
+        """Nothing stays open between two reads."""
+
+
+def _split(path: str) -> tuple[str, str]:
+    scheme, _, bucket, *names = path.split("/")
+    return f"{scheme}//{bucket}", "/".join(names)
+
+
+def _file(bucket: str, meta: Any) -> File:
+    # Azure quotes an ETag in a header, and not in a listing.
+    version = (meta["e_tag"] or "").strip('"') or str(int(meta["last_modified"].timestamp()))
+    return File(f"{bucket}/{meta['path']}", meta["size"], version)
+
+
+@contextlib.contextmanager
+def _store(bucket: str, path: str) -> Iterator[Any]:
+    try:
+        from raycons.archive.stores.cloud import cause_of
+    except ImportError as error:
+        raise Unsupported(
+            f"{path} needs {error.name}: pip install 'raycons[data]', also on Ray's nodes"
+        ) from error
+    settings = [each for each in os.environ.items() if each[0].startswith(("AWS", "AZURE", "GOOG"))]
+    try:
+        yield _cached_store(bucket, os.getpid(), tuple(settings))
+    except RayconsError:
+        raise
+    except Exception as error:  # boto3 and obstore have no common class for them
+        raise FileUnreachable(f"{path} cannot be read: {cause_of(error)}") from error
+
+
+@functools.lru_cache(maxsize=32)
+def _cached_store(bucket: str, _process: int, _settings: object) -> Any:
+    """Keeps connections and credentials from one file to the next."""
+    from raycons.archive.stores.cloud import open_store
+
+    return open_store(bucket)

@@ -1,0 +1,175 @@
+"""One version of one file, which a worker can open."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import IO, Any, Literal, Protocol, overload
+from urllib.parse import unquote
+
+from raycons.errors import BadArgument
+
+_LOCAL_BUFFER_BYTES = 64 << 10
+_BUCKET_BUFFER_BYTES = 1 << 20  # a request takes about as long as the transfer of this much
+_HIVE_NULL = "__HIVE_DEFAULT_PARTITION__"
+
+
+@dataclass(frozen=True, order=True)
+class File:
+    """A file as `raycons.files` has found it. A local one can be used wherever a path can.
+
+    Attributes:
+        path: the absolute path, or an address such as `s3://bucket/scans/1.pdf`.
+        size: in bytes.
+        version: the ETag in a bucket, and else the time of the last change.
+    """
+
+    path: str
+    size: int
+    version: str
+
+    def __str__(self) -> str:
+        return self.path
+
+    def __fspath__(self) -> str:
+        if not self.is_local:
+            raise TypeError(
+                f"{self.path} is in a bucket, and has no local path: use file.open(), or "
+                "`with file.as_local() as path`"
+            )
+        return self.path
+
+    @property
+    def is_local(self) -> bool:
+        """Whether it is in a folder, and not in a bucket."""
+        return self.path.startswith("/")
+
+    @property
+    def name(self) -> str:
+        """The last part of the path."""
+        return self.path.rpartition("/")[2]
+
+    @property
+    def partitions(self) -> dict[str, str | None]:
+        """The values in the names of its folders, as Hive and Spark write them.
+
+        >>> File("s3://in/year=2026/city=S%C3%A3o Paulo/0.parquet", 0, "").partitions
+        {'year': '2026', 'city': 'São Paulo'}
+        """
+        pairs = (folder.partition("=") for folder in self.path.split("/")[:-1])
+        return {
+            unquote(name): None if value == _HIVE_NULL else unquote(value)
+            for name, sign, value in pairs
+            if name and sign
+        }
+
+    @overload
+    def open(self, mode: Literal["rb"] = "rb") -> IO[bytes]: ...
+    @overload
+    def open(
+        self,
+        mode: Literal["r", "rt"],
+        encoding: str = ...,
+        errors: str | None = ...,
+        newline: str | None = ...,
+    ) -> IO[str]: ...
+    def open(
+        self,
+        mode: str = "rb",
+        encoding: str = "utf-8-sig",
+        errors: str | None = None,
+        newline: str | None = None,
+    ) -> IO[Any]:
+        """Open it for reading: bytes, or text with `"r"`. It can seek, also in a bucket.
+
+        Opening and reading raise FileChanged if this version is gone, and FileUnreachable.
+        """
+        if mode not in ("rb", "r", "rt"):
+            raise BadArgument(f'mode={mode!r}: an input is only read; expected "rb" or "r"')
+        from raycons.sources import buckets, folders
+
+        if self.is_local:
+            stream = io.BufferedReader(_Stream(self, folders.Reader(self)), _LOCAL_BUFFER_BYTES)
+        else:
+            stream = io.BufferedReader(_Stream(self, buckets.Reader(self)), _BUCKET_BUFFER_BYTES)
+        return stream if mode == "rb" else io.TextIOWrapper(stream, encoding, errors, newline)
+
+    def read_bytes(self) -> bytes:
+        """The whole content; raises as `open` does."""
+        with self.open() as stream:
+            return stream.read()
+
+    def read_text(self, encoding: str = "utf-8-sig", errors: str | None = None) -> str:
+        """The whole content as text, without a byte order mark; raises as `open` does."""
+        with self.open("r", encoding, errors) as stream:
+            return stream.read()
+
+    @contextlib.contextmanager
+    def as_local(self) -> Iterator[str]:
+        """A path for libraries and commands that need one; from a bucket, a temporary copy.
+
+        Raises FileChanged, at the end of the block if a local file has changed meanwhile.
+        """
+        if self.is_local:
+            self.open().close()
+            yield self.path
+            self.open().close()
+            return
+        with tempfile.TemporaryDirectory(prefix="raycons-") as folder:
+            path = os.path.join(folder, self.name)
+            with self.open() as source, open(path, "wb") as copy:
+                shutil.copyfileobj(source, copy, 8 * _BUCKET_BUFFER_BYTES)
+            yield path
+
+
+class _Reader(Protocol):
+    def read(self, offset: int, size: int) -> bytes: ...
+    def close(self) -> None: ...
+
+
+class _Stream(io.RawIOBase):
+    """Has no `fileno`, with which a library would read past the check of the version."""
+
+    def __init__(self, file: File, reader: _Reader) -> None:
+        self.name = file.path
+        self.mode = "rb"
+        self._size = file.size
+        self._reader = reader
+        self._offset = 0
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        offset += (0, self._offset, self._size)[whence]
+        if offset < 0:
+            raise OSError(f"{self.name}: cannot seek before the beginning")
+        self._offset = offset
+        return offset
+
+    def readinto(self, buffer: Any) -> int:
+        data = self._next(len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
+
+    def readall(self) -> bytes:
+        return b"".join(iter(lambda: self._next(self._size), b""))
+
+    def close(self) -> None:
+        if not self.closed:
+            self._reader.close()
+        super().close()
+
+    def _next(self, size: int) -> bytes:
+        size = min(size, self._size - self._offset)
+        data = self._reader.read(self._offset, size) if size > 0 else b""
+        self._offset += len(data)
+        return data

@@ -1,0 +1,92 @@
+"""Lists and reads files of the local file system."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+from collections.abc import Iterator
+
+from raycons.sources.errors import FileChanged, FileUnreachable
+from raycons.sources.file import File
+from raycons.sources.patterns import Pattern, Positions
+
+
+def find(path: str) -> File | None:
+    """The regular file at exactly this path."""
+    with _errors(path), contextlib.suppress(FileNotFoundError, NotADirectoryError):
+        status = os.stat(path)
+        if stat.S_ISREG(status.st_mode):
+            return _file(path, status)
+    return None
+
+
+def walk(pattern: Pattern) -> Iterator[File]:
+    """The files that match. A folder that cannot be read raises: its files have not vanished."""
+    return _walk(pattern, pattern.root, pattern.start, ())
+
+
+def _walk(
+    pattern: Pattern, folder: str, positions: Positions, parents: tuple[tuple[int, int], ...]
+) -> Iterator[File]:
+    with _errors(folder):
+        try:
+            status, entries = os.stat(folder), list(os.scandir(folder))
+        except (FileNotFoundError, NotADirectoryError):
+            return
+        identity = status.st_dev, status.st_ino
+        if identity in parents:  # a link that leads back up
+            return
+        for entry in entries:
+            if entry.is_dir():
+                if inside := pattern.enter(positions, entry.name):
+                    yield from _walk(pattern, entry.path, inside, (*parents, identity))
+            elif pattern.accepts(positions, entry.name) and (file := find(entry.path)):
+                yield file
+
+
+class Reader:
+    """Reads ranges of one version of a file."""
+
+    def __init__(self, file: File) -> None:
+        self._file = file
+        with _errors(file.path):
+            try:
+                self._opened = open(file.path, "rb", buffering=0)  # noqa: SIM115  see `close`
+            except FileNotFoundError:
+                host = os.uname().nodename
+                raise FileChanged(
+                    f"{file.path} was deleted after it was listed, or {host} does not see it"
+                ) from None
+        try:
+            self.read(0, 0)
+        except BaseException:
+            self.close()
+            raise
+
+    def read(self, offset: int, size: int) -> bytes:
+        """At most `size` bytes."""
+        path, descriptor = self._file.path, self._opened.fileno()
+        with _errors(path):
+            data = os.pread(descriptor, size, offset)
+            # After the read, so that no byte of a later version is ever returned.
+            if _file(path, os.fstat(descriptor)) != self._file:
+                raise FileChanged(f"{path} has changed since it was listed: run the job again")
+        return data
+
+    def close(self) -> None:
+        """Close the file."""
+        self._opened.close()
+
+
+def _file(path: str, status: os.stat_result) -> File:
+    return File(path, status.st_size, str(status.st_mtime_ns))
+
+
+@contextlib.contextmanager
+def _errors(path: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        host = os.uname().nodename
+        raise FileUnreachable(f"{path} cannot be read on {host}: {error.strerror}") from error

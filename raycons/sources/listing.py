@@ -1,0 +1,152 @@
+"""The files that a pattern, a folder or a list names."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeAlias, overload
+from urllib.parse import unquote
+
+from raycons.archive.settings import SCHEMES, is_in_cloud
+from raycons.errors import BadArgument
+from raycons.formatting import brief
+from raycons.sources import buckets, folders
+from raycons.sources.file import File
+from raycons.sources.patterns import Pattern
+
+Source: TypeAlias = str | os.PathLike[str] | Iterable[str | os.PathLike[str]]
+
+_PARALLEL_REQUESTS = 32
+_EXPECTED = (
+    "expected a pattern, a folder, a file or a list of them, local or at s3://, gs:// or az://"
+)
+
+
+class Files(Sequence[File]):
+    """What `raycons.files` has found, in the order of the paths."""
+
+    def __init__(self, found: Iterable[File], patterns: Iterable[Pattern] = ()) -> None:
+        self._files = sorted({each.path: each for each in found}.values(), key=str)
+        self.patterns = tuple(patterns)
+
+    def __len__(self) -> int:
+        return len(self._files)
+
+    def __iter__(self) -> Iterator[File]:
+        return iter(self._files)
+
+    @overload
+    def __getitem__(self, index: int) -> File: ...
+    @overload
+    def __getitem__(self, index: slice) -> Sequence[File]: ...
+    def __getitem__(self, index: int | slice) -> File | Sequence[File]:
+        return self._files[index]
+
+    def __repr__(self) -> str:
+        shown = ", ".join([*map(str, self[:3]), *["..."][: len(self) > 3]])
+        return f"<{len(self):,} file{'s' * (len(self) != 1)}: {shown}>"
+
+    def matches(self, path: str | os.PathLike[str]) -> bool:
+        """Whether the same listing would find a file at this path, if there were one."""
+        wanted = _resolved(address(path))
+        for pattern in self.patterns:
+            root = _resolved(pattern.root).rstrip("/") + "/"
+            if wanted.startswith(root) and pattern.matches(wanted.removeprefix(root)):
+                return True
+        return False
+
+
+def files(source: Source) -> Files:
+    """List files, as the inputs of `cluster.map`: a unit for each, known by its path.
+
+        cluster.map("ocr", read_scan, raycons.files("scans/**/*.pdf"))
+
+    The function gets a `File`. A later run does only the files that are new, or whose size, ETag
+    or time of change differs. Hidden files and markers such as `_SUCCESS` are left out.
+
+    Args:
+        source: a pattern with `*`, `?`, `[a-z]` or `**`; a folder, with all below it; a file; or a
+            list of these. Each is local, or begins with `s3://`, `gs://` or `az://`.
+
+    Raises:
+        BadArgument: one of them names no file.
+        FileUnreachable: a folder or a bucket cannot be listed.
+    """
+    if isinstance(source, Files):
+        return source
+    is_one = isinstance(source, str | bytes | os.PathLike) or not isinstance(source, Iterable)
+    entries: list[object] = [source] if is_one else list(source)  # type: ignore[arg-type]
+    if not entries:
+        raise BadArgument(f"the list of files is empty: {_EXPECTED}")
+    paths = [address(each) for each in entries if not isinstance(each, File)]
+    if len(paths) > 1 and any(map(is_in_cloud, paths)):
+        with ThreadPoolExecutor(_PARALLEL_REQUESTS) as pool:
+            listed = list(pool.map(_list, paths))
+    else:
+        listed = list(map(_list, paths))
+    given = [each for each in entries if isinstance(each, File)]
+    found = [file for some, _ in listed for file in some]
+    return Files([*given, *found], [pattern for _, pattern in listed if pattern])
+
+
+def address(source: object) -> str:
+    """The one spelling of a path or a pattern. Raises BadArgument.
+
+    >>> address("S3://in//scans/?.pdf"), address("file:///mnt/a/../in/")
+    ('s3://in/scans/?.pdf', '/mnt/in')
+    """
+    text = os.fspath(source) if isinstance(source, str | os.PathLike) else None
+    if not isinstance(text, str) or not text.strip() or "\0" in text:
+        raise BadArgument(f"{brief(source)} names no files: {_EXPECTED}")
+    scheme, _, rest = text.partition(":/")  # `Path` makes one slash of the two
+    scheme = scheme.lower()
+    if not rest or not scheme.isalnum():
+        return os.path.abspath(os.path.expanduser(text))
+    names = [name for name in rest.split("/") if name]
+    if scheme == "file":
+        return os.path.abspath(unquote("/" + "/".join(names)))
+    if names and "@" in names[0]:  # the address is stored, and shown
+        raise BadArgument(
+            "the address of the files has credentials: put them into the environment, as for the "
+            "cloud's own tools"
+        )
+    if scheme not in SCHEMES or not names or Pattern.parse(names[0]):
+        raise BadArgument(f"{text!r} names no files: {_EXPECTED}")
+    return "/".join([f"{scheme}:/", *names])
+
+
+def _list(path: str) -> tuple[list[File], Pattern | None]:
+    """A name is taken literally first: `report [final].pdf` is no pattern if it exists."""
+    place = buckets if is_in_cloud(path) else folders
+    patterns = [Pattern(path), Pattern.parse(path)]
+    if place is buckets and "*" in path:
+        del patterns[0]
+    elif (file := place.find(path)) and (file.size or place is folders):
+        return [file], None
+    for pattern in filter(None, patterns):
+        if found := list(place.walk(pattern)):
+            return found, pattern
+    if file := place.find(path):  # empty, and not the marker of a folder
+        return [file], None
+    raise BadArgument(f"no file matches {path}: {_why_nothing(path)}")
+
+
+def _why_nothing(path: str) -> str:
+    pattern = Pattern.parse(path)
+    root = pattern.root if pattern else path
+    if is_in_cloud(root):
+        return "check the address" + "; `*` stays in one folder, and `**/*` goes below" * bool(
+            pattern
+        )
+    if not os.path.exists(root):
+        return f"{root} does not exist on {os.uname().nodename}"
+    if not os.path.isdir(root):
+        return f"{root} is neither a regular file nor a folder"
+    if example := next(folders.walk(Pattern(root)), None):
+        return f"{root} has only others, such as {os.path.relpath(example.path, root)}"
+    return f"{root} is empty, or has only hidden files"
+
+
+def _resolved(path: str) -> str:
+    return path if is_in_cloud(path) else os.path.realpath(path)

@@ -1,0 +1,13 @@
+"""The rows of Parquet, JSON Lines and CSV files, in shards that workers read independently.
+
+    inputs = list_tables("s3://in/*.parquet")
+    plan = plan_reading(inputs)                  # once for a job, which stores it
+    for shard in plan.cut(inputs[0]):            # opens no file
+        for piece in read_shard(shard, plan):    # `Rows`, or a `BadRow`
+            ...
+
+formats    the format and the compression of a file; which files are tables
+shards     the plan, the cut of a file, and what a reader yields
+reading    makes the plan, and reads a shard of any format
+parquet    ranges of rows of a Parquet file
+"""

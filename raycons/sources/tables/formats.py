@@ -1,0 +1,82 @@
+"""The format and the compression of a file, by its name; which files are tables."""
+
+from __future__ import annotations
+
+import importlib.util
+import logging
+from typing import Literal
+
+from raycons.errors import BadArgument, Unsupported
+from raycons.sources.file import File
+from raycons.sources.listing import Files, Source, files
+
+logger = logging.getLogger(__name__)
+
+Format = Literal["parquet", "jsonl", "csv"]
+
+_FORMATS: dict[str, Format] = {
+    "parquet": "parquet",
+    "parq": "parquet",
+    "pq": "parquet",
+    "jsonl": "jsonl",
+    "ndjson": "jsonl",
+    "json": "jsonl",
+    "csv": "csv",
+    "tsv": "csv",
+}
+_COMPRESSIONS = ("gz", "gzip", "bz2", "xz", "zst", "zstd", "lz4")
+EXPECTED = (
+    "expected .parquet, .jsonl, .json, .csv or .tsv; text also with .gz, .bz2, .xz, .zst or .lz4"
+)
+
+
+def require_pyarrow() -> None:
+    """Raise Unsupported unless pyarrow is installed."""
+    if importlib.util.find_spec("pyarrow") is None:
+        raise Unsupported("tables need pyarrow: pip install 'raycons[data]', also on Ray's nodes")
+
+
+def is_compressed(file: File) -> bool:
+    """Whether its name says that the file is compressed as a whole."""
+    return file.name.lower().rpartition(".")[2] in _COMPRESSIONS
+
+
+def format_of(file: File) -> Format | None:
+    """None if it is no table. Hive and Athena write Parquet without a suffix.
+
+    >>> [format_of(File(name, 0, "")) for name in ("/A.CSV.GZ", "/000000_0", "/README.md")]
+    ['csv', 'parquet', None]
+    """
+    _, *suffixes = file.name.lower().split(".")
+    if not suffixes:
+        return "parquet"
+    if is_compressed(file):
+        suffixes.pop()
+    return _FORMATS.get(suffixes[-1]) if suffixes else None
+
+
+def list_tables(source: Source) -> Files:
+    """As `raycons.files`, without what lies beside the tables of a folder, such as a README.
+
+    Raises BadArgument if there is no table, and Unsupported without pyarrow.
+    """
+    require_pyarrow()
+    found = files(source)
+    tables = [each for each in found if format_of(each)]
+    if any("." in each.name for each in tables):  # then `LICENSE` is no Parquet file
+        tables = [each for each in tables if "." in each.name or _begins_as_parquet(each)]
+    others = sorted(set(found) - set(tables))
+    named = [each for each in others if not found.matches(each.path)]
+    if named or not tables:
+        raise BadArgument(
+            f"{(named or others)[0]} is no table: {EXPECTED}. For other files, use "
+            "cluster.map with raycons.files"
+        )
+    if others:
+        logger.warning("skipping what is no table: %r", Files(others))
+    return Files(tables, found.patterns)
+
+
+def _begins_as_parquet(file: File) -> bool:
+    with file.open() as stream:
+        return stream.read(4) == b"PAR1"

@@ -1,0 +1,82 @@
+"""Reads a range of the rows of a Parquet file."""
+
+from __future__ import annotations
+
+import bisect
+import itertools
+from collections.abc import Iterator, Sequence
+from typing import IO
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from raycons.sources.tables.shards import Location, Rows, Shard
+
+_PIECE_BYTES = 8 << 20
+_MAX_PIECE_ROWS = 8192  # the sizes in the footer are far too small where values repeat
+_BUFFER_BYTES = 256 << 10  # for each column; without it, pyarrow loads a whole row group
+
+
+def read(
+    stream: IO[bytes], shard: Shard, columns: Sequence[str] | None, start: int
+) -> Iterator[Rows]:
+    """The rows from position `start` on, with those of the `columns` that the file has."""
+    file = _open(stream)
+    starts = _group_starts(file)
+    begin, end = (_boundary(starts, shard.number + step, shard.total) for step in (0, 1))
+    if columns is not None:
+        columns = [name for name in columns if name in file.schema_arrow.names]
+    wanted = begin + start
+    for group, (at, group_end) in enumerate(itertools.pairwise(starts)):
+        if max(at, wanted) >= min(group_end, end):
+            continue
+        row_bytes = file.metadata.row_group(group).total_byte_size // (group_end - at) + 1
+        rows = max(1, min(_PIECE_BYTES // row_bytes, _MAX_PIECE_ROWS))
+        # pyarrow cannot seek in a row group, so the rows before the shard are decoded and dropped.
+        for batch in file.iter_batches(rows, [group], columns, use_threads=False):
+            low, high = max(at, wanted), min(at + batch.num_rows, end)
+            if low < high:
+                yield Rows(low - begin, pa.Table.from_batches([batch.slice(low - at, high - low)]))
+            at += batch.num_rows
+            if at >= end:
+                return
+        if at != group_end:
+            raise pa.ArrowInvalid(f"row group {group} has other rows than its footer says")
+
+
+def locate(stream: IO[bytes], shard: Shard, positions: Sequence[int]) -> list[Location]:
+    """See `reading.locate`."""
+    begin = _boundary(_group_starts(_open(stream)), shard.number, shard.total)
+    return [Location("row", begin + position) for position in positions]
+
+
+def count_rows(stream: IO[bytes]) -> int:
+    """The rows of the whole file."""
+    return _group_starts(_open(stream))[-1]
+
+
+def _open(stream: IO[bytes]) -> pq.ParquetFile:
+    return pq.ParquetFile(
+        stream, buffer_size=_BUFFER_BYTES, pre_buffer=False, page_checksum_verification=True
+    )
+
+
+def _group_starts(file: pq.ParquetFile) -> list[int]:
+    """The first row of each row group, and the number of all rows."""
+    groups = map(file.metadata.row_group, range(file.num_row_groups))
+    return [0, *itertools.accumulate(group.num_rows for group in groups)]
+
+
+def _boundary(starts: Sequence[int], number: int, total: int) -> int:
+    """The first row of a shard: that of a row group, if one is less than half a shard away.
+
+    Stored outputs depend on this rule.
+
+    >>> [_boundary([0, 40, 100], number, 4) for number in range(5)]
+    [0, 25, 40, 75, 100]
+    """
+    rows = starts[-1]
+    even = rows * number // total
+    after = bisect.bisect_left(starts, even)
+    nearest = min(starts[max(after - 1, 0) : after + 1], key=lambda start: abs(start - even))
+    return nearest if abs(nearest - even) < rows // (2 * total) else even

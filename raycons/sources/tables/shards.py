@@ -1,0 +1,81 @@
+"""How the files of a job are cut, and what the reader of a shard yields.
+
+A file's cut depends on its name, its size and the stored plan alone, so planning opens no file. A
+shard is "part 3 of 8", and its worker finds the rows that this means.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+
+from raycons.sources.file import File
+from raycons.sources.tables.formats import is_compressed
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+# A job has about this many shards or more, whatever its workers: others may come later.
+TARGET_SHARDS = 64
+MIN_SHARD_BYTES = 16 << 10
+MAX_SHARD_BYTES = 64 << 20
+
+
+class Shard(NamedTuple):
+    """Part `number`, from 0, of the `total` parts of a file. It may turn out to have no rows."""
+
+    file: File
+    number: int
+    total: int
+
+
+class ReadPlan(msgspec.Struct, frozen=True):
+    """All that decides which rows a shard has. A job makes it once, and stores it as JSON."""
+
+    shard_bytes: int  # of a file, for each of its shards
+    max_shard_bytes: int = MAX_SHARD_BYTES
+    max_small_shards: int = TARGET_SHARDS  # a large file that is added to a small job gets no more
+    text_schema: bytes = b""  # Arrow's form of the types of the columns in CSV and JSON Lines
+
+    def cut(self, file: File) -> list[Shard]:
+        """The shards of a file; at least one.
+
+        >>> [len(ReadPlan(1000).cut(File(name, 4200, ""))) for name in ("/a.csv", "/a.csv.gz")]
+        [4, 1]
+        """
+        small = min(round(file.size / self.shard_bytes), self.max_small_shards)
+        total = 1 if is_compressed(file) else max(1, small, -(-file.size // self.max_shard_bytes))
+        return [Shard(file, number, total) for number in range(total)]
+
+
+def shard_bytes_for(inputs: Sequence[File], shards: int = TARGET_SHARDS) -> int:
+    """The size at which these files make about so many shards."""
+    size = sum(each.size for each in inputs) // shards
+    return max(MIN_SHARD_BYTES, min(size, MAX_SHARD_BYTES))
+
+
+class Rows(NamedTuple):
+    """Consecutive rows of a shard; at least one."""
+
+    first: int  # the position of the first in the shard, from 0; bad rows have positions too
+    table: pa.Table
+
+
+class BadRow(NamedTuple):
+    """A line of a text file that is no row of its table."""
+
+    position: int
+    cause: str  # without file and line; see `locate`
+    text: str  # the beginning of the line
+
+
+class Location(NamedTuple):
+    """Where a person finds a row in its file."""
+
+    kind: str  # "row" of Parquet, from 0 as in pandas; or "line" of a text, from 1 as in editors
+    number: int
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.number}"

@@ -1,0 +1,79 @@
+"""Checks that Ray's nodes see the local files of the program."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from raycons.errors import BadArgument
+from raycons.sources.file import File
+
+PATIENCE_S = 30.0
+_SAMPLES = 8
+
+
+def check_visible(
+    inputs: Iterable[File | str], resources: Mapping[str, float] | None = None
+) -> None:
+    """Raise BadArgument if a node that may run units lacks some of these files or folders.
+
+    It blocks, and asks only other nodes than this one that have the `resources` of a unit, by
+    default a CPU. A node that is slow to answer, or joins later, is not checked: there, opening the
+    file raises an error that names the node.
+    """
+    local = [each for each in inputs if str(each).startswith("/")]
+    if not local:
+        return
+    import ray
+
+    if not ray.is_initialized():
+        return
+    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+    sample = [*local[:: len(local) // _SAMPLES + 1], local[-1]]
+    expected = [(str(each), each.version if isinstance(each, File) else None) for each in sample]
+    here = ray.get_runtime_context().get_node_id()
+    probe: Any = ray.remote(num_cpus=0, max_retries=0)(_make_probe())
+    asked = {}
+    for node in ray.nodes():  # type: ignore[no-untyped-call]
+        if node["NodeID"] != here and _may_run_units(node, resources or {"CPU": 1}):
+            there = NodeAffinitySchedulingStrategy(node["NodeID"], soft=False)
+            asked[probe.options(scheduling_strategy=there).remote(expected)] = node
+    if not asked:
+        return
+    answered, late = ray.wait(list(asked), num_returns=len(asked), timeout=PATIENCE_S)
+    for each in late:
+        ray.cancel(each)
+    for each in answered:
+        try:
+            problem = ray.get(each)
+        except ray.exceptions.RayError:  # the node has left
+            continue
+        if problem:
+            raise BadArgument(
+                f"{problem} on Ray's node {asked[each]['NodeManagerAddress']}, which runs units. "
+                "Use a bucket, or a folder that all nodes mount at the same path"
+            )
+
+
+def _may_run_units(node: Mapping[str, Any], resources: Mapping[str, float]) -> bool:
+    has = node["Resources"]
+    return node["Alive"] and all(has.get(name, 0) >= need for name, need in resources.items())
+
+
+def _make_probe() -> Any:
+    """A local function travels by value, so the node imports nothing for it."""
+
+    def probe(expected: Sequence[tuple[str, str | None]]) -> str | None:
+        for path, _ in expected:
+            if not os.access(path, os.R_OK):
+                return f"{path} does not exist, or cannot be read,"
+        # One file may have changed since it was listed. If all differ, they are copies.
+        if len(dict(expected)) > 1 and all(
+            version not in (None, str(os.stat(path).st_mtime_ns)) for path, version in expected
+        ):
+            return f"{expected[0][0]} is a copy with another time of change"
+        return None
+
+    return probe
