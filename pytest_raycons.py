@@ -26,11 +26,9 @@ def _raycons_temporary(
     pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[TemporaryCluster]:
     from raycons.api.testing import TemporaryCluster
+    from raycons.cluster.runtime.isolation import isolated
 
-    with pytest.MonkeyPatch.context() as patch:
-        # Neither this process nor its children may find the developer's own clusters.
-        patch.setenv("RAYCONS_HOME", str(tmp_path_factory.mktemp("raycons")))
-        patch.delenv("RAY_ADDRESS", raising=False)
+    with isolated(tmp_path_factory.mktemp("raycons")):
         temporary = TemporaryCluster(pytestconfig.getini("raycons_name"))
         yield temporary
         temporary.close()
@@ -44,7 +42,8 @@ def raycons_cluster(_raycons_temporary: TemporaryCluster) -> Iterator[Cluster]:
     """
     cluster = _raycons_temporary.connect()
     with pytest.MonkeyPatch.context() as patch:
-        if address := _raycons_temporary.private_address:  # child processes find it no other way
+        # Otherwise a child process would join the Ray of the developer's `ray start`.
+        if address := _raycons_temporary.ray_address:
             patch.setenv("RAY_ADDRESS", address)
         yield cluster
     _raycons_temporary.reset()

@@ -24,6 +24,7 @@ from raycons.client.background import background
 from raycons.cluster.member_actors import PAUSE_S, find_member_actors, new_uuid
 from raycons.cluster.naming import running_members
 from raycons.cluster.runtime.connecting import start_local_ray
+from raycons.cluster.runtime.heads import joined_head
 from raycons.cluster.supervision.creation import initial_configuration
 from raycons.errors import ClusterExists, ClusterNotFound
 from raycons.etcd.hosting.actor import stop_gateways
@@ -55,14 +56,14 @@ class TemporaryCluster:
                 f"a cluster {self._name!r} runs in this Ray, and tests must not empty it: set"
                 " raycons_name in pytest's configuration to another name"
             )
-        cluster = blocking.start(self._name, replicas=1, storage="memory")
+        cluster = blocking.start(self._name, replicas=1, storage="memory", archive=False)
         self._ray = ray_connection_id()
         return cluster
 
     @property
-    def private_address(self) -> str:
-        """The address of the Ray that was started for the cluster; "": it uses another one."""
-        return str(ray.get_runtime_context().gcs_address) if self._own_ray == self._ray else ""
+    def ray_address(self) -> str:
+        """The address of the cluster's Ray; "" if it is not known, as with Ray Client."""
+        return joined_head()
 
     def reset(self) -> None:
         """End all that the cluster runs and stores; if a test has changed its members, stop it."""

@@ -6,7 +6,6 @@ import re
 import subprocess
 import sys
 import tomllib
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -72,6 +71,11 @@ def test_find_nothing(raycons_cluster):
     assert [*cluster.map("hang", abs, [-1])] == [1]
     assert raycons.start("default").uuid == cluster.uuid
 
+def test_nothing_reaches_the_archive_of_the_developer(raycons_cluster):
+    for cluster in (raycons_cluster, raycons.start("default")):
+        cluster.kv().put("model", b"written by a test")
+        cluster.sync()
+
 def test_a_cluster_that_the_fixture_has_not_started_is_left_alone(raycons_cluster):
     raycons_cluster.kv().put("precious", b"1")
     another = TemporaryCluster("default")
@@ -102,13 +106,6 @@ def test_change(raycons_cluster, change):
 """
 
 
-@pytest.fixture
-def sandbox() -> Iterator[Sandbox]:
-    sandbox = Sandbox()
-    yield sandbox
-    sandbox.close()
-
-
 def passes(sandbox: Sandbox, *arguments: str, **files: str) -> int:
     """How many tests of these files pass; none may fail."""
     for name, text in files.items():
@@ -136,8 +133,16 @@ def test_a_project_without_the_fixture_imports_nothing(sandbox: Sandbox) -> None
 def test_each_test_gets_an_empty_cluster_in_the_same_processes(sandbox: Sandbox) -> None:
     page = (ROOT / "docs/guides/testing.md").read_text()
     (guide,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
-    sandbox.environment["RAY_ADDRESS"] = "127.0.0.1:1"  # the developer's own, which stays unused
-    assert passes(sandbox, test_leftovers=LEFTOVERS, test_guide=guide) == 5
+    developers = sandbox.root / "developer"
+    developers.mkdir()
+    sandbox.environment |= {
+        "RAY_ADDRESS": "127.0.0.1:1",
+        "RAY_REDIS_ADDRESS": "127.0.0.1:1",
+        "RAYCONS_ARCHIVE": str(developers / "archive"),
+        "RAYCONS_HOME": str(developers / "data"),
+    }
+    assert passes(sandbox, test_leftovers=LEFTOVERS, test_guide=guide) == 6
+    assert not [*developers.iterdir()]
 
 
 @pytest.mark.long
