@@ -2,8 +2,11 @@
 
 blocking            `raycons.start`, `connect`, `restore` and `stop`, and `Cluster`
 blocking_features   its locks, queues, steps and batches
-handle              `AsyncCluster`: keys, status and members
+handle              `AsyncCluster`: keys, backups, pickling and closing
 features            its locks, queues, steps and batches
+monitoring          its status and statistics
+members             its changes of members and leader
+base                what these parts share
 arguments           checks the arguments of `start`
 lifecycle           starts and stops a cluster with the parts of all features
 supervisor          the supervisor's actor, and the services that features run in it

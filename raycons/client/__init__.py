@@ -1,6 +1,7 @@
 """The client: sessions, routing, retries and leases. It knows no feature.
 
-shell              the client for asyncio
+shell              the client for asyncio: its operations
+driver             its connections, its timer and its end
 requests/          its core, without clock and I/O
 claims/            its leases, and the claims under them
 settings           its limits and timings

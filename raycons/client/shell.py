@@ -1,14 +1,8 @@
-"""Runs the client core on asyncio, with one timer, and a future for each operation.
-
-It sends at the end of each turn of the loop, and earlier if a frame is full.
-"""
+"""The client for asyncio: its operations, each with a future, and its leases."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import os
-import random
 from _thread import get_ident
 from asyncio import Future
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
@@ -19,26 +13,17 @@ import msgspec
 
 from raycons import errors
 from raycons.client.claims.lease_manager import LeaseManager
-from raycons.client.direct import DirectConnection
-from raycons.client.discovery import Discovery, Rediscover
+from raycons.client.discovery import Rediscover
+from raycons.client.driver import ClientDriver, MakeTransport
 from raycons.client.names import check_names
-from raycons.client.not_picklable import NotPicklable
 from raycons.client.requests import outcome
 from raycons.client.requests.calls import PendingOperation
-from raycons.client.requests.core import (
-    ClientCore,
-    DiscoverMembers,
-    KeepConnected,
-    Output,
-    Transmit,
-)
 from raycons.client.requests.direct_calls import DirectCommand
 from raycons.client.requests.follower_reads import SessionPosition, StalenessBound
 from raycons.client.requests.pending import COORDINATION_TYPES
-from raycons.client.requests.receivers import ResultReceiver, complete, range_result
+from raycons.client.requests.receivers import ResultReceiver, range_result
 from raycons.client.settings import ClientSettings
 from raycons.client.shared_polls import SharedLongPolls
-from raycons.client.timers import ResettableTimer
 from raycons.machines.kv import commands
 from raycons.machines.kv.coordination import ChangesDone, ChangesPart, GetChanges
 from raycons.machines.kv.formats import AnyOperation, Question
@@ -46,7 +31,6 @@ from raycons.member.clock import boottime
 from raycons.member.protocol import (
     LONG_POLL_S,
     Action,
-    ArchiveNews,
     ArchiveRequest,
     GetStatus,
     MembershipChanged,
@@ -54,13 +38,10 @@ from raycons.member.protocol import (
     StatusReply,
 )
 from raycons.numeric import real_number
-from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId
+from raycons.transport.contract import Address, PeerId
 from raycons.transport.deferred_client import DeferredClientTransport
 
-MakeTransport = Callable[[ClientHandler], ClientTransport]
-
 MAX_TIMEOUT_S = 1e9
-_CLOSE_S = 5.0  # how long to wait until another loop has closed its client
 QUESTION_S = 2 * LONG_POLL_S  # the timeout of a question, which is then asked again
 
 
@@ -68,7 +49,7 @@ async def _nothing() -> None:
     pass
 
 
-class AsyncClient(NotPicklable):
+class AsyncClient(ClientDriver):
     """A client of one cluster on the running event loop; see `raycons.transport.contract`.
 
     Args:
@@ -92,24 +73,6 @@ class AsyncClient(NotPicklable):
         home: str | None = None,
     ) -> None:
         self.cluster = cluster
-        self.settings = settings or ClientSettings()
-        self._loop = asyncio.get_running_loop()
-        # A call runs on this loop if it comes from the loop's thread while the loop runs, because a
-        # thread runs one loop at a time. This check is cheaper than `get_running_loop`.
-        self._thread = get_ident()
-        self._is_running = self._loop.is_running
-        self._new_future = self._loop.create_future
-        source = random.SystemRandom() if seed is None else random.Random(seed)
-        self._now = boottime()
-        self._due = self._now + self.settings.timeout_s  # the default deadline in this turn
-        self._core = ClientCore(source, self.settings, self._now, complete, home)
-        self.routing = self._core.routing  # for others to read
-        self._turn_begun = False
-        self._answered = False  # this turn began with answers, and has no new operation yet
-        self._alarm = ResettableTimer(self._loop, self._on_timer)
-        self._closed = False
-        self._process = os.getpid()
-        self._closing: asyncio.Task[None] | None = None  # closes a client that was dropped
         self._coordinator: LeaseManager | None = None
         self.companions: dict[type, Any] = {}  # what higher layers keep as long as this client
         # Called while operations still work, with the reason if there is no cluster any more.
@@ -117,18 +80,7 @@ class AsyncClient(NotPicklable):
         self._changes: SharedLongPolls[GetChanges] = SharedLongPolls(
             partial(self.ask, timeout_s=QUESTION_S)
         )
-        self._lost: errors.ClusterLost | None = None  # the reason, if the cluster is gone for good
-        self.has_archive = False  # members say so before their first answer
-        self._make_transport = transport
-        self._transport = transport(self)
-        self.direct = DirectConnection(self._core, self._transport, self.settings)
-        self._discovery = Discovery(
-            rediscover, self._core, self._transport, self._begin_turn, self._close_as_lost
-        )
-        self._begin_turn()
-        self._core.update_addresses(members, self._now)
-
-    # --- operations -------------------------------------------------------------------------------
+        super().__init__(transport, members, rediscover, settings, seed, home)
 
     async def submit(self, operation: AnyOperation, timeout_s: float | None = None) -> Any:
         """Carry out `operation` exactly once; `timeout_s` None: as in the settings.
@@ -310,173 +262,21 @@ class AsyncClient(NotPicklable):
         """Continue the session of another client; call it on this client's loop."""
         self._core.seen.merge(mark, boottime())
 
-    @property
-    def closed(self) -> bool:
-        """Whether it was closed, also because its cluster is gone."""
-        return self._closed
-
-    @property
-    def leader(self) -> PeerId:
-        """The leader, as far as this client knows; 0: unknown."""
-        return self._core.routing.leader
-
-    @property
-    def members(self) -> dict[PeerId, Address]:
-        """The members' addresses, as far as this client knows."""
-        return dict(self._core.routing.addresses)
-
-    @property
-    def reachable(self) -> list[PeerId]:
-        """The members that this client is connected to."""
-        return list(self._core.routing.connected)
-
     def clone(self) -> AsyncClient | None:
         """A new client of the known members, on the running loop; None if none were ever found."""
         late = self._transport
         make = late.make if isinstance(late, DeferredClientTransport) else self._make_transport
         return None if make is None else AsyncClient(make, self.members, settings=self.settings)
 
-    async def close(self) -> None:
-        """End all operations, with Closed or OutcomeUnknown, then the session and the connections.
-
-        If another loop runs here, the client's own loop does the work. In a forked child nothing
-        happens, because the connections and the session belong to the parent.
-        """
-        if self._closed or os.getpid() != self._process:
-            return
-        if asyncio.get_running_loop() is not self._loop:
-            await self._close_on_loop()
-            return
+    async def _finish_work(self) -> None:
         for call in self.before_close:
             await call(self._lost)
         await self.end_claims()
-        await self._close()
 
     def end_claims(self) -> Coroutine[Any, Any, None]:
         """End all leases, and what is held under them; new ones can begin at once."""
         coordinator, self._coordinator = self._coordinator, None
         return _nothing() if coordinator is None else coordinator.close(self._lost)
-
-    async def _close(self) -> None:
-        if self._closed:
-            return
-        self._closed = True
-        self._alarm.cancel()
-        self._discovery.cancel()
-        self.direct.close()
-        self._perform(self._core.close(boottime()))
-        await asyncio.sleep(0)  # lets the transport send the end of the session
-        await self._transport.close()
-
-    async def _close_as_lost(self, error: errors.ClusterLost) -> None:
-        self._lost = error
-        await self.close()
-
-    def drop(self) -> None:
-        """Close a client that nobody references any more, without waiting; from any thread."""
-        if self._closed or os.getpid() != self._process:
-            return
-        with contextlib.suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(self._close_soon)
-
-    def _close_soon(self) -> None:
-        self._closing = self._loop.create_task(self.close())
-
-    async def _close_on_loop(self) -> None:
-        if not self._loop.is_running():
-            self.drop()  # takes effect if the loop runs again
-            return
-        closing = asyncio.run_coroutine_threadsafe(self.close(), self._loop)
-        await asyncio.wait((asyncio.wrap_future(closing),), timeout=_CLOSE_S)
-
-    # --- events from the transport ----------------------------------------------------------------
-
-    def connected(self, member: PeerId) -> None:
-        """See ClientHandler."""
-        self._begin_turn()
-        self._core.connected(member, self._now)
-
-    def lost(self, member: PeerId) -> None:
-        """See ClientHandler."""
-        self._begin_turn()
-        self._core.lost(member, self._now)
-
-    def received(self, member: PeerId, message: Any) -> None:
-        """See ClientHandler."""
-        if not self._turn_begun:
-            self._begin_turn(self._end_turn_after_callers)
-            self._answered = True
-        if type(message) is ArchiveNews:
-            self._archive_news(message)
-        else:
-            self._core.received(member, message, self._now)
-
-    def _archive_news(self, news: ArchiveNews) -> None:
-        self.has_archive = True
-        if news.superseded and self._closing is None:
-            lost = errors.ClusterLost(news.superseded)
-            self._closing = self._loop.create_task(self._close_as_lost(lost))
-
-    # --- turns of the loop ------------------------------------------------------------------------
-
-    def _begin_turn(self, then: Callable[[], None] | None = None) -> None:
-        """Read the clock once a turn, and schedule the turn's end after its operations.
-
-        `then`: called next in place of `_end_turn`.
-        """
-        if not self._turn_begun:
-            if self._lost is not None:
-                raise errors.ClusterLost(*self._lost.args)  # not one that remembers earlier calls
-            self._turn_begun = True
-            self._now = boottime()
-            self._due = self._now + self.settings.timeout_s
-            self._loop.call_soon(then or self._end_turn)
-
-    def _join_turn(self) -> None:
-        """Add an operation to this turn, in which its caller may also have received an answer."""
-        if self._turn_begun:
-            self._now = boottime()
-            self._due = self._now + self.settings.timeout_s
-        else:
-            self._begin_turn()
-        self._answered = False
-
-    def _end_turn_after_callers(self) -> None:
-        """End the turn once the callers that were just answered have run: they may submit more."""
-        self._loop.call_soon(self._end_turn)
-
-    def _send_frame(self, pending: PendingOperation) -> None:
-        """Send a full frame now, so that the leader works while this turn gathers the next."""
-        self._perform(self._core.send_frame(pending, boottime()))
-        self._transport.flush()
-
-    def _end_turn(self) -> None:
-        self._turn_begun = self._answered = False
-        if self._closed:
-            return
-        self._perform(self._core.end_of_turn(boottime()))
-        self._transport.flush()
-        if self.direct.member and self.direct.member != self.routing.reachable_leader:
-            self.direct.close()
-        due = self._core.next_deadline()
-        # A timer that fires too early does no harm, and deadlines mostly move later.
-        if due < self._alarm.due:
-            self._alarm.set(due)
-
-    def _perform(self, outputs: list[Output]) -> None:
-        for output in outputs:
-            if type(output) is Transmit:
-                self._transport.send(output.member, output.message)
-            elif type(output) is KeepConnected:
-                self._transport.update_addresses(output.addresses)
-            elif type(output) is DiscoverMembers:
-                self._discovery.start()
-
-    def _on_timer(self) -> None:
-        if self._closed or self._lost is not None:
-            return
-        self._begin_turn()
-        self._core.tick(boottime())
 
     def _deadline(self, timeout_s: float | None) -> float:
         seconds = self.settings.timeout_s if timeout_s is None else real_number(timeout_s)

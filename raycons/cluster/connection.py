@@ -9,8 +9,9 @@ from functools import partial
 
 import msgspec
 
+from raycons.client.driver import MakeTransport
 from raycons.client.settings import ClientSettings
-from raycons.client.shell import AsyncClient, MakeTransport
+from raycons.client.shell import AsyncClient
 from raycons.cluster.member_actors import PAUSE_S, ClusterSpec, cluster_spec_of
 from raycons.cluster.naming import running_members
 from raycons.cluster.runtime.addresses import is_head_down

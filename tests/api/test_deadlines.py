@@ -17,11 +17,12 @@ import raycons.aio
 from raycons import errors
 from raycons.actors import handles
 from raycons.actors.handles import DurableActor
-from raycons.api import blocking, handle
+from raycons.api import blocking, monitoring
+from raycons.api import members as membership
 from raycons.api.blocking import Cluster
 from raycons.api.handle import AsyncCluster
 from raycons.batches.handle import AsyncBatch
-from raycons.client import shell
+from raycons.client import driver
 from raycons.cluster import connection, lifecycle, member_actors
 from raycons.decree.handle import AsyncAcceptor, AsyncLearner, AsyncProposer, AsyncSynod
 from raycons.kv.handle import AsyncKv, AsyncTxn
@@ -88,10 +89,10 @@ def silent_head(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         over.wait(30)
         return []
 
-    for module in (member_actors, connection, handle, handles):
+    for module in (member_actors, connection, monitoring, handles):
         monkeypatch.setattr(module, "running_members", wait)
     monkeypatch.setattr(lifecycle, "running_clusters", wait)
-    for module in (handle, connection):
+    for module in (membership, connection):
         monkeypatch.setattr(module, "actor_named", wait)
     for module in (blocking, lifecycle, handles):
         monkeypatch.setattr(module, "join_ray", lambda *_: None)
@@ -136,8 +137,8 @@ def test_a_status_does_not_wait_for_a_ray_that_has_ended(
         return {"id": 1, "state": "gone", "reason": "its actor is dead"}
 
     monkeypatch.setattr(member_actors.MemberActors, "_status", status)
-    monkeypatch.setattr(handle, "MEMBERS_S", 0.1)
-    for module in (handle, connection):
+    monkeypatch.setattr(monitoring, "MEMBERS_S", 0.1)
+    for module in (monitoring, connection):
         monkeypatch.setattr(module, "is_head_down", lambda: True)
     members = fakes.Cluster()
     members.alive.clear()
@@ -228,5 +229,5 @@ def test_a_forked_child_may_close_its_parents_handle(monkeypatch: pytest.MonkeyP
         assert cluster.kv().put("a", b"1") == 1
         began = time.monotonic()
         assert in_child(cluster.close) == "None"
-        assert time.monotonic() - began < shell._CLOSE_S  # it waits for no loop of the parent
+        assert time.monotonic() - began < driver._CLOSE_S  # it waits for no loop of the parent
         assert cluster.kv().put("a", b"2") == 2

@@ -15,7 +15,7 @@ import click
 import pytest
 import ray
 
-from raycons.api import handle
+from raycons.api import members
 from raycons.cli import main
 from raycons.cluster import connection, joining
 from raycons.cluster.runtime import connecting
@@ -102,7 +102,7 @@ def test_a_ray_that_hangs_at_exit_does_not_change_the_exit_code(
 # What the API says, with the line of code that says it.
 ADVICE = [
     (joining, "raycons.start({name!r}) creates it", "`raycons up --name prod` creates it"),
-    (handle, "raycons.start({self.name!r}) makes one", "`raycons up --name prod` makes one"),
+    (members, "raycons.start({name!r}) makes one", "`raycons up --name prod` makes one"),
     (connection, "raycons.start({name!r})", "`raycons up --name prod`"),
     (filesystem, "start(path=...)", "`raycons up --path ...`"),
     (connecting, "ray.init(address=...), or raycons.start(...)", "`raycons up`"),

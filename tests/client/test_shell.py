@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from raycons import errors
-from raycons.client import shell
+from raycons.client import driver
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.kv.handle import AsyncKv
@@ -518,7 +518,7 @@ def test_work_between_two_operations_takes_no_time_from_the_second(
 ) -> None:
     """Though it asks in the turn that its answer began: its deadline and patience count anew."""
     work = Work()
-    monkeypatch.setattr(shell, "boottime", work)
+    monkeypatch.setattr(driver, "boottime", work)
 
     async def main() -> None:
         cluster = Cluster()
@@ -535,7 +535,7 @@ def test_work_between_two_operations_takes_no_time_from_the_second(
                 assert pending.call is not None
                 assert client._core._attempts.next_deadline() > work()
                 monkeypatch.undo()
-                monkeypatch.setattr(shell, "boottime", work)
+                monkeypatch.setattr(driver, "boottime", work)
                 client._core.cancel(pending)
 
     asyncio.run(main())

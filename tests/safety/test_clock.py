@@ -156,7 +156,7 @@ def test_a_wall_clock_that_jumps_expires_nobody(
     run_async(story)
     # One clock for all: it knows of suspension, and nobody can set it.
     assert {clock for _, clock in asked} == {getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)}
-    assert {"raycons.member.shell", "raycons.client.shell"} <= {module for module, _ in asked}
+    assert {"raycons.member.shell", "raycons.client.driver"} <= {module for module, _ in asked}
 
 
 def times_us(members: LocalCluster, id: int) -> list[int]:

@@ -1,0 +1,188 @@
+"""The members of an `AsyncCluster`: changes of membership and leadership, and faults for tests."""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from raycons.api.base import AsyncHandleBase
+from raycons.cluster.connection import wait_for_member
+from raycons.cluster.deadline import MARGIN_S, with_deadline
+from raycons.cluster.runtime.connecting import unwrap_ray_error
+from raycons.cluster.settings import check_seconds
+from raycons.cluster.status import (
+    configuration_of,
+)
+from raycons.consensus.configuration import Configuration, Duty, Peer
+from raycons.errors import (
+    BadArgument,
+    NoSuchMember,
+    OutcomeUnknown,
+    Unavailable,
+)
+from raycons.member.protocol import TransferLeadership
+from raycons.member.runtime.lookup import actor_named, call_in_thread
+from raycons.member.runtime.naming import member_name, supervisor_name
+from raycons.numeric import whole_number
+from raycons.transport.contract import PeerId
+
+
+def _member_id(value: object) -> PeerId:
+    id = whole_number(value)
+    if id is None:
+        raise BadArgument(f"member {value!r}: expected the id of a member, as members() lists them")
+    return id
+
+
+async def find_supervisor(name: str) -> Any:
+    """The supervisor's actor of cluster `name`; raises Unavailable."""
+    supervisor = await call_in_thread(actor_named, supervisor_name(name))
+    if supervisor is None:
+        raise Unavailable(f"cluster {name!r} has no supervisor; raycons.start({name!r}) makes one")
+    return supervisor
+
+
+class AsyncMembership(AsyncHandleBase):
+    """The methods of a cluster that list, change and examine its members."""
+
+    async def members(self, *, timeout: float | None = None) -> tuple[PeerId, ...]:
+        """The ids of the voters, and of members that are about to vote.
+
+        Raises Unavailable if no leader answers within `timeout` seconds; None: as for keys.
+        """
+        self._check_usable("members")
+        return tuple(sorted((await self._configuration(timeout)).ids))
+
+    async def add_member(self, *, timeout: float = 60.0) -> PeerId:
+        """Add a voter on the host with the fewest members; returns its id once it votes.
+
+        Raises Unavailable if the change cannot begin within `timeout` seconds. Raises
+        OutcomeUnknown if it has not ended by then, or if the supervisor was lost meanwhile:
+        `members` shows the result.
+        """
+        self._check_usable("add_member")
+        id: PeerId = await self._ask_supervisor("add_member", timeout=timeout)
+        return id
+
+    async def remove_member(self, id: PeerId, *, timeout: float = 60.0) -> None:
+        """Remove a member from the cluster; its data stays on its host's disk.
+
+        Raises NoSuchMember; LastVoter for the only voter; the same as `add_member`.
+        """
+        self._check_usable("remove_member")
+        await self._ask_supervisor("remove_member", _member_id(id), timeout=timeout)
+
+    async def transfer_leader(self, to: PeerId = 0, *, timeout: float = 10.0) -> PeerId:
+        """Hand leadership to member `to` (0: the most caught-up one); returns the new leader.
+
+        Raises NoSuchMember; BadArgument for a member that cannot lead, with separate roles;
+        Unavailable if the member does not catch up within `timeout` seconds.
+        """
+        self._check_usable("transfer_leader")
+        to, timeout = _member_id(to), check_seconds("timeout", timeout)
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + timeout
+        duty = (await self._check_member(to, timeout)).duty if to else Duty.PROPOSER
+        if duty not in (Duty.ALL, Duty.PROPOSER):
+            role = duty.name.lower()
+            raise BadArgument(f"member {to} cannot lead: its role is {role}; name a proposer")
+        left_s = max(0.001, deadline - clock())
+        managed = await self.client.change_members(TransferLeadership(to), timeout_s=left_s)
+        return managed.value
+
+    async def digest(self, member: PeerId, *, timeout: float = 60.0) -> tuple[int, str]:
+        """The applied index of a member, and the digest of its logical state at that index.
+
+        Equal replicas have equal digests at equal indexes. This reads the whole state, and is slow.
+        Raises NoSuchMember; BadArgument for a member without a state, with separate roles;
+        Unavailable if the member does not answer within `timeout` seconds.
+        """
+        self._check_usable("digest")
+        member, timeout = _member_id(member), check_seconds("timeout", timeout)
+        async with with_deadline(
+            timeout, f"member {member} of cluster {self.name!r} did not answer"
+        ):
+            peer = await self._check_member(member, timeout)
+            if not peer.duty.applies:
+                role = peer.duty.name.lower()
+                raise BadArgument(f"member {member} has no state: it is a {role}; ask a replica")
+            said = await self.client.inspect(member, digest=True, timeout_s=timeout)
+        return int(said["digest_at"]), str(said["digest"])
+
+    async def fault(
+        self, member: PeerId, *, isolate: bool, clients: bool = True, timeout: float = 10.0
+    ) -> None:
+        """Disconnect a member from its peers and clients, or reconnect it; for tests.
+
+        With `clients=False`, only the other members cannot reach it, but clients can, as on its
+        side of a network partition. Raises BadArgument unless the cluster was started with
+        fault_injection=True; Unavailable or OutcomeUnknown if the member does not answer within
+        `timeout` seconds.
+        """
+        import ray
+
+        self._check_usable("fault")
+        member, timeout = _member_id(member), check_seconds("timeout", timeout)
+        silent = f"member {member} of cluster {self.name!r} did not answer; status() may say why"
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + timeout
+        async with with_deadline(timeout, silent):
+            found = await wait_for_member(self.cluster_spec, member)
+            if found is None:
+                await self._check_member(member, timeout)
+                raise Unavailable(f"member {member} of cluster {self.name!r} does not answer")
+        try:
+            async with with_deadline(max(0.001, deadline - clock()), silent, OutcomeUnknown):
+                await found.handle.fault.remote(isolate, clients)
+        except ray.exceptions.RayTaskError as error:
+            raise unwrap_ray_error(error) from None
+
+    async def kill_member(self, member: PeerId, *, timeout: float = 10.0) -> None:
+        """End the process of a member at once, on whichever host; for tests. Ray starts it again.
+
+        Raises BadArgument unless the cluster was started with fault_injection=True; Unavailable
+        if the member has no process, or Ray does not answer within `timeout` seconds.
+        """
+        import ray
+
+        self._check_usable("kill_member")
+        member, timeout = _member_id(member), check_seconds("timeout", timeout)
+        if not self.cluster_spec.settings.fault_injection:
+            raise BadArgument(f"cluster {self.name!r} was started without fault_injection=True")
+        async with with_deadline(timeout, "Ray did not answer; its head may be down"):
+            actor = await call_in_thread(actor_named, member_name(self.name, member))
+            if actor is None:
+                raise Unavailable(f"cluster {self.name!r} has no running member {member}")
+            await call_in_thread(lambda: ray.kill(actor, no_restart=False))
+
+    async def _check_member(self, id: PeerId, timeout: float) -> Peer:
+        configuration = await self._configuration(timeout)
+        peer = configuration.peer(id)
+        if peer is None:
+            raise NoSuchMember(
+                f"cluster {self.name!r} has no member {id}; it has {sorted(configuration.ids)}"
+            )
+        return peer
+
+    async def _configuration(self, timeout: float | None) -> Configuration:
+        return configuration_of(await self.client.inspect(timeout_s=timeout))
+
+    async def _ask_supervisor(self, method: str, *arguments: Any, timeout: float) -> Any:
+        """Call the supervisor, which applies `timeout` itself."""
+        import ray
+
+        timeout = check_seconds("timeout", timeout)
+        silent = f"the supervisor of {self.name!r} did not answer; see status()"
+        try:
+            async with with_deadline(timeout, silent, OutcomeUnknown, MARGIN_S):
+                supervisor = await find_supervisor(self.name)
+                return await getattr(supervisor, method).remote(*arguments, timeout)
+        except ray.exceptions.RayTaskError as error:
+            raise unwrap_ray_error(error) from None
+        except ray.exceptions.RayError as error:
+            raise OutcomeUnknown(
+                f"the supervisor of {self.name!r} ended, or Ray lost the call to it or the answer;"
+                f" see status(): {error}"
+            ) from error

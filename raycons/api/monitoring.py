@@ -1,0 +1,146 @@
+"""What an `AsyncCluster` reports: its status, and the statistics of queues and rate limits."""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+import asyncio
+
+from raycons.api.base import AsyncHandleBase
+from raycons.api.members import find_supervisor
+from raycons.client.notebooks import display_later
+from raycons.cluster.connection import find_live_members, has_supervisor
+from raycons.cluster.deadline import with_deadline
+from raycons.cluster.member_actors import MemberActors
+from raycons.cluster.member_statuses import collect_statuses, has_answered
+from raycons.cluster.naming import running_members
+from raycons.cluster.runtime.addresses import is_head_down
+from raycons.cluster.runtime.heads import HEAD_S, joined_head
+from raycons.cluster.settings import check_seconds
+from raycons.cluster.status import (
+    NO_MEMBER,
+    ClusterStatus,
+    head_down_note,
+    newest_configuration,
+    summarize,
+)
+from raycons.errors import (
+    RayconsError,
+    Unavailable,
+)
+from raycons.etcd.hosting.gateway_config import gateway_urls
+from raycons.formatting import DISPLAY_S, html_table
+from raycons.limiters.stats import LimitPage, limit_page
+from raycons.member.runtime.lookup import call_in_thread
+from raycons.queues.stats import QueuePage, Which, queue_page
+from raycons.transport.contract import PeerId
+
+# The limits of `status`, which shows what is known within two seconds, even if a host is silent.
+MEMBERS_S = 1.2  # for the first answer of a member
+NOTES_S = 0.8  # for the supervisor
+SHARE = 0.3  # of the caller's timeout for each of these, if that is less
+
+
+class AsyncMonitoring(AsyncHandleBase):
+    """The methods of a cluster that report its state."""
+
+    _actors: MemberActors
+    _known = NO_MEMBER  # the newest configuration of any status
+
+    async def status(self, *, timeout: float = 10.0) -> ClusterStatus:
+        """The current state of every replica and of the whole cluster.
+
+        It does not wait for silent members: after some seconds, it shows them as unreachable.
+
+        Raises Closed after `stop`; ClusterLost if the cluster is gone for good; Unavailable if it
+        was stopped elsewhere, if no member can be found, or after `timeout` seconds.
+        """
+        self._check_usable("status")
+        timeout = check_seconds("timeout", timeout)
+        silent = f"cluster {self.name!r} did not report its status; Ray's head may be down: retry"
+        async with with_deadline(timeout, silent):
+            share_s = SHARE * timeout
+            self._actors.forget_old_ray()
+            had_actors = bool(self._actors.ids)
+            named, ray_error = await self._members_in_ray(min(HEAD_S, share_s))
+            answers, notes = await asyncio.gather(
+                collect_statuses(self.client, self._actors, named, min(MEMBERS_S, share_s)),
+                self._supervisor_notes(ray_error, min(NOTES_S, share_s)),
+            )
+            if not any(map(has_answered, answers.values())) and not self._actors.ids:
+                # A supervisor restores members that have just ended.
+                if ray_error or not had_actors or not await has_supervisor(self.name):
+                    await find_live_members(self.cluster_spec)  # raises the reason
+            self._known = newest_configuration(answers) or self._known
+        return summarize(
+            self.cluster_spec, answers, notes, self.client.leader, self._known, gateway_urls
+        )
+
+    async def _members_in_ray(self, seconds: float) -> tuple[list[PeerId], str]:
+        """The members that have an actor, or the reason why Ray does not list them.
+
+        `seconds` are for a connection to Ray's head, and again for its answer.
+        """
+        try:
+            async with asyncio.timeout(seconds):
+                away = await call_in_thread(is_head_down)
+            if not away:
+                async with asyncio.timeout(seconds):
+                    return await call_in_thread(running_members, self.name), ""
+        except Unavailable as error:
+            return [], str(error)
+        except TimeoutError:
+            pass
+        return [], head_down_note(joined_head())
+
+    async def _supervisor_notes(self, ray_error: str, seconds: float) -> tuple[str, ...]:
+        """What the supervisor reports, or the reason why Ray cannot reach it."""
+        import ray
+
+        if ray_error:
+            return (ray_error,)
+        try:
+            async with asyncio.timeout(seconds):
+                supervisor = await find_supervisor(self.name)
+                notes: tuple[str, ...] = await supervisor.notes.remote()
+        except (Unavailable, TimeoutError, ray.exceptions.RayError):
+            return ("the supervisor does not answer; lost replicas are not replaced meanwhile",)
+        return notes
+
+    async def queue_stats(
+        self,
+        start: str = "",
+        limit: int = 100,
+        *,
+        only: Which = "all",
+        timeout: float | None = None,
+    ) -> QueuePage:
+        """Up to 200 queues from the name `start` on, with their ages, and the totals of all queues.
+
+        `only`: "failed" selects the queues with failed items; "idle" those with free items, of
+        which none is taken. Unlike `queues`, this takes the same work however many there are.
+        """
+        self.check_open()
+        return await queue_page(self.client, start, limit, only, timeout)
+
+    async def limit_stats(
+        self, start: str = "", limit: int = 100, *, timeout: float | None = None
+    ) -> LimitPage:
+        """Up to 200 rate limits that are in use, from the name `start` on."""
+        self.check_open()
+        return await limit_page(self.client, start, limit, timeout)
+
+    def _ipython_display_(self) -> None:
+        display_later(self, self._html_table)
+
+    async def _html_table(self) -> str | None:
+        """The table for a notebook; None: the cluster does not answer."""
+        try:
+            status = await self.status(timeout=DISPLAY_S)
+        except RayconsError:
+            return None
+        return html_table(
+            f"cluster {self.name!r}: {status.protocol}, term {status.term}",
+            ("member", "state", "role", "host", "committed", "lag"),
+            [(m.id, m.state, m.role, m.hostname, m.commit, m.lag) for m in status.replicas],
+        )
