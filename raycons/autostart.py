@@ -20,6 +20,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from raycons.backoff import doubled
 from raycons.client.names import quoted, unquoted
 from raycons.client.shell import AsyncClient
 from raycons.cluster.hosts import install_raycons
@@ -188,7 +189,7 @@ class Autostart(Service):
                     self._is_done = True
                     return
             await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, LAST_RETRY_S)
+            pause_s = doubled(pause_s, LAST_RETRY_S)
 
     async def _start_all(self, client: AsyncClient) -> bool:
         """Returns whether all have started. Reads them anew: some may be deleted or replaced."""

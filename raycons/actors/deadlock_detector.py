@@ -12,6 +12,7 @@ from raycons.actors.deadlocks import WaitCycle, WaitEdge, find_cycle
 from raycons.actors.methods import MethodThread
 from raycons.actors.waits import AwaitedCall
 from raycons.autostart import NAMESPACE
+from raycons.backoff import doubled
 
 log = logging.getLogger(__name__)
 
@@ -65,7 +66,7 @@ class DeadlockDetector:
         may_ask = now >= self._asked_at + self._pause_s
         if may_ask:
             self._asked_at = now
-            self._pause_s = min(2 * self._pause_s + POLL_S, MAX_BACKOFF_S)
+            self._pause_s = doubled(self._pause_s + POLL_S / 2, MAX_BACKOFF_S)
         try:
             waits = self._methods.awaited_calls()
             cycle = await find_cycle(

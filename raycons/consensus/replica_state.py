@@ -10,6 +10,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any, Literal
 
+from raycons.backoff import doubled
 from raycons.config import RaftSettings
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import (
@@ -176,7 +177,7 @@ class ReplicaState:
             and 0 < self.quick_retry_s < self.settings.election_timeout_s
         ):
             self.election_deadline = min(self.election_deadline, now + self.quick_retry_s)
-            self.quick_retry_s *= 2
+            self.quick_retry_s = doubled(self.quick_retry_s, self.settings.election_timeout_s)
 
     def stop_leading(self, now: float) -> None:
         """Discard the state of a leader, at the end of its leadership."""

@@ -9,6 +9,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raycons.api.blocking import Cluster
+from raycons.backoff import doubled
 from raycons.errors import BadArgument, Conflict
 
 if TYPE_CHECKING:
@@ -95,7 +96,7 @@ def transact(
 def backoff_delays() -> Iterator[float]:
     """How long to wait before each new attempt: at random, so that two programs part."""
     for attempt in count():
-        yield random.uniform(0, min(MAX_BACKOFF_S, 0.01 * 2 ** min(attempt, 10)))
+        yield random.uniform(0, doubled(0.01, MAX_BACKOFF_S, times=attempt))
 
 
 def check_psycopg() -> None:

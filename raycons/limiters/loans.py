@@ -23,6 +23,7 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raycons import errors
+from raycons.backoff import doubled
 from raycons.client.background import background
 from raycons.client.timers import ResettableTimer
 from raycons.exit_hooks import before_ray_ends, is_ending
@@ -180,7 +181,7 @@ class PermitPools:
             if not isinstance(await self._client.submit(asked, left_s), BorrowPostponed):
                 break
             await asyncio.sleep(pause_s)
-            left_s, pause_s = deadline - boottime(), min(2 * pause_s, RETRY_S)
+            left_s, pause_s = deadline - boottime(), doubled(pause_s, RETRY_S)
             if left_s <= 0:
                 raise errors.Unavailable.timed_out(
                     f"the cluster did not accept the correction within {timeout:g} s; nothing was"

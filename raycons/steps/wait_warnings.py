@@ -13,6 +13,7 @@ import logging
 import os
 from contextvars import ContextVar
 
+from raycons.backoff import doubled
 from raycons.errors import RayconsError
 from raycons.locks.claimants import Claimant
 from raycons.locks.handles import AsyncLock
@@ -52,7 +53,7 @@ async def _warn(lock: AsyncLock, waiting: str) -> None:
         for each in claimants:
             if each.holds:
                 log.warning("%s", wait_warning(lock.name, waiting, each))
-        pause_s = min(2 * pause_s, LAST_S)
+        pause_s = doubled(pause_s, LAST_S)
 
 
 def wait_warning(step: str, waiting: str, holder: Claimant) -> str:

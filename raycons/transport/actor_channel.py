@@ -18,6 +18,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 from ray.exceptions import RayError
 
+from raycons.backoff import doubled
 from raycons.transport.contract import Greeting, Malformed, PeerId
 from raycons.transport.frame_receiver import Deliver, FrameReceiver, TransportContext
 from raycons.transport.handshake import RejectionReason
@@ -196,7 +197,7 @@ class ActorChannel:
                     await self._hurry.wait()
                 pause_s = settings.first_backoff_s
             except TimeoutError:
-                pause_s = min(2 * pause_s, settings.max_backoff_s)
+                pause_s = doubled(pause_s, settings.max_backoff_s)
 
     async def _attempt(self) -> None:
         """Open the channel, and keep it up until it breaks; always ends with _ChannelBroken."""

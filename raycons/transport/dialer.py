@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Callable
 from random import Random
 
+from raycons.backoff import doubled
 from raycons.transport.connection import Connection
 from raycons.transport.contract import Address
 from raycons.transport.local import connect_locally
@@ -82,7 +83,7 @@ class Dialer:
                     await self._hurry.wait()
                 pause_s = self._settings.first_backoff_s
             except TimeoutError:
-                pause_s = min(2 * pause_s, longest_s)
+                pause_s = doubled(pause_s, longest_s)
 
     async def _attempt(self) -> None:
         """One connection, from the attempt to its end."""

@@ -15,6 +15,7 @@ from functools import partial
 from random import Random
 from typing import Any, Protocol
 
+from raycons.backoff import doubled
 from raycons.batches.core.blame import DeathCause, WorkerDeath
 from raycons.batches.core.durations import Durations
 from raycons.batches.core.live_runs import LiveRuns
@@ -419,7 +420,7 @@ class BatchScheduler:
             log.warning("event=batch-waits batch=%s reason=%s", printable(self._spec.name), reason)
             self.blocked_reason = reason
             self._paused_until = now + self._pause_s
-            self._pause_s = min(2 * self._pause_s, MAX_BACKOFF_S)
+            self._pause_s = doubled(self._pause_s, MAX_BACKOFF_S)
 
     def _publish_throughput(self) -> None:
         """Store the throughput from time to time, for those who ask for the progress."""

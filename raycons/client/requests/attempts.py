@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from raycons.backoff import doubled
 from raycons.client.requests.calls import Call, RequestId
 from raycons.client.requests.deadlines import DeadlineBuckets
 from raycons.client.settings import ClientSettings
@@ -88,7 +89,7 @@ class InFlightAttempts:
         """The calls whose last attempt timed out; doubles the timeout of their next attempt."""
         silent = self._timeouts.expired(now)
         for call in silent:
-            call.wait_s = min(2 * call.wait_s, self._settings.last_attempt_timeout_s)
+            call.wait_s = doubled(call.wait_s, self._settings.last_attempt_timeout_s)
         return silent
 
     def next_deadline(self) -> float:

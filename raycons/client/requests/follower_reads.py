@@ -20,6 +20,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, NamedTuple
 
+from raycons.backoff import doubled
 from raycons.client.requests.calls import PendingOperation, ReadBatch, RequestId
 from raycons.client.requests.routing import NO_MEMBER, Router
 from raycons.client.settings import ClientSettings
@@ -59,7 +60,7 @@ class AvoidedMember:
     def extend_backoff(self, now: float) -> None:
         """It did not answer; reads that were sent to it together count once."""
         if self.on_trial or now >= self.until:
-            self.pause_s = min(2 * self.pause_s, LAST_AVOIDANCE_S)
+            self.pause_s = doubled(self.pause_s, LAST_AVOIDANCE_S)
             self.until = now + self.pause_s
             self.on_trial = False
 

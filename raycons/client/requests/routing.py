@@ -16,6 +16,7 @@ import math
 from collections.abc import Mapping
 from random import Random
 
+from raycons.backoff import doubled
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv.formats import COORDINATION
 from raycons.member.protocol import NO_LOG, LeaderHint, addresses
@@ -214,7 +215,7 @@ class Router:
     def switch_member(self) -> PeerId:
         """Stop using the current member, which does not answer; returns its id."""
         member = self.leader
-        self._silence_s = min(2 * self._silence_s, self._settings.attempt_timeout_s)
+        self._silence_s = doubled(self._silence_s, self._settings.attempt_timeout_s)
         self.suspect(member)
         return member
 
@@ -293,7 +294,7 @@ class Router:
     def pause_s(self, attempts: int) -> float:
         """How long a call that is not for the leader waits after `attempts` attempts."""
         longest = self._settings.last_backoff_s
-        pause = min(self._settings.first_backoff_s * 2.0 ** min(attempts, 16), longest)
+        pause = doubled(self._settings.first_backoff_s, longest, times=attempts)
         return pause * self._random.uniform(0.75, 1.25)
 
     def back_off(self, now: float) -> None:
@@ -301,7 +302,7 @@ class Router:
         if now < self.held_until:
             return
         self.held_until = now + self._backoff_s * self._random.uniform(0.75, 1.25)
-        self._backoff_s = min(2 * self._backoff_s, self._settings.last_backoff_s)
+        self._backoff_s = doubled(self._backoff_s, self._settings.last_backoff_s)
 
     def release(self) -> None:
         """End the back-off, because there is news."""

@@ -29,6 +29,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from raycons.backoff import doubled
 from raycons.consensus.contract import Send, WriteNumber
 from raycons.consensus.paxos.messages import (
     NO_BALLOT,
@@ -261,7 +262,7 @@ class Proposer:
             self._leave_ballot()
             self._become(refusals=state.refusals + 1)
             shortest, longest = BACKOFF_S
-            pause_s = min(longest, shortest * 2**state.refusals)
+            pause_s = doubled(shortest, longest, times=state.refusals)
             self._deadline = now + pause_s * self._random.uniform(0.5, 1.5)
 
     def _leave_ballot(self) -> None:

@@ -11,6 +11,7 @@ from heapq import heappop, heappush
 from itertools import islice
 from typing import NamedTuple
 
+from raycons.backoff import doubled
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import NEVER
 from raycons.consensus.paxos.caspaxos.collection import COLLECTED_AT_ONCE, Collector
@@ -101,7 +102,7 @@ class Tombstones:
         for key in self._collecting:
             attempts = self._known.pop(key).attempts
             if self._is_tombstone(key):
-                pause_s = self._after_s * min(2**attempts, MAX_BACKOFF)
+                pause_s = doubled(self._after_s, MAX_BACKOFF * self._after_s, times=attempts)
                 self._wait(key, now + pause_s, attempts + 1)
         self._collecting = {}
         self.due = self._next()

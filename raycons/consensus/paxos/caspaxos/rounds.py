@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 
+from raycons.backoff import doubled
 from raycons.config import RegisterSettings
 from raycons.consensus.contract import Send
 from raycons.consensus.paxos.caspaxos.messages import (
@@ -236,8 +237,8 @@ class Rounds:
         # Other acceptors may still answer, but the two proposers would continue to reject each
         # other's ballots: pause instead.
         self._drop_round(slot)
-        pause_s = min(
-            self.settings.last_backoff_s, self.settings.first_backoff_s * 2.0**slot.refusals
+        pause_s = doubled(
+            self.settings.first_backoff_s, self.settings.last_backoff_s, times=slot.refusals
         )
         slot.refusals = min(slot.refusals + 1, 16)
         slot.resume_at = now + self._round_s + pause_s * self._random.uniform(0.5, 1.5)
