@@ -15,7 +15,6 @@ from raycons.batches.code.contents import is_instance
 from raycons.batches.code.fingerprint import data_fingerprint, fingerprint
 from raycons.batches.code.functions import (
     StoredFunction,
-    is_callable_class,
     is_loading,
     serialize_function,
 )
@@ -23,6 +22,7 @@ from raycons.batches.core.planner import NEVER
 from raycons.batches.running.ray_options import job_environment
 from raycons.batches.running.remote_code import RemoteCode, unwrap_remote
 from raycons.batches.storage.spec import BatchSpec
+from raycons.calling.kinds import is_callable_class
 from raycons.client.names import check_quoted
 from raycons.cluster.settings import check_seconds
 from raycons.errors import BadArgument

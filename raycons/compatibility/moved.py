@@ -31,7 +31,7 @@ MOVED: dict[str, str] = {
     "batches.failures:release_failures": "batches.failures:clear_failures",
     "batches.functions": "batches.code.functions",
     "batches.functions:Module": "batches.code.functions:StoredModule",
-    "batches.functions:makes_function": "batches.code.functions:is_callable_class",
+    "batches.functions:makes_function": "calling.kinds:is_callable_class",
     "batches.functions:stored_function": "batches.code.functions:serialize_function",
     "batches.intake": "batches.inputs.matching",
     "batches.intake:HELD_BYTES": "batches.inputs.matching:MAX_BUFFERED_BYTES",

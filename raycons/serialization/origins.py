@@ -7,11 +7,14 @@
 from __future__ import annotations
 
 import sys
+import sysconfig
 from inspect import isfunction, unwrap
 from typing import Any, NamedTuple
 
 MAIN = "__main__"
 _MAINS = frozenset({MAIN, "__mp_main__"})  # as child processes of `multiprocessing` call it
+_STANDARD = tuple(sysconfig.get_path(name) for name in ("stdlib", "platstdlib"))
+_INSTALLED = ("/site-packages/", "/dist-packages/")
 
 
 class CodeOrigin(NamedTuple):
@@ -65,6 +68,11 @@ def is_file_of(module: str, file: str) -> bool:
     True
     """
     return f"/{file}".endswith("/" + module.replace(".", "/") + ".py")
+
+
+def is_user_file(path: str) -> bool:
+    """Whether a file belongs to the program, and to no installed package."""
+    return not path.startswith(_STANDARD) and not any(each in path for each in _INSTALLED)
 
 
 def main_file() -> str:

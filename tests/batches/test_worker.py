@@ -21,13 +21,13 @@ import raycons
 from raycons import aio
 from raycons.batches.core.bitmaps import range_bitmap
 from raycons.batches.core.planner import Run
-from raycons.batches.running.calls import frames_of_task, timeout_error
 from raycons.batches.running.worker import BatchWorker
 from raycons.batches.running_units import running_units
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.outcomes import describe_failure
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
+from raycons.calling.stacks import frames_of_task, timeout_error
 from raycons.client.blocking import BlockingClient
 from raycons.serialization.pickles import loads
 from tests.batches.in_memory import create_batch, in_memory_client, results, run_all
@@ -287,7 +287,7 @@ async def blocks_for_a_while(number: int) -> int:
 
 def test_coroutines_that_another_one_has_held_up_lose_no_attempt(client: BlockingClient) -> None:
     id = create_batch(client, "a", blocks_for_a_while, range(3), concurrency=3, at_most_s=0.8)
-    with mock.patch("raycons.batches.running.time_limit.Watchdog.look"):  # it ends the process
+    with mock.patch("raycons.batches.running.watchdog.Watchdog.look"):  # it ends the process
         BatchWorker(client, id).execute(Run(1, 0, 0b111, {}))
     assert results(client, id) == [0, 1, 2]
 

@@ -14,7 +14,6 @@ import os
 import re
 import secrets
 import sys
-import sysconfig
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
@@ -32,7 +31,7 @@ from raycons.batches.code.references import is_ray_reference
 from raycons.batches.storage.spec import BatchSpec
 from raycons.serialization import classes
 from raycons.serialization.bytecode import PYTHON, check_python
-from raycons.serialization.origins import MAIN
+from raycons.serialization.origins import MAIN, is_user_file
 from raycons.serialization.pickles import dumps_by_value, loads
 
 PROGRAM_VARIABLE = "RAYCONS_PROGRAM"  # of workers; see `BatchSpec.program`
@@ -73,17 +72,6 @@ class NeedsNewerRaycons(NamedTuple):
 
     code: Any
     copied: dict[str, type]
-
-
-def is_callable_class(code: Any) -> bool:
-    """Whether this is a class, perhaps with its arguments, whose instances can be called.
-
-    >>> from operator import itemgetter
-    >>> is_callable_class(partial(itemgetter, 0)), is_callable_class(int), is_callable_class(abs)
-    (True, False, False)
-    """
-    kind = code.func if isinstance(code, partial) else code
-    return isinstance(kind, type) and any("__call__" in vars(each) for each in kind.__mro__)
 
 
 def serialize_function(
@@ -181,15 +169,6 @@ def _classes_and_references(code: Any) -> tuple[dict[str, type], list[Any]]:
 
     Pickler(io.BytesIO()).dump(code)
     return found, references
-
-
-def is_user_file(path: str) -> bool:
-    """Whether a file belongs to the program, and to no installed package."""
-    return not path.startswith(_STANDARD) and not any(each in path for each in _INSTALLED)
-
-
-_STANDARD = tuple(sysconfig.get_path(name) for name in ("stdlib", "platstdlib"))
-_INSTALLED = ("/site-packages/", "/dist-packages/")
 
 
 def _user_modules() -> Iterator[tuple[str, StoredModule]]:

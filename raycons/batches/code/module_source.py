@@ -20,9 +20,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, NamedTuple
 
-from raycons.batches.code.functions import is_user_file
 from raycons.serialization.classes import needs_definition
-from raycons.serialization.origins import MAIN, module_of
+from raycons.serialization.origins import MAIN, is_user_file, module_of
 
 
 class VariableDefinition(NamedTuple):

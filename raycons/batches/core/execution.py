@@ -23,13 +23,17 @@ import math
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from raycons.batches.core.bitmaps import PAGE, bitmap_of, bitmap_ranges, offsets_of, to_bytes
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.durations import Durations
 from raycons.batches.core.planner import MAX_RUN_S, Run, RunReport
 from raycons.batches.core.runs import STATUS_S, RunningCall, RunOptions, RunStatus, heartbeat_s
+from raycons.calling.lists import halves, singles
+
+if TYPE_CHECKING:
+    from raycons.calling.deadlines import Deadline
 
 STORE_EVERY_S = 0.5  # while calls go on
 # The next call waits for the store after so long: it may keep all other threads from running.
@@ -64,8 +68,7 @@ class Call:
 
     offsets: list[int]  # of its units in the page
     began_at: float
-    runner: Any = None  # the worker's note of the thread or task that makes it
-    grace_until: float = 0.0  # others have held it up, so it may be overdue until then
+    deadline: Deadline | None = None  # its clock, if the worker has given it one that can stop
 
 
 class RunExecution:
@@ -162,8 +165,8 @@ class RunExecution:
         """A call has raised; `is_final`: no attempt would mend it."""
         if not self._end(call, now):
             return
-        if (half := len(call.offsets) // 2) > 0:
-            self._halves += call.offsets[half:], call.offsets[:half]
+        if len(call.offsets) > 1:
+            self._halves += halves(call.offsets)
             return
         (offset,) = call.offsets
         self._took_s.append(now - call.began_at)
@@ -174,14 +177,11 @@ class RunExecution:
             self._end_if_careful(now)
 
     def mismatched(self, call: Call, failure: UnitResult, now: float) -> None:
-        """A call has not returned one result for each unit, so each gets a call of its own.
-
-        Halves would not do: a result of a fixed length would fit one of them by chance.
-        """
+        """A call has not returned one result for each unit, so each gets a call of its own."""
         if len(call.offsets) == 1:
             self.raised(call, failure, now, is_final=True)
         elif self._end(call, now):
-            self._halves += [[offset] for offset in reversed(call.offsets)]
+            self._halves += singles(call.offsets)
 
     def postponed(self, call: Call, delay_s: float, now: float) -> None:
         """A call has raised RetryAfter."""
@@ -231,19 +231,22 @@ class RunExecution:
         if begun := len(self._took_s) + sum(len(call.offsets) for call in self._calls):
             self._unit_s = worked_s / begun / self._options.concurrency
 
-    @property
-    def deadline(self) -> float:
-        """When the oldest call is overdue."""
-        at_most_s = self._options.at_most_s
-        return (
-            next(iter(self._calls)).began_at + at_most_s if at_most_s and self._calls else math.inf
-        )
+    def left_s(self, now: float) -> float:
+        """No call that has begun is overdue sooner."""
+        if not self._options.at_most_s:
+            return math.inf
+        return min((self._left_s(call, now) for call in self._calls), default=math.inf)
 
     def overdue(self, now: float) -> list[Call]:
         """The calls that have exceeded `at_most`."""
-        if now < self.deadline:
+        if not self._options.at_most_s:
             return []
-        return [call for call in self._calls if now - call.began_at >= self._options.at_most_s]
+        return [call for call in self._calls if self._left_s(call, now) <= 0]
+
+    def _left_s(self, call: Call, now: float) -> float:
+        if call.deadline is not None:
+            return call.deadline.left_s(now)
+        return call.began_at + self._options.at_most_s - now
 
     def abandon(self, call: Call, failure: UnitResult, now: float) -> None:
         """An overdue call goes on. The run then has no end but that of its process."""

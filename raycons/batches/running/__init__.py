@@ -14,9 +14,7 @@ remote_code       what the options of `ray.remote` mean for a batch
 ray_options       the options of the tasks and actors
 worker            reads inputs, calls the function, and stores results
 lanes             makes the calls, one by one or side by side
-calls             what a call has returned, or where it hangs
 monitor           stores results and statuses, whatever the calls do
-time_limit        ends calls that exceed `at_most`
+watchdog          ends the process in which a call is stuck beyond `at_most`
 checkpoints       `current_unit()`
-coroutines        the event loop of a worker
 """

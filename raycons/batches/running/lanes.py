@@ -7,8 +7,6 @@ A lane makes one call after another, until no unit of its run waits. A worker ha
 from __future__ import annotations
 
 import asyncio
-import inspect
-import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -17,13 +15,16 @@ from typing import Any, NamedTuple
 
 from raycons.batches.core.execution import Call, UnitResult
 from raycons.batches.core.planner import RunReport
-from raycons.batches.running.calls import is_coroutine_function, results_of
 from raycons.batches.running.checkpoints import running
-from raycons.batches.running.coroutines import SharedEventLoop
 from raycons.batches.running.monitor import Monitor
-from raycons.batches.running.time_limit import within
 from raycons.batches.storage.outcomes import encode_failure
 from raycons.batches.storage.records import inline_value
+from raycons.calling.deadlines import Deadline, current_deadline, within
+from raycons.calling.failures import decisive
+from raycons.calling.kinds import is_coroutine_function
+from raycons.calling.lists import results_of
+from raycons.calling.loops import SharedEventLoop
+from raycons.calling.results import UNFINISHED, awaited, finished
 from raycons.client.blocking import BlockingClient
 from raycons.errors import GiveUp, RetryAfter
 from raycons.serialization.pickles import Definitions, dumps
@@ -96,43 +97,50 @@ class ConcurrentCalls:
         await asyncio.wait(lanes)
 
     def _lane(self) -> None:
-        monitor, thread = self._monitor, threading.get_ident()
-        token = running.set(None)
+        monitor = self._monitor
+        token, clock = running.set(None), current_deadline.set(None)
         try:
             while True:
                 if self._execution.must_wait(time.monotonic()):
                     monitor.catch_up().result()
-                if (call := self._next_call(thread)) is None:
+                if (call := self._next_call()) is None:
                     break
                 try:
                     returned = self._function.call(self._argument(call))
-                    if inspect.iscoroutine(returned):  # as from a lambda
-                        returned = self._executors.loop.run(within(call, returned, self._at_most_s))
+                    if isinstance(returned, UNFINISHED):
+                        returned = finished(returned, self._executors.loop, call.deadline)
                     self._returned(call, returned)
                 except BaseException as error:  # noqa: BLE001  the user's code may raise anything
                     self._raised(call, error)
         finally:
             running.reset(token)
+            current_deadline.reset(clock)
 
     async def _async_lane(self) -> None:
-        monitor, thread = self._monitor, threading.get_ident()
+        monitor = self._monitor
         async with self._executors.coroutines:
             while True:
                 if self._execution.must_wait(time.monotonic()):
                     await asyncio.wrap_future(monitor.catch_up())
-                if (call := self._next_call(thread)) is None:
+                if (call := self._next_call()) is None:
                     break
                 try:
                     coroutine = self._function.call(self._argument(call))
-                    self._returned(call, await within(call, coroutine, self._at_most_s))
+                    if call.deadline is not None:
+                        returned = await within(call.deadline, awaited(coroutine))
+                    else:
+                        returned = await awaited(coroutine)
+                    self._returned(call, returned)
                 except BaseException as error:  # noqa: BLE001  the user's code may raise anything
                     self._raised(call, error)
 
-    def _next_call(self, thread: int) -> Call | None:
+    def _next_call(self) -> Call | None:
         monitor, execution = self._monitor, self._execution
         with monitor.lock:
             if (call := execution.next_call(time.monotonic())) is not None:
-                call.runner = thread
+                if self._at_most_s:
+                    call.deadline = Deadline(self._at_most_s)
+                    current_deadline.set(call.deadline)
                 running.set((self._client, monitor.checkpoints, call.offsets))
                 has_news = (
                     self._executors.concurrency > 1 and not execution.has_waiting
@@ -166,6 +174,7 @@ class ConcurrentCalls:
         return UnitResult(inline_value(dumps(result, self._definitions)))
 
     def _raised(self, call: Call, error: BaseException) -> None:
+        error = decisive(error)
         if self._function.is_fatal(error):
             self._monitor.fail(error)
         elif isinstance(error, RetryAfter):
@@ -173,7 +182,7 @@ class ConcurrentCalls:
                 self._execution.postponed(call, error.seconds, time.monotonic())
         else:
             now = time.monotonic()
-            is_overdue = 0 < self._at_most_s <= now - call.began_at
+            is_overdue = call.deadline is not None and call.deadline.left_s(now) <= 0
             may_retry = is_overdue or isinstance(error, self._function.retry_on)
             failure = _failure(error)
             with self._monitor.lock:

@@ -117,7 +117,7 @@ class Monitor:
             with self.lock:
                 execution.give_back_if_late(now)
                 is_over, has_store = execution.is_over, execution.has_store(now)
-                left_s = execution.deadline - now
+                left_s = execution.left_s(now)
                 report = execution.report(now - began_at) if is_over else None
             if report is not None:
                 if report.raised:

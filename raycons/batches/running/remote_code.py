@@ -6,12 +6,10 @@ because one task of Ray runs many units.
 
 from __future__ import annotations
 
-import inspect
-import reprlib
 from typing import Any, NamedTuple
 
-from raycons.batches.code.functions import is_callable_class
 from raycons.batches.core.planner import NEVER
+from raycons.calling.kinds import check_function, is_callable_class, without_remote
 from raycons.errors import BadArgument
 
 RAY_RETRIES = 3  # Ray's default for `max_retries`
@@ -43,7 +41,6 @@ _WORKER_OPTIONS = frozenset(
     }
 )
 _UNIT_OPTIONS = ("max_retries", "max_task_retries", "max_restarts", "retry_exceptions")
-_METHOD_OPTIONS = ("max_task_retries", "retry_exceptions", "num_returns", "concurrency_group")
 
 
 class RemoteCode(NamedTuple):
@@ -65,8 +62,8 @@ class RemoteCode(NamedTuple):
 
 def unwrap_remote(function: Any) -> RemoteCode:
     """Take apart a function, a class, a Ray task or a Ray actor class; raises BadArgument."""
-    code, given = _code_and_options(function)
-    given = {name: value for name, value in given.items() if value is not None}
+    code, given = without_remote(function)
+    check_function(code, "a batch")
     is_class = is_callable_class(code)
     for name, value in given.items():
         if reason := _unsupported_reason(name, value, given, is_class=is_class):
@@ -99,35 +96,3 @@ def _unsupported_reason(name: str, value: Any, given: dict[str, Any], *, is_clas
             return "it is less than max_concurrency"
     is_known = name in _WORKER_OPTIONS or name in _UNIT_OPTIONS
     return "" if is_known or not value else "leave it out"
-
-
-def _code_and_options(function: Any) -> tuple[Any, dict[str, Any]]:
-    if type(function).__name__ in ("FuncWrapper", "ActorOptionWrapper"):  # what `options` returns
-        node = function.bind()
-        code, options = node._body, node.get_options()
-        # Ray leaves this one out of them, and still applies that of the decorator.
-        for task in inspect.getclosurevars(function.remote).nonlocals.values():
-            if max_calls := getattr(task, "_max_calls", None):
-                options = options | {"max_calls": max_calls}
-    elif hasattr(function, "__ray_metadata__"):
-        code, options = function.__ray_metadata__.modified_class, function._default_options
-    elif hasattr(function, "_default_options"):
-        code, options = function._function, function._default_options
-    else:
-        code, options = function, {}
-    if hasattr(code, "__ray_actor_class__"):
-        code = code.__ray_actor_class__
-        if not is_callable_class(code):
-            raise BadArgument(f"{code.__name__} needs a method __call__, which takes one input")
-        input_digests = {
-            name: getattr(code.__call__, f"__ray_{name}__", None) for name in _METHOD_OPTIONS
-        }
-        options = options | {
-            name: value for name, value in input_digests.items() if value is not None
-        }
-    if not callable(code):
-        raise BadArgument(f"a batch needs a function or a class, not {reprlib.repr(function)}")
-    call = code.__call__ if is_callable_class(code) and isinstance(code, type) else code
-    if inspect.isgeneratorfunction(call) or inspect.isasyncgenfunction(call):
-        raise BadArgument("the function of a batch cannot yield: return a list")
-    return code, options

@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import os
 import threading
 import time
@@ -18,7 +17,6 @@ from msgspec.structs import replace
 
 from raycons.batches.code.functions import (
     PROGRAM_VARIABLE,
-    is_callable_class,
     load_function,
     load_references,
     load_retry_on,
@@ -30,14 +28,15 @@ from raycons.batches.core.execution import RunExecution
 from raycons.batches.core.planner import Run, RunReport
 from raycons.batches.core.runs import OVERDUE
 from raycons.batches.provenance import CodeChanged, CodeVersionFence
-from raycons.batches.running.calls import timeout_error
 from raycons.batches.running.checkpoints import Checkpoints
-from raycons.batches.running.coroutines import SharedEventLoop
 from raycons.batches.running.lanes import CallExecutors, ConcurrentCalls, UserFunction
 from raycons.batches.running.monitor import Monitor, retry_while_full
-from raycons.batches.running.time_limit import Watchdog
+from raycons.batches.running.watchdog import Watchdog
 from raycons.batches.storage.outcomes import encode_failure
 from raycons.batches.storage.records import BatchRecords, inlined_value
+from raycons.calling.kinds import instance_of, is_callable_class
+from raycons.calling.loops import SharedEventLoop
+from raycons.calling.stacks import timeout_error
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
 from raycons.errors import PythonMismatch, UnitFailed
@@ -203,20 +202,8 @@ class BatchWorker:
 
 def _instance_of(kind: Any, loop: SharedEventLoop) -> Any:
     """An instance of the user's class; raises InitFailed."""
-
-    async def on_loop() -> Any:
-        return kind()
-
-    own_class: Any = kind.func if isinstance(kind, partial) else kind
-    if inspect.iscoroutinefunction(own_class.__call__):
-        loop.make_current()
     try:
-        try:
-            return kind()  # first without the loop, on which it could not call `asyncio.run`
-        except RuntimeError as error:
-            if "no running event loop" not in str(error):  # as a session of aiohttp needs
-                raise
-        return loop.run(on_loop())
+        return instance_of(kind, loop)
     except BaseException as error:  # the user's code may raise anything
         if _is_worker_exit(error):
             raise

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from raycons.batches.running.coroutines import SharedEventLoop
+from raycons.calling.loops import SharedEventLoop
 
 
 def test_coroutines_of_several_threads_run_concurrently_on_one_loop() -> None:

@@ -1,0 +1,14 @@
+"""Calls the user's function, for `map`, `queue.work` and `once`. It knows no scheduler.
+
+A function runs as Python would run it, or is refused before any work is taken for it.
+
+    kinds       what is called, what is refused, and the instance of a class
+    results     runs the coroutine or generator that a call has returned
+    lists       the results of a call with a list, and the smaller lists after an error
+    failures    what an error means, also in an exception group
+    loops       an event loop that the calls share
+    deadlines   `at_most`: the clock of a call, and the cancellation of a coroutine
+    stacks      where an overdue call hangs
+    children    the processes that a call has started
+    caller      makes calls in a process that must outlive them
+"""
