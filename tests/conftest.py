@@ -1,4 +1,7 @@
-"""Fixtures for tests of several layers."""
+"""Fixtures for tests of several layers.
+
+Three plugins beside this file apply to all tests: `environment`, `kinds` and `scheduling`.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,6 @@ from raycons.cluster.runtime.connecting import ENVIRONMENT
 from raycons.cluster.settings import TransportKind
 from tests.cli.sandbox import Sandbox
 from tests.cluster.cluster_factory import ClusterFactory
-from tests.lanes import Lanes
 from tests.recording import Recordings
 
 # Examples take milliseconds, and much longer while the machine has other work.
@@ -32,10 +34,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 for programs in sorted(Path(__file__).parent.parent.glob(".venv/*/bin")):
     os.environ["PATH"] += f"{os.pathsep}{programs}"
 
-QUIET = {
-    "RAY_USAGE_STATS_ENABLED": "0",
-    "SCAN_EVENT_DIR_INTERVAL_SECONDS": "60",
-}
+QUIET = {"SCAN_EVENT_DIR_INTERVAL_SECONDS": "60"}
 # Its import would make the process that collects doctests look like one on a Mac.
 collect_ignore = ["system/like_macos"]
 FORKED_WORKERS = str(Path(__file__).with_name("forked_workers"))
@@ -55,13 +54,8 @@ def pytest_configure(config: pytest.Config) -> None:
         os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [*paths, FORKED_WORKERS]))
 
 
-def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> Lanes:
-    """How tests are dealt out to several processes."""
-    return Lanes(config, log)
-
-
 @pytest.fixture
-def sandbox() -> Iterator[Sandbox]:
+def sandbox(processes: None) -> Iterator[Sandbox]:
     """A home, a data root and a Ray of its own for the `raycons` command."""
     made = Sandbox()
     try:
@@ -123,7 +117,7 @@ def recordings(tmp_path: Path) -> Iterator[Recordings]:
 
 
 @pytest.fixture
-def small_disk(tmp_path: Path) -> Iterator[Path]:
+def small_disk(processes: None, tmp_path: Path) -> Iterator[Path]:
     """A file system of 4 MiB."""
     with mounted(tmp_path / "disk", size_mib=4) as disk:
         yield disk

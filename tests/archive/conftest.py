@@ -9,6 +9,6 @@ from tests.archive.minio import MinIO
 
 
 @pytest.fixture(scope="session")
-def minio() -> Iterator[MinIO]:
+def minio(processes: None) -> Iterator[MinIO]:
     with minio_server() as server:
         yield MinIO(*server)

@@ -16,7 +16,7 @@ from raycons.consensus.raft.core import Core
 from raycons.errors import BadArgument
 from raycons.lab.simulation.campaign import CampaignResult, simulate
 from tests.lab.simulation.seeds import first_seed, replay
-from tests.lanes import JOBS
+from tests.scheduling import JOBS
 
 FIRST_SEEDS = 20
 MORE_SEEDS = 240
@@ -82,7 +82,7 @@ def check(campaign: CampaignResult) -> None:
 
 @pytest.mark.timeout(240)
 def test_a_short_campaign_finds_nothing_in_a_world_full_of_faults() -> None:
-    campaign = simulate("raft", FIRST_SEEDS, jobs=JOBS)
+    campaign = simulate("raft", FIRST_SEEDS, jobs=1)
     check(campaign)
     assert set(campaign.never_reached) <= TOO_RARE
 

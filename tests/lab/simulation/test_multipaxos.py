@@ -16,7 +16,7 @@ from raycons.lab.simulation.run import LogRun
 from raycons.lab.simulation.scenario import COLOCATED_ONLY_FAULTS, draw, with_separate_roles
 from raycons.lab.simulation.world import World
 from tests.lab.simulation.seeds import first_seed, replay
-from tests.lanes import JOBS
+from tests.scheduling import JOBS
 
 SEEDS = 7
 MORE_SEEDS = 50

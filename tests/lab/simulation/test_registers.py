@@ -16,7 +16,7 @@ from raycons.lab.simulation.world import Violation
 from raycons.machines.kv.commands import Delete, DeleteDone, Put, PutDone
 from raycons.machines.register import RegisterRecord, Request, Session
 from tests.lab.simulation.seeds import first_seed, replay
-from tests.lanes import JOBS
+from tests.scheduling import JOBS
 
 FIRST_SEEDS = 10
 SECONDS = 5.0
@@ -55,7 +55,7 @@ def check(campaign: CampaignResult) -> None:
 
 
 def test_a_short_campaign_finds_nothing_in_a_world_full_of_faults() -> None:
-    campaign = simulate("caspaxos", FIRST_SEEDS, seconds=SECONDS, jobs=JOBS)
+    campaign = simulate("caspaxos", FIRST_SEEDS, seconds=SECONDS, jobs=1)
     check(campaign)
 
 
