@@ -7,9 +7,9 @@ from collections.abc import Sequence
 
 from markupsafe import Markup
 
+from raycons.charts import plot
 from raycons.dashboard.documents import Series
 from raycons.dashboard.formatting import duration
-from raycons.lab.report import plot
 
 SPAN_STEP_S = 50.0  # by which the time axis grows, so that it stands still in between
 GAP_S = 8.0  # no line joins points that are further apart

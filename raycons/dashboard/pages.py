@@ -12,13 +12,12 @@ import jinja2
 import msgspec
 from markupsafe import Markup
 
+from raycons.charts.style import COLOURS, PLOTS
 from raycons.dashboard import charts
 from raycons.dashboard.attention import lacks_workers
 from raycons.dashboard.documents import Page
 from raycons.dashboard.formatting import counted, duration, url
-from raycons.formatting import printable_lines
-from raycons.lab.report.formatting import format_bytes, format_number
-from raycons.lab.report.style import COLOURS, PLOTS
+from raycons.formatting import format_bytes, format_number, printable_lines
 
 ASSETS = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "image/svg+xml"}
 

@@ -11,7 +11,7 @@ from raycons.lab.simulation.campaign import DEFAULT_SECONDS
 from raycons.lab.simulation.environment.network import IMPOSTOR_ID_OFFSET
 from raycons.lab.simulation.mutants import find
 from raycons.lab.simulation.mutants.detection import run_campaign, run_unmutated, scenario_of
-from raycons.trace.replay import SHOWN_S, trace_end_of_seed
+from raycons.lab.traces.replay import SHOWN_S, trace_end_of_seed
 
 
 @pytest.mark.parametrize(

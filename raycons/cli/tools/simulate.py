@@ -143,7 +143,7 @@ def check_picture(picture: Path, seed: int | None, protocol: str) -> None:
 
 def draw(picture: Path, campaign: CampaignResult, scenario: Scenario | None) -> None:
     """Run the campaign's one seed again, in its own scenario or another, and draw its end."""
-    from raycons.trace.replay import trace_end_of_seed
+    from raycons.lab.traces.replay import trace_end_of_seed
 
     seed, seconds = campaign.first_seed, campaign.virtual_seconds
     trace_end_of_seed(campaign.protocol, seed, seconds, scenario).save(picture)

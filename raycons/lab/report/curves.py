@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from raycons.charts.plot import MAX_SERIES, Line, Point, bars, legend_mark, plot
 from raycons.lab.bench.suite.records import Case, Result, Samples
 from raycons.lab.report.formatting import (
     Value,
@@ -19,7 +20,6 @@ from raycons.lab.report.formatting import (
 )
 from raycons.lab.report.noise import spread
 from raycons.lab.report.parts import LegendEntry, Picture
-from raycons.lab.report.plot import MAX_SERIES, Line, Point, bars, legend_mark, plot
 
 CDF_STEPS = 120  # the points of a line; more would be invisible
 MAX_BARS = 12  # in a picture

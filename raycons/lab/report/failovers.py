@@ -8,6 +8,8 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from raycons.charts.plot import Line, Point, legend_mark, plot, stacked_bars
+from raycons.formatting import format_number, format_short
 from raycons.lab.bench.suite.records import Result, Samples
 from raycons.lab.report.curves import (
     distributions,
@@ -16,15 +18,9 @@ from raycons.lab.report.curves import (
     sweeps,
     varying_only,
 )
-from raycons.lab.report.formatting import (
-    common_and_distinct,
-    format_number,
-    format_parameters,
-    format_short,
-)
+from raycons.lab.report.formatting import common_and_distinct, format_parameters
 from raycons.lab.report.noise import spread
 from raycons.lab.report.parts import LegendEntry, Picture, Table
-from raycons.lab.report.plot import Line, Point, legend_mark, plot, stacked_bars
 
 AllSamples = Mapping[str, Mapping[str, Samples]]
 Edges = npt.NDArray[np.floating[Any]]  # the limits of the steps of a histogram

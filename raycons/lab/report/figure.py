@@ -5,8 +5,8 @@ from __future__ import annotations
 import html
 from collections.abc import Mapping, Sequence
 
-from raycons.lab.report.plot import HEIGHT, WIDTH, Line, Point, legend_mark, plot
-from raycons.lab.report.style import LIGHT
+from raycons.charts.plot import HEIGHT, WIDTH, Line, Point, legend_mark, plot
+from raycons.charts.style import LIGHT
 
 SIZE = 1.4  # the magnification of the plot, whose sizes are for phones
 HEAD, ENTRY, FOOT = 26, 18, 8  # the heights of title, legend line and bottom margin

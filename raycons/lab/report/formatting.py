@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from raycons.formatting import format_bytes, format_number
 from raycons.lab.bench.suite.records import Case
 from raycons.lab.report.noise import spread
 
@@ -65,39 +66,6 @@ def title_text(name: str) -> str:
     ('median latency', 'memory of a member')
     """
     return TITLE_NAMES.get(name, split_unit(name)[0])
-
-
-def format_number(value: float) -> str:
-    """A number with at least three significant digits.
-
-    >>> format_number(39612.4), format_number(4.126), format_number(0.0312), format_number(120.0)
-    ('39,612', '4.13', '0.0312', '120')
-    """
-    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
-
-
-def format_short(value: float) -> str:
-    """A number for narrow places.
-
-    >>> format_short(39612.4), format_short(1000), format_short(2.5e6), format_short(0.5)
-    ('39.6k', '1k', '2.5M', '0.5')
-    """
-    for size, letter in ((1e9, "G"), (1e6, "M"), (1e3, "k")):
-        if abs(value) >= size:
-            return f"{value / size:.3g}{letter}"
-    return f"{value:.3g}"
-
-
-def format_bytes(count: float) -> str:
-    """A number of bytes, with a suitable unit.
-
-    >>> format_bytes(1000), format_bytes(65536), format_bytes(1.5 * 1024**3)
-    ('1,000 B', '64 KiB', '1.5 GiB')
-    """
-    for power, unit in ((3, "GiB"), (2, "MiB"), (1, "KiB")):
-        if count >= 1024**power:
-            return f"{format_number(count / 1024**power)} {unit}"
-    return f"{format_number(count)} B"
 
 
 def format_figure(name: str, value: float) -> str:

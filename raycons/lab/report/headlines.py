@@ -5,15 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from raycons.formatting import format_number, format_short
 from raycons.lab.bench.options import PROFILES
 from raycons.lab.bench.suite.records import CheckResult, Family, Result
 from raycons.lab.report.curves import varying_only
-from raycons.lab.report.formatting import (
-    format_number,
-    format_parameter,
-    format_parameters,
-    format_short,
-)
+from raycons.lab.report.formatting import format_parameter, format_parameters
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.noise import spread
 from raycons.lab.report.peers import OWN_PREFIX, Ratio, ratios

@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 import numpy as np
 
+from raycons.charts.plot import Line, Point, legend_mark, plot
 from raycons.lab.bench.suite.records import Result, Samples
 from raycons.lab.report.failovers import AllSamples
 from raycons.lab.report.parts import LegendEntry, Picture
-from raycons.lab.report.plot import Line, Point, legend_mark, plot
 
 STEP_S = 0.25
 

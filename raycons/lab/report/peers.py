@@ -7,17 +7,12 @@ from typing import NamedTuple
 
 import msgspec
 
+from raycons.charts.plot import Point, bars
+from raycons.formatting import format_short
 from raycons.lab.bench.suite.records import Result
-from raycons.lab.report.formatting import (
-    MORE_IS_BETTER,
-    format_parameters,
-    format_short,
-    split_unit,
-    title_text,
-)
+from raycons.lab.report.formatting import MORE_IS_BETTER, format_parameters, split_unit, title_text
 from raycons.lab.report.noise import Spread, spread
 from raycons.lab.report.parts import Picture
-from raycons.lab.report.plot import Point, bars
 
 OWN_PREFIX = "raycons"  # the prefix of raycons's own variants among the systems
 # The parameters that must be equal to compare systems; replication and storage may differ.

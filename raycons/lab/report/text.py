@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from raycons.cluster.supervision.slow_disks import ENOUGH
 from raycons.config import RaftSettings
+from raycons.formatting import format_bytes, format_number
 from raycons.lab.bench.suite.records import Environment
-from raycons.lab.report.formatting import format_bytes, format_number
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.parts import Table
 

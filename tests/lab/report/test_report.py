@@ -15,6 +15,7 @@ import msgspec
 import numpy as np
 import pytest
 
+from raycons.charts.plot import Line, Point, plot
 from raycons.cli import main
 from raycons.errors import BadArgument
 from raycons.lab.bench.suite.records import Case, Result
@@ -24,7 +25,6 @@ from raycons.lab.report.curves import panels
 from raycons.lab.report.headlines import completeness, headlines
 from raycons.lab.report.loading import read
 from raycons.lab.report.peers import ratios
-from raycons.lab.report.plot import Line, Point, plot
 from raycons.lab.report.sections import sections
 from raycons.lab.report.text import methodology
 from tests.lab.report.suites import SuiteBuilder, fill

@@ -16,8 +16,8 @@ from raycons.lab.simulation.run import LogRun
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.shrink import shrink
 from raycons.lab.simulation.world import Violation
+from raycons.lab.traces.replay import trace_end_of_seed
 from raycons.trace.page import document
-from raycons.trace.replay import trace_end_of_seed
 
 SECONDS = 3.0
 

@@ -10,8 +10,8 @@ from raycons.lab.simulation.environment.network import BlockMode, split
 from raycons.lab.simulation.protocols import GROUP_PROTOCOLS, GroupRun, simulator_for
 from raycons.lab.simulation.scripted_cluster import ScriptedCluster
 from raycons.lab.simulation.tracing import GroupTracer
+from raycons.lab.traces.simulated import simulate
 from raycons.trace.pairing import merge_histories
-from raycons.trace.simulated import simulate
 from raycons.trace.spans import outages
 from raycons.trace.trace import Trace
 

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from raycons.charts.events import Event, Kind
+from raycons.lab.simulation.protocols import GroupRun, simulator_for
+from raycons.lab.simulation.scenario import Scenario
+from raycons.lab.simulation.tracing import GroupTracer
 from raycons.trace.pairing import merge_histories
 from raycons.trace.trace import Trace
-
-if TYPE_CHECKING:
-    from raycons.lab.simulation.scenario import Scenario
 
 SHOWN_S = 2.0  # a longer trace with many faults would be unreadable
 
@@ -25,9 +23,6 @@ def trace_end_of_seed(
         seconds: the virtual seconds with faults.
         scenario: replaces the seed's own scenario.
     """
-    from raycons.lab.simulation.protocols import GroupRun, simulator_for
-    from raycons.lab.simulation.tracing import GroupTracer
-
     draw, begin, _ = simulator_for(protocol)
     life = begin(seed, scenario or draw(seed))
     assert isinstance(life, GroupRun), f"{protocol} has no members to draw"

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from raycons.config import RaftSettings
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import BadArgument
+from raycons.lab.simulation.scripted_cluster import ScriptedCluster
 from raycons.trace.pairing import merge_histories
 from raycons.trace.trace import Trace
-
-if TYPE_CHECKING:
-    from raycons.lab.simulation.scripted_cluster import ScriptedCluster
 
 PROTOCOLS = ("raft", "multipaxos")
 MAX_REPLICAS = 9
@@ -72,8 +70,6 @@ def simulate(
     end_s = seconds if seconds is not None else max((s.at_s for s in steps), default=0.5) + AFTER_S
     if not 0 < end_s <= 60:
         raise BadArgument(f"{end_s} seconds: expected more than 0, and at most 60")
-
-    from raycons.lab.simulation.scripted_cluster import ScriptedCluster
 
     stage = ScriptedCluster(seed, replicas, protocol, raft or RaftSettings())
     for step in steps:

@@ -1,0 +1,5 @@
+"""Traces of simulated clusters.
+
+simulated   `raycons.trace.simulate`: runs a script of faults
+replay      the last seconds of a seed
+"""
