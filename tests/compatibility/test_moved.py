@@ -29,14 +29,14 @@ assert kv.AsyncKv is raycons.aio.AsyncKv and Kv is raycons.Kv and Cluster is ray
 
 OF_A_PACKAGE = """
 import pickle
-import raycons.lab.simulation.checks.oracle as former
+import raycons.simulation.checks.oracle as former
 import raycons.lab.simulation.checks.oracle as present
-from raycons.lab.report import figure
+from raycons.report import figure
 
 assert former is present and present.__name__ == "raycons.lab.simulation.checks.oracle"
 assert pickle.loads(b"craycons.report.figure\\nFigure\\n.") is figure.Figure
 try:
-    import raycons.lab.report.nothing
+    import raycons.report.nothing
 except ModuleNotFoundError:
     pass
 else:
@@ -106,6 +106,6 @@ def test_a_moved_package_takes_its_modules_along() -> None:
 def test_a_former_module_runs_as_a_program() -> None:
     former, present = (
         subprocess.check_output([sys.executable, "-m", module, "raft", "0.1", "1"], timeout=120)
-        for module in ("raycons.lab.simulation.determinism", "raycons.lab.simulation.determinism")
+        for module in ("raycons.simulation.determinism", "raycons.lab.simulation.determinism")
     )
     assert former == present != b""
