@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections import deque
-from typing import NamedTuple
+from typing import Any, NamedTuple, Self
 
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.storage.records import BatchRecords
@@ -32,22 +33,72 @@ class _ProgressFields(NamedTuple):
 
 
 class Progress(_ProgressFields):
-    """How far a batch is."""
+    """How far a batch is.
 
+    It unpacks as the seven fields from `done` to `cancelled`. The others have only their names.
+
+    >>> progress = Progress(1, 0, 2, reading=True)._replace(done=2)
+    >>> len(progress), progress._asdict()["reading"], progress == Progress(2, 0, 2)
+    (7, True, False)
+    """
+
+    # A further field is one more line here. It needs a default, which older pickles get.
     reading: bool = False  # whether more inputs will follow the `total` so far
     straggler: str = ""  # names a unit that has run far longer than most took; "": there is none
+
+    def __new__(cls, *values: Any, **named: Any) -> Self:
+        """Takes the fields in their order, or by name."""
+        fields = _SIGNATURE.bind(*values, **named).arguments
+        # Only what differs from the default is stored: releases without a field load such pickles.
+        outside = {name: fields.pop(name) for name in _OUTSIDE if name in fields}
+        self = super().__new__(cls, **fields)
+        vars(self).update({name: it for name, it in outside.items() if it != _OUTSIDE[name]})
+        return self
 
     @property
     def finished(self) -> bool:
         """Whether every unit has a result, or has failed."""
         return self.done + self.failed == self.total and not self.reading
 
+    def _asdict(self) -> dict[str, Any]:
+        return {name: getattr(self, name) for name in _SIGNATURE.parameters}
+
+    def _replace(self, **changes: Any) -> Self:
+        if unknown := [name for name in changes if name not in _SIGNATURE.parameters]:
+            raise ValueError(f"Progress has no field {unknown[0]!r}")
+        return type(self)(**self._asdict() | changes)
+
+    def __repr__(self) -> str:
+        fields = ", ".join(f"{name}={value!r}" for name, value in self._asdict().items())
+        return f"{type(self).__name__}({fields})"
+
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, Progress):
+            return self._asdict() == other._asdict()
+        return super().__eq__(other)
+
+    __replace__ = _replace  # for `copy.replace`
+    __ne__ = object.__ne__  # that of a tuple does not ask `__eq__`
+    __hash__ = _ProgressFields.__hash__
+
+
+_OUTSIDE = {name: getattr(Progress, name) for name in inspect.get_annotations(Progress)}
+_SIGNATURE = inspect.Signature(
+    [
+        inspect.Parameter(
+            name,
+            inspect.Parameter.POSITIONAL_OR_KEYWORD,
+            default=(_ProgressFields._field_defaults | _OUTSIDE).get(name, inspect.Parameter.empty),
+        )
+        for name in (*_ProgressFields._fields, *_OUTSIDE)
+    ]
+)
+Progress.__signature__ = _SIGNATURE  # type: ignore[attr-defined]  # for `help`
+
 
 def while_reading(progress: Progress) -> Progress:
     """The progress of the first inputs, after which others follow."""
-    found = progress._replace(left_s=None)
-    found.reading, found.straggler = True, progress.straggler
-    return found
+    return progress._replace(left_s=None, reading=True)
 
 
 async def progress_of(
@@ -86,9 +137,8 @@ async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progr
         return counts._replace(per_second=per_second, left_s=left_s)
     # The rate says nothing about a straggler, which may run as long again.
     left_s = left_s if left_s is not None and left_s > age_s else None
-    found = counts._replace(per_second=per_second, left_s=left_s)
-    found.straggler = f"unit {selection.position(unit):,} has run for {format_duration(age_s)}"
-    return found
+    straggler = f"unit {selection.position(unit):,} has run for {format_duration(age_s)}"
+    return counts._replace(per_second=per_second, left_s=left_s, straggler=straggler)
 
 
 def format_duration(seconds: float) -> str:

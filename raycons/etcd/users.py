@@ -25,15 +25,18 @@ _Names = message_class("AuthUserListResponse")
 
 
 def read_users(path: str) -> dict[str, str]:
-    """The passwords in a file with one `name:password` a line; raises BadArgument."""
+    """The passwords in a file with one `name:password` a line; raises BadArgument.
+
+    Spaces around a name or a password are no part of it.
+    """
     try:
         lines = Path(path).expanduser().read_text(encoding="utf-8-sig").split("\n")
     except (OSError, UnicodeError) as error:
         raise BadArgument(f"cannot read the users in {path}: {error}") from None
     users: dict[str, str] = {}
     for number, line in enumerate(lines, 1):
-        if line.strip() and not line.startswith("#"):
-            name, _, password = line.partition(":")
+        if line.strip() and not line.lstrip().startswith("#"):
+            name, _, password = map(str.strip, line.partition(":"))
             if not name or not password or name in users:
                 raise BadArgument(f"{path}, line {number}: expected a new name, `:` and a password")
             users[name] = password

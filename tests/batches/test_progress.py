@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import copy
+import pickle
+
 import msgspec
 import pytest
 
@@ -18,6 +21,24 @@ from tests.batches.in_memory import create_batch, in_memory_client, run_all
 def inverse(number: int) -> float:
     """A unit, the first of which fails."""
     return 1 / number
+
+
+@pytest.mark.parametrize("field", [{"reading": True}, {"straggler": "unit 5"}])
+def test_the_fields_outside_the_tuple_count_like_the_others(field: dict[str, object]) -> None:
+    plain, progress = Progress(3, 1, 10), Progress(3, 1, 10, **field)
+    ((name, value),) = field.items()
+    assert f"{name}={value!r}" in repr(progress)
+    assert progress._asdict() == plain._asdict() | field
+    assert [progress == plain, progress != plain, len({plain, progress})] == [False, True, 2]
+    assert progress == (3, 1, 10, 0.0, None, "", False)
+    assert progress == Progress(**progress._asdict()) == progress._replace(done=3)
+    assert progress == copy.copy(progress) == pickle.loads(pickle.dumps(progress))
+
+
+def test_a_pickle_from_before_a_field_existed_gets_its_default() -> None:
+    old = b"craycons.batches.progress\nProgress\n(I3\nI1\nI10\nF0.0\nNV\nI00\nt\x81"
+    assert pickle.loads(old + b".") == Progress(3, 1, 10)
+    assert pickle.loads(old + b"(Vreading\nI01\ndb.") == Progress(3, 1, 10, reading=True)
 
 
 def test_a_batch_runs_waits_is_cancelled_and_deleted() -> None:

@@ -311,7 +311,12 @@ def test_a_file_of_users_may_come_from_windows(tmp_path: Path) -> None:
     assert read_users(str(tmp_path / "users")) == {"ada": "1", "bob": "2 3"}
 
 
-@pytest.mark.parametrize("text", ["", "ada", "ada:", "ada:1\nada:2"])
+def test_spaces_around_a_name_or_a_password_are_no_part_of_it(tmp_path: Path) -> None:
+    (tmp_path / "users").write_text("ada: 1\n  # eve:2\n bob\t:a: b \n")
+    assert read_users(str(tmp_path / "users")) == {"ada": "1", "bob": "a: b"}
+
+
+@pytest.mark.parametrize("text", ["", "ada", "ada:", "ada: ", "ada:1\nada :2"])
 def test_a_file_without_proper_users_is_refused(tmp_path: Path, text: str) -> None:
     (tmp_path / "users").write_text(text)
     with pytest.raises(BadArgument, match="name"):
