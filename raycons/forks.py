@@ -1,18 +1,23 @@
-"""Detects processes that were forked from one with a connection to Ray.
+"""What a process needs that was forked from one with a connection to Ray.
 
-They inherit Ray's memory but not its threads, so calls to Ray would wait forever. Functions that
-need Ray raise an exception instead. `raycons` always imports this module, to notice every fork.
+It inherits Ray's memory but not its threads, so calls to Ray would wait forever. Functions that
+need Ray raise an exception instead. SIGTERM ends it, as it would without Ray and raycons.
+`raycons` always imports this module, to notice every fork.
 """
 
 from __future__ import annotations
 
 import os
+import signal
 import sys
+import threading
+from typing import Any
 
 from raycons.errors import InsideForkedProcess
-from raycons.exit_hooks import skip_ray_shutdown
+from raycons.exit_hooks import exit_on_sigterm, skip_ray_shutdown
 
 _without_ray = False
+_forking = threading.local()  # `mask`: the signals that this thread had blocked before its fork
 
 
 def without_ray() -> bool:
@@ -44,4 +49,32 @@ def _look() -> None:
         skip_ray_shutdown()  # it would wait forever for threads that a fork does not copy
 
 
+def _hold_sigterm() -> None:
+    """Keep SIGTERM from a Python handler in the new child, which would lose it.
+
+    Python forgets the signals that arrive before it has prepared the child, and ignores the
+    SystemExit of a handler that runs inside a hook for forks.
+    """
+    _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+
+
+def _release_sigterm() -> None:
+    if signal.SIGTERM not in vars(_forking).pop("mask", ()):
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
+
+
+def _restore_sigterm() -> None:
+    """Give the child the program's own handler, or else none."""
+    found: Any = signal.getsignal(signal.SIGTERM)
+    handler = getattr(found, "replaced_handler", found)  # while `queue.work` runs
+    if handler is exit_on_sigterm or getattr(handler, "__module__", "") == "ray._private.worker":
+        handler = signal.SIG_DFL
+    if handler is not found:
+        signal.signal(signal.SIGTERM, handler)
+    _release_sigterm()
+
+
+os.register_at_fork(
+    before=_hold_sigterm, after_in_parent=_release_sigterm, after_in_child=_restore_sigterm
+)
 os.register_at_fork(after_in_child=_look)

@@ -98,7 +98,7 @@ class _Handler:
                 raise deferred
 
     def forget(self) -> None:
-        """A forked child runs no loop, and SIGTERM must end it, as `multiprocessing` expects."""
+        """A forked child runs no loop."""
         self._uninstall()
         self._loops, self._deferred, self._is_terminated = [], None, False
 
@@ -119,6 +119,7 @@ class _Handler:
         is_of_ray_worker = getattr(former, "__qualname__", "").startswith("Worker.main_loop")
         self._calls_former = has_sigterm_handler() or is_of_ray_worker
         self._installed, self._former, self._count = handler, former, 0
+        vars(handler)["replaced_handler"] = former  # for forked children: see `raycons.forks`
         signal.signal(signal.SIGTERM, handler)
 
     def _uninstall(self) -> None:

@@ -594,14 +594,14 @@ def test_a_handler_that_the_function_sets_may_call_the_one_before_it(program: Pr
     assert (calls, ticket.result(timeout=0)) == (["library"] * 2, "finished")
 
 
-def test_a_process_that_the_function_forks_has_the_former_handler(
+def test_a_process_that_the_function_forks_has_no_handler(
     program: Program, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.undo()  # the handler that is registered for forks
 
     def function(value: int) -> int:
         if not (pid := os.fork()):
-            os._exit(signal.getsignal(signal.SIGTERM) is not exit_on_sigterm)
+            os._exit(signal.getsignal(signal.SIGTERM) is not signal.SIG_DFL)
         return os.waitpid(pid, 0)[1]
 
     ticket = program.queue().put(1)
