@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import signal
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from typing import Any
 
 from raycons.errors import BadArgument
-from raycons.system import processes
+from raycons.system import processes, reaper
 
 POLL_INTERVAL_S = 0.05  # how often to check the command and the lock
-TERMINATE_TIMEOUT_S = 2.0  # how long a command may take to end after SIGTERM
+TERMINATE_TIMEOUT_S = reaper.GRACE_S  # how long a command may take to end after SIGTERM
 TOKEN_VARIABLE = "RAYCONS_TOKEN"
 
 
@@ -28,30 +28,36 @@ def tied_to_parent(command: Sequence[str]) -> list[str]:
     return processes.bound(command)
 
 
-def wait(process: subprocess.Popen[bytes], must_end: Callable[[], bool]) -> int | None:
-    """The command's exit code; None: `must_end` was true before, and the command was ended."""
+def start(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
+    """Start the command with `Popen`'s options; the result ends with the last of its processes."""
+    # The reaper inherits the mask, so these signals wait until it is ready for them.
+    former = signal.pthread_sigmask(signal.SIG_BLOCK, {reaper.ASK, reaper.END})
+    try:
+        return subprocess.Popen(tied_to_parent(command), **options)
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, former)
+
+
+def wait(
+    process: subprocess.Popen[bytes],
+    must_end: Callable[[], bool],
+    signals: Sequence[int] = (),
+) -> int | None:
+    """The command's exit code; None: `must_end` was true before, and the command was ended.
+
+    The command gets each SIGTERM among `signals`, to which a handler may add meanwhile.
+    """
+    passed_on = 0
     while True:
+        if signals.count(signal.SIGTERM) > passed_on:
+            passed_on += 1
+            process.send_signal(reaper.ASK)
         with suppress(subprocess.TimeoutExpired):
             return process.wait(POLL_INTERVAL_S)
         if must_end():
-            _terminate(process)
+            process.send_signal(reaper.END)
+            process.wait()
             return None
-
-
-def _terminate(process: subprocess.Popen[bytes]) -> None:
-    _signal_all(process, signal.SIGTERM)
-    try:
-        process.wait(TERMINATE_TIMEOUT_S)
-    except subprocess.TimeoutExpired:
-        _signal_all(process, signal.SIGKILL)
-        process.wait()
-
-
-def _signal_all(process: subprocess.Popen[bytes], number: int) -> None:
-    """Signal the command and all processes that it started, which a shell would leave running."""
-    for pid in (process.pid, *processes.descendants(process.pid)):
-        with suppress(ProcessLookupError):
-            os.kill(pid, number)
 
 
 @contextmanager

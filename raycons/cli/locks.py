@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
-import subprocess
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -48,7 +46,8 @@ def lock(
     """Run COMMAND while holding LOCK, and return its exit code.
 
     Waits until the lock is free, first come, first served. If the lock is lost, COMMAND is stopped.
-    Its environment has the fencing token as RAYCONS_TOKEN. Put -- before a COMMAND with options.
+    The processes that it starts end with it. Its environment has the fencing token as
+    RAYCONS_TOKEN. Put -- before a COMMAND with options.
     """
     with connected(name) as cluster:
         return _run_while_held(cluster.lock(lock, at_most=at_most), command, timeout)
@@ -121,15 +120,10 @@ def _run_while_held(lock: Lock, command: Sequence[str], timeout: float | None) -
         click.echo(f"raycons: {lock.name!r} was not free within {timeout:g} s", err=True)
         return 1
     environment = {**os.environ, child_process.TOKEN_VARIABLE: str(lock.token)}
-    process: subprocess.Popen[bytes] | None = None
-
-    def pass_on(number: int) -> None:
-        if process is not None and number == signal.SIGTERM:
-            process.send_signal(number)
-
-    with child_process.handling_signals(pass_on):
-        process = subprocess.Popen(child_process.tied_to_parent(command), env=environment)
-        code = child_process.wait(process, lock.lost.is_set)
+    signals: list[int] = []
+    with child_process.handling_signals(signals.append):
+        process = child_process.start(command, env=environment)
+        code = child_process.wait(process, lock.lost.is_set, signals)
     if code is None:
         click.echo(f"raycons: {lock.name!r} was lost, and the command ended", err=True)
         return 1

@@ -183,12 +183,8 @@ def _process_item(
         stdin.write(value)
         stdin.seek(0)
         pipe = subprocess.PIPE
-        process = subprocess.Popen(
-            child_process.tied_to_parent(command),
-            env=environment,
-            stdin=stdin,
-            stdout=pipe,
-            stderr=pipe,
+        process = child_process.start(
+            command, env=environment, stdin=stdin, stdout=pipe, stderr=pipe
         )
         output = _OutputTee(process.stdout, sys.stdout.buffer, RESULT_BYTES)
         errors = _OutputTee(process.stderr, sys.stderr.buffer, ERROR_BYTES)
@@ -232,7 +228,7 @@ class _OutputTee(threading.Thread):
                     self._sink.flush()
 
     def tail(self) -> bytes:
-        """The last bytes; a process that the command has left behind may keep the pipe open."""
+        """The last bytes; the command may have passed the pipe to a server, as `ssh` does."""
         self.join(child_process.TERMINATE_TIMEOUT_S)
         kept = self._kept
         if self._size_bytes > len(kept):  # the cut may be inside a character of UTF-8

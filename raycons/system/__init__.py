@@ -1,6 +1,7 @@
 """What differs between Linux and macOS. No other module reads /proc or calls the C library.
 
     processes   other processes on this host: who they are, and when they end
+    reaper      a program that runs a command, and ends all processes of that command
     own         this process: its clock, memory, processors and limits, and its exit
     disks       syncs that reach the disk, reserved space, and mounts
     sockets     keepalive, and the process at the other end

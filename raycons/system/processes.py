@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import psutil
 
-from raycons.system import LINUX
+from raycons.system import LINUX, reaper
 
 T = TypeVar("T")
 
@@ -152,50 +152,10 @@ def _watch_by_thread(pid: int) -> int:
     return watched
 
 
-# Linux kills a process with its parent if it has asked for that.
-_BY_KERNEL = """
-import ctypes
-ctypes.CDLL(None).prctl(1, signal.SIGKILL)
-"""
-# Elsewhere a process of its own does so. It is no child of the command, which might wait for it.
-_BY_WATCHER = f"""
-import psutil, time
-command = psutil.Process()
-if not os.fork():
-    os.setsid()
-    if not os.fork():
-        os.closerange(0, 3)
-        try:
-            while command.ppid() == parent:
-                time.sleep({POLL_S})
-            command.kill()
-        finally:
-            os._exit(0)
-    os._exit(0)
-os.wait()
-"""
-# If the parent has ended by now, the command does not start. Python ignores two signals, and the
-# command would inherit that.
-_BOUND = f"""
-import os, signal, sys
-parent = int(sys.argv[1])
-{_BY_KERNEL if LINUX else _BY_WATCHER}
-if os.getppid() != parent:
-    sys.exit(1)
-for number in signal.SIGPIPE, signal.SIGXFSZ:
-    signal.signal(number, signal.SIG_DFL)
-try:
-    os.execvp(sys.argv[2], sys.argv[2:])
-except OSError as error:
-    print(f"raycons: cannot run {{sys.argv[2]!r}}: {{error.strerror}}", file=sys.stderr)
-    sys.exit(127 if isinstance(error, FileNotFoundError) else 126)
-"""
-
-
 def bound(command: Sequence[str]) -> list[str]:
-    """The command, changed so that it is killed when this process, which starts it, ends."""
+    """The command under a `reaper`: all its processes end with it, and with this process."""
     options = ("-I", "-S") if LINUX else ("-P",)  # psutil needs the usual path
-    return [sys.executable, *options, "-c", _BOUND, str(os.getpid()), *command]
+    return [sys.executable, *options, reaper.__file__, sys.platform, str(os.getpid()), *command]
 
 
 def _ask(pid: int, question: Callable[[Any], T], otherwise: T) -> T:

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import json
+import os
 import pickle
 import signal
 import subprocess
 import sys
+import threading
+import time
 from contextlib import nullcontext
 from datetime import UTC, datetime
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -22,7 +26,9 @@ from raycons.errors import BadArgument
 from raycons.locks.claimants import Claimant
 from raycons.machines.contract import Table
 from raycons.machines.kv.queues import schedules
+from raycons.system import processes
 from tests.queues.test_workers import Program, _without_a_handler, program  # noqa: F401
+from tests.waiting import eventually
 
 # ruff: noqa: F811 - fixtures
 
@@ -76,6 +82,30 @@ def test_a_command_that_is_ended_with_its_worker_costs_no_attempt(
     program.queue().put(1)
     assert run(program, script, timeout=None) == code
     assert program.left() == [("free", 0)]
+
+
+def test_a_signal_for_each_process_of_a_service_counts_once(
+    program: Program, tmp_path: Path
+) -> None:
+    file = tmp_path / "reaper"
+
+    def stop_service() -> None:
+        eventually(lambda: file.exists() and file.read_text(), what="the command runs")
+        for pid in (os.getpid(), int(file.read_text())):
+            os.kill(pid, signal.SIGTERM)
+            time.sleep(0.2)  # or the two signals merge
+        file.unlink()
+
+    ticket = program.queue().put(1)
+    threading.Thread(target=stop_service).start()
+    assert run(program, f"echo $PPID >{file}; while [ -e {file} ]; do sleep 0.1; done") == 0
+    assert ticket.state() == "done"
+
+
+def test_an_item_is_finished_after_the_last_process_of_its_command(program: Program) -> None:
+    ticket = program.queue().put(1)
+    assert run(program, "(env -i setsid sleep 600 >/dev/null 2>&1 & echo $!)") == 0
+    assert processes.has_ended(int(ticket.result()))
 
 
 def test_a_long_result_and_a_long_error_begin_with_a_whole_character(program: Program) -> None:

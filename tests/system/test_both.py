@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import re
+import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 
 import raycons
 from raycons.system import disks, processes
 from tests.system.mac import like_macos
-from tests.waiting import eventually
 
 Start = Callable[..., subprocess.Popen[str]]
 
@@ -111,18 +113,83 @@ def test_a_notice_lasts_as_long_as_its_process(start: Start, tmp_path: Path) -> 
     assert not [*tmp_path.glob("raycons-notice-*")]
 
 
-def test_a_bound_command_is_killed_with_the_process_that_started_it(start: Start) -> None:
-    command = ["sh", "-c", "echo $$; exec sleep 60"]
-    parent = start(f"subprocess.run(processes.bound({command}))")
-    pid = int(line(parent))
-    assert not processes.descendants(pid)
-    parent.kill()
-    eventually(lambda: processes.has_ended(pid), within_s=30, what="the command ends")
+# Prints four pids: of a child, of an orphan, of a daemon, and of one that ignores SIGTERM.
+FAMILY = """
+sleep 600 & echo $!
+(sleep 600 & echo $!)
+(setsid sleep 600 & echo $!)
+sh -c 'trap "" TERM; echo $$; exec sleep 600' &
+read end; exit 7
+"""
+UNDER_A_LOCK = f"""
+import signal
+from raycons.cli import child_process
+os.setsid()
+signal.signal(signal.SIGINT, signal.default_int_handler)
+signals = []
+with child_process.handling_signals(signals.append):
+    command = child_process.start(["sh", "-c", {FAMILY!r}])
+    print(child_process.wait(command, Path("lost").exists, signals), flush=True)
+"""
 
 
-def test_a_bound_command_keeps_its_exit_code(start: Start) -> None:
-    parent = start("sys.exit(subprocess.call(processes.bound(['sh', '-c', 'exit 7'])))")
-    assert parent.wait(60) == 7
+@pytest.mark.parametrize(
+    ("end", "code"),
+    [
+        ("its own", "7"),
+        ("lost", "None"),
+        ("SIGTERM", "-15"),
+        ("Ctrl-C", "-2"),
+        ("SIGKILL", ""),
+        ("SIGKILL for the group", ""),
+    ],
+)
+def test_a_command_ends_with_all_its_processes(
+    start: Start, tmp_path: Path, end: str, code: str
+) -> None:
+    holder = start(UNDER_A_LOCK)
+    family = [psutil.Process(int(line(holder))) for _ in range(4)]
+    try:
+        match end:
+            case "its own":
+                print(file=holder.stdin, flush=True)
+            case "lost":
+                (tmp_path / "lost").touch()
+            case "Ctrl-C" | "SIGKILL for the group":
+                os.killpg(holder.pid, signal.SIGINT if end == "Ctrl-C" else signal.SIGKILL)
+            case _:
+                holder.send_signal(signal.Signals[end])
+        assert line(holder).strip() == code  # a killed holder's pipe ends with the last process
+        assert all(processes.has_ended(each.pid) for each in family)
+    finally:
+        for each in family:
+            with contextlib.suppress(psutil.Error):
+                each.kill()
+
+
+def test_a_command_may_finish_its_output_after_its_end(start: Start) -> None:
+    command = ["sh", "-c", "(sleep 0.2; echo late) &"]
+    assert line(start(f"subprocess.run(processes.bound({command}))")) == "late\n"
+
+
+def test_a_command_reads_the_terminal_and_outlives_ctrl_c(start: Start) -> None:
+    program = """
+import pty
+from raycons.cli import child_process
+script = "trap 'c=1' INT; echo ready; until [ $c ]; do sleep 0.1; done; echo caught"
+script += "; read name </dev/tty; echo hi $name"
+pid, terminal = pty.fork()
+if not pid:
+    with child_process.handling_signals(lambda number: None):
+        os._exit(child_process.wait(child_process.start(["sh", "-c", script]), lambda: False))
+shown = b""
+for awaited, typed in (b"ready", b"\\x03"), (b"caught", b"ada\\n"), (b"hi ada", b""):
+    while awaited not in shown:
+        shown += os.read(terminal, 100)
+    os.write(terminal, typed)
+sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+"""
+    assert start(program).wait(60) == 0
 
 
 def test_a_destructor_that_hangs_does_not_keep_a_process(start: Start) -> None:
