@@ -22,11 +22,12 @@ from typing import Any
 
 import cloudpickle  # type: ignore[import-untyped]
 
-from raycons.serialization import classes, legacy_handles
+from raycons.serialization import classes, legacy_handles, views
 from raycons.serialization.bytecode import check_pickle_version, with_python_version
 from raycons.serialization.origins import MAIN, module_of
 
 _FILE = b"\n# of "  # precedes a file name after a definition, which `pickle` ignores there
+_ATOMS = frozenset({int, float, str, bytes, bool, type(None)})
 
 
 Definitions = dict[type, bytes]  # of classes, which are pickled once for several values
@@ -38,7 +39,7 @@ def dumps(value: Any, definitions: Definitions | None = None) -> bytes:
     Raises what the value's own methods raise, mostly TypeError or PicklingError.
     """
     try:
-        data = pickle.dumps(value, pickle.HIGHEST_PROTOCOL)  # several times faster than cloudpickle
+        data = _by_name(value)  # several times faster than cloudpickle
     except Exception:  # noqa: BLE001  if cloudpickle fails too, its error says what is wrong
         return _with_definitions(value, definitions)
     if b"_main__" in data or _may_contain_reference(data):
@@ -49,7 +50,7 @@ def dumps(value: Any, definitions: Definitions | None = None) -> bytes:
 def dumps_local(value: Any) -> bytes:
     """Like `dumps`, but faster: only for processes that have the same classes in `__main__`."""
     try:
-        data = pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
+        data = _by_name(value)
     except Exception:  # noqa: BLE001  as above
         return _with_definitions(value)
     return _with_definitions(value) if _may_contain_reference(data) else data
@@ -113,6 +114,14 @@ def dumps_by_value(value: Any) -> bytes:
     return with_python_version(_cloudpickle().dumps(value))
 
 
+def _by_name(value: Any) -> bytes:
+    if type(value) in _ATOMS or not views.may_exist():
+        return pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
+    file = io.BytesIO()
+    views.Pickler(file, pickle.HIGHEST_PROTOCOL).dump(value)
+    return file.getvalue()
+
+
 def _may_contain_reference(data: bytes) -> bool:
     """Whether there may be a reference of Ray in a pickled value."""
     return b"ObjectRef" in data or b"ActorHandle" in data
@@ -173,7 +182,8 @@ def _pickler(base: Any, check: Callable[[Any], None] | None = None) -> Any:
                 )
             if check is not None:
                 check(part)
-            return super().reducer_override(part)
+            reduced = views.reduce_view(part)
+            return super().reducer_override(part) if reduced is NotImplemented else reduced
 
     return Pickler
 
