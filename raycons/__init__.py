@@ -46,6 +46,9 @@ from raycons.errors import (
     ConfigurationChanged,
     Conflict,
     Deadlock,
+    FileChanged,
+    FileDamaged,
+    FileUnreachable,
     FutureRevision,
     GiveUp,
     InsideForkedProcess,
@@ -132,6 +135,8 @@ if TYPE_CHECKING:
     from raycons.queues.steps import QueueSteps
     from raycons.serialization.codecs import ValueCodec
     from raycons.serialization.unreadable import Unreadable
+    from raycons.sources.file import File
+    from raycons.sources.listing import Files, files
     from raycons.steps.blocking import Once
 
 # `Transaction` needs psycopg, which `from raycons import *` must not.
@@ -181,6 +186,11 @@ __all__ = [
     "EtcdSettings",
     "FailedItem",
     "FailedUnit",
+    "File",
+    "FileChanged",
+    "FileDamaged",
+    "FileUnreachable",
+    "Files",
     "Flexible",
     "FutureRevision",
     "GiveUp",
@@ -273,6 +283,7 @@ __all__ = [
     "current_unit",
     "durable",
     "errors",
+    "files",
     "restart_actor",
     "restore",
     "start",
@@ -310,6 +321,8 @@ _LATE = {
     "raycons.batches.handle": ("FailedUnit",),
     "raycons.api.blocking": ("Cluster", "clusters", "connect", "restore", "start", "stop"),
     "raycons.batches.blocking": ("Batch",),
+    "raycons.sources.file": ("File",),
+    "raycons.sources.listing": ("Files", "files"),
     "raycons.steps.blocking": ("Once",),
     "raycons.limiters.handles": ("Limiter", "Reservation"),
     "raycons.cluster.listing": ("ClusterSummary",),

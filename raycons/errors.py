@@ -178,6 +178,18 @@ class UnitFailed(RayconsError):
     """An input of a parallel map killed its workers, or raised what this program cannot read."""
 
 
+class FileChanged(RayconsError):
+    """An input file was changed or deleted after it was listed. The next run lists it anew."""
+
+
+class FileDamaged(RayconsError):
+    """An input file does not hold the rows that were asked for. Another attempt fails alike."""
+
+
+class FileUnreachable(RayconsError):
+    """The file system or the bucket of an input has failed or refused. It may work later."""
+
+
 # --- raised by the function of a map or a queue ---------------------------------------------------
 
 

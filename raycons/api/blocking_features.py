@@ -175,6 +175,8 @@ class Coordination:
         from raycons.batches.arguments import build_batch_spec, check_inputs
         from raycons.batches.blocking import Batch, start_batch
         from raycons.batches.handle import ResultOptions, StartOptions
+        from raycons.sources.file import are_files
+        from raycons.sources.visibility import check_visible
 
         self._cluster.check_open()
         reader = ResultOptions(ordered, errors, bar, timeout).checked()
@@ -191,6 +193,9 @@ class Coordination:
             at_most=at_most,
             max_failed=max_failed,
         )
+        if are_files(inputs):
+            check_visible(inputs, wanted)
+            start = start._replace(key=key or str)
         found = start_batch(self._client, self._cluster.name, wanted, code, inputs, start)
         return Batch(self._client, self._cluster.name, *found, reader)
 

@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterable, Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
@@ -233,10 +234,11 @@ class AsyncCoordination:
             function: a function, a Ray task with its options, or a class with `__call__`, also a
                 Ray actor class. Each worker makes one instance of a class, and calls it for each
                 input; `functools.partial` gives the class arguments.
-            inputs: one for each call; they are stored, so give the names of large files. Calls
+            inputs: one for each call; they are stored, so use `raycons.files` for files. Calls
                 begin while later inputs are read, which may be the results of another batch.
             key: returns the key of an input, such as its path. The inputs may then change between
                 two runs: new and changed ones run, and the results are those of the present ones.
+                Files have their paths as keys.
             if_changed: what to do with stored results of other code, such as the function before an
                 edit or with other arguments. "keep" returns them and warns, "redo" runs their
                 inputs again, and "raise" refuses.
@@ -260,7 +262,8 @@ class AsyncCoordination:
             ordered: whether the results come in the order of the inputs, or as soon as they exist.
             errors: "raise" raises what a call raised at its place, and the next result follows.
                 "return" returns the exception as the result.
-            bar: whether a terminal or notebook shows the progress while the program waits.
+            bar: whether a terminal or notebook shows the progress while the program waits. With
+                False, a repeated `map` prints what it has found only if inputs have changed.
             timeout: a loop raises TimeoutError if the next result takes more seconds; the batch
                 goes on. None: no limit.
 
@@ -272,6 +275,8 @@ class AsyncCoordination:
         """
         from raycons.batches.arguments import build_batch_spec, check_inputs
         from raycons.batches.handle import AsyncBatch, ResultOptions, StartOptions, start_batch
+        from raycons.sources.file import are_files
+        from raycons.sources.visibility import check_visible
 
         self.check_open()
         reader = ResultOptions(ordered, errors, bar, timeout).checked()
@@ -288,6 +293,9 @@ class AsyncCoordination:
             at_most=at_most,
             max_failed=max_failed,
         )
+        if are_files(inputs):
+            await asyncio.to_thread(check_visible, inputs, wanted)
+            start = start._replace(key=key or str)
         found = await start_batch(self.client, self.cluster_spec.name, wanted, code, inputs, start)
         batch: AsyncBatch[Any] = AsyncBatch(self.client, self.cluster_spec.name, *found, reader)
         batch.holder = self

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import inspect
+import os
+import warnings
+from collections.abc import Iterable
 from functools import partial
 from hashlib import sha256
 from pickle import PicklingError
@@ -26,6 +29,7 @@ from raycons.calling.kinds import is_callable_class
 from raycons.client.names import check_quoted
 from raycons.cluster.settings import check_seconds
 from raycons.errors import BadArgument
+from raycons.formatting import brief
 from raycons.numeric import whole_number
 from raycons.queues.builder import checked_attempts, checked_delays_us
 from raycons.serialization.pickles import dumps
@@ -33,7 +37,7 @@ from raycons.serialization.pickles import dumps
 MAX_NAME = 7000  # bytes, so that keys have at most 8 KiB
 
 _TABLES = (
-    ("pandas", "DataFrame", 'itertuples() or table.to_dict("records")'),
+    ("pandas", "DataFrame", 'itertuples(index=False) or table.to_dict("records")'),
     ("polars", "DataFrame", "iter_rows(named=True)"),
     ("pyarrow", "Table", "to_pylist()"),
     ("pyarrow", "RecordBatch", "to_pylist()"),
@@ -96,13 +100,29 @@ def build_batch_spec(
 
 
 def check_inputs(inputs: object) -> None:
-    """Raise BadArgument for a table, over which a loop gets columns instead of rows."""
+    """Raise BadArgument, or warn the caller of `map`, if a loop would not get what was meant."""
     for module, name, rows in _TABLES:
         if is_instance(inputs, module, name):
             raise BadArgument(
                 f"the inputs are a {name}, and a loop over it gets its columns: pass its rows with "
                 f"table.{rows}, one column with table[name], or a list of smaller tables"
             )
+    if is_instance(inputs, "ray.data", "Dataset", "DataIterator"):
+        raise BadArgument(
+            "the inputs are a Ray Dataset: give its files to cluster.map_batches, or pass its rows "
+            "with dataset.iter_rows() and key=, since their order differs from run to run"
+        )
+    for_files = "raycons.files(pattern) has a unit for each file, and [value] a single one"
+    if isinstance(inputs, os.PathLike) and not isinstance(inputs, Iterable):
+        raise BadArgument(f"the inputs are one path, {brief(str(inputs))}: {for_files}")
+    if isinstance(inputs, str | bytes | bytearray):  # not refused: programs may mean it
+        each = "character" if isinstance(inputs, str) else "byte"
+        warnings.warn(
+            f"the inputs are {brief(inputs)}, so each {each} becomes a unit: {for_files}. If that "
+            "is what you want, pass list(value)",
+            RuntimeWarning,
+            stacklevel=3,
+        )
 
 
 def _check_count(what: str, given: Any) -> int:

@@ -24,6 +24,7 @@ from raycons.batches.handle import (
     begin_storing_inputs,
     warn_of_code_change,
 )
+from raycons.batches.inputs.counts import print_counts
 from raycons.batches.progress import Progress
 from raycons.batches.results import Results
 from raycons.batches.running_units import RunningUnit  # noqa: F401 - see `forward`
@@ -170,6 +171,8 @@ def start_batch(
                 if bar.is_due:
                     bar.show(client.run(lambda _: starting.progress()))
         found = client.run(lambda _: starting.end())
+        counts = client.run(lambda _: starting.counts())
+        print_counts(wanted.name, counts, options.describe, bar=options.bar)
     except KeyboardInterrupt:
         print_at_prompt(starting.id)
         raise

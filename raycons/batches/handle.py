@@ -25,6 +25,7 @@ from raycons.batches.bar import LogDisplay, ProgressBar, find_display
 from raycons.batches.core.durations import Durations
 from raycons.batches.errors import UnitError, first_errors
 from raycons.batches.failures import list_failures, retry_failures
+from raycons.batches.inputs.counts import InputCounts, describe_counts, print_counts
 from raycons.batches.inputs.limit import InputLimit
 from raycons.batches.liveness import LivenessCheck
 from raycons.batches.progress import Progress, progress_of
@@ -93,6 +94,7 @@ class StartOptions(NamedTuple):
     max_inputs: int | None = None
     detached: bool = True
     bar: bool = True
+    describe: Callable[[str, InputCounts], str] = describe_counts  # for a batch that existed
 
 
 class FailedUnit(NamedTuple):
@@ -354,7 +356,7 @@ async def begin_storing_inputs(
     options: StartOptions,
 ) -> BatchStarter:
     """Begin to store the inputs of a batch."""
-    key, if_changed, max_inputs, detached, _ = options
+    key, if_changed, max_inputs, detached, *_ = options
     if if_changed not in get_args(IfChanged):
         raise BadArgument(f'if_changed is {if_changed!r}; give "keep", "redo" or "raise"')
     if detached not in (True, False):
@@ -418,6 +420,7 @@ async def start_batch(
                     if starting.add(each) or bar.is_due:
                         await catch_up()
         found = await starting.end()
+        print_counts(wanted.name, await starting.counts(), options.describe, bar=options.bar)
     finally:
         await starting.close()
     warn_of_code_change(starting, wanted.name)

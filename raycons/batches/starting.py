@@ -31,6 +31,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.inputs.counts import InputCounts, count_inputs
 from raycons.batches.inputs.digests import DigestedInput, InputHasher
 from raycons.batches.inputs.keying import add_keys
 from raycons.batches.inputs.limit import InputLimit
@@ -182,6 +183,12 @@ class BatchStarter:
         if spec.is_keyed:  # see `BatchRecords.read_full_spec`
             spec = replace(spec, selection=inline_value(encode(self._matcher.units)))
         return self._found.id, spec
+
+    async def counts(self) -> InputCounts | None:
+        """What the batch had of these inputs, after `end`; None: the batch is new."""
+        if self._found is None or self._found is self._draft:
+            return None
+        return await count_inputs(self._found, self._matcher)
 
     async def close(self) -> None:
         """Delete what was stored without becoming a batch."""

@@ -3,9 +3,9 @@
 listing      `raycons.files`: the files that a pattern, a folder or a list names
 patterns     which paths a pattern matches, and which names are hidden
 file         one version of one file, which a worker can open
+versions     what identifies a version of a file
 folders      lists and reads the local file system
 buckets      lists and reads S3, GCS and Azure, with the archive's settings
 visibility   checks that Ray's nodes see the local files of the program
-errors       a file has changed, is damaged, or cannot be reached
 tables       the rows of Parquet, JSON Lines and CSV; only this needs pyarrow
 """

@@ -8,15 +8,14 @@ import os
 from collections.abc import Iterator
 from typing import Any
 
-from raycons.errors import RayconsError, Unsupported
-from raycons.sources.errors import FileChanged, FileUnreachable
-from raycons.sources.file import File
+from raycons.errors import FileChanged, FileUnreachable, RayconsError, Unsupported
 from raycons.sources.patterns import Pattern
+from raycons.sources.versions import Version
 
 MAX_REQUEST_BYTES = 16 << 20  # so that a slow link stays within the time limit of a request
 
 
-def find(path: str) -> File | None:
+def find(path: str) -> Version | None:
     """The object at exactly this address."""
     bucket, key = _split(path)
     with _store(bucket, path) as store, contextlib.suppress(FileNotFoundError):
@@ -24,7 +23,7 @@ def find(path: str) -> File | None:
     return None
 
 
-def walk(pattern: Pattern) -> Iterator[File]:
+def walk(pattern: Pattern) -> Iterator[Version]:
     """The objects that match."""
     bucket, prefix = _split(pattern.root)
     with _store(bucket, pattern.root) as store:
@@ -49,7 +48,7 @@ def _objects(store: Any, pattern: Pattern, prefix: str) -> Iterator[Any]:
 class Reader:
     """Reads ranges of one version of an object."""
 
-    def __init__(self, file: File) -> None:
+    def __init__(self, file: Version) -> None:
         self._file = file
 
     def read(self, offset: int, size: int) -> bytes:
@@ -77,10 +76,10 @@ def _split(path: str) -> tuple[str, str]:
     return f"{scheme}//{bucket}", "/".join(names)
 
 
-def _file(bucket: str, meta: Any) -> File:
+def _file(bucket: str, meta: Any) -> Version:
     # Azure quotes an ETag in a header, and not in a listing.
     version = (meta["e_tag"] or "").strip('"') or str(int(meta["last_modified"].timestamp()))
-    return File(f"{bucket}/{meta['path']}", meta["size"], version)
+    return Version(f"{bucket}/{meta['path']}", meta["size"], version)
 
 
 @contextlib.contextmanager

@@ -7,12 +7,14 @@ import io
 import os
 import shutil
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import IO, Any, Literal, Protocol, overload
+from typing import IO, Any, Literal, Protocol, TypeGuard, overload
 from urllib.parse import unquote
 
 from raycons.errors import BadArgument
+from raycons.sources import buckets, folders
+from raycons.sources.versions import Version
 
 _LOCAL_BUFFER_BYTES = 64 << 10
 _BUCKET_BUFFER_BYTES = 1 << 20  # a request takes about as long as the transfer of this much
@@ -91,12 +93,11 @@ class File:
         """
         if mode not in ("rb", "r", "rt"):
             raise BadArgument(f'mode={mode!r}: an input is only read; expected "rb" or "r"')
-        from raycons.sources import buckets, folders
-
+        listed = Version(self.path, self.size, self.version)
         if self.is_local:
-            stream = io.BufferedReader(_Stream(self, folders.Reader(self)), _LOCAL_BUFFER_BYTES)
+            stream = io.BufferedReader(_Stream(self, folders.Reader(listed)), _LOCAL_BUFFER_BYTES)
         else:
-            stream = io.BufferedReader(_Stream(self, buckets.Reader(self)), _BUCKET_BUFFER_BYTES)
+            stream = io.BufferedReader(_Stream(self, buckets.Reader(listed)), _BUCKET_BUFFER_BYTES)
         return stream if mode == "rb" else io.TextIOWrapper(stream, encoding, errors, newline)
 
     def read_bytes(self) -> bytes:
@@ -125,6 +126,13 @@ class File:
             with self.open() as source, open(path, "wb") as copy:
                 shutil.copyfileobj(source, copy, 8 * _BUCKET_BUFFER_BYTES)
             yield path
+
+
+def are_files(inputs: object) -> TypeGuard[Sequence[File]]:
+    """Whether these inputs of a map are from `raycons.files`, also sliced, sorted or filtered."""
+    if not isinstance(inputs, Sequence) or not inputs:
+        return False
+    return all(isinstance(each, File) for each in inputs)
 
 
 class _Reader(Protocol):

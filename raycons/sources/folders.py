@@ -7,12 +7,12 @@ import os
 import stat
 from collections.abc import Iterator
 
-from raycons.sources.errors import FileChanged, FileUnreachable
-from raycons.sources.file import File
+from raycons.errors import FileChanged, FileUnreachable
 from raycons.sources.patterns import Pattern, Positions
+from raycons.sources.versions import Version
 
 
-def find(path: str) -> File | None:
+def find(path: str) -> Version | None:
     """The regular file at exactly this path."""
     with _errors(path), contextlib.suppress(FileNotFoundError, NotADirectoryError):
         status = os.stat(path)
@@ -21,14 +21,14 @@ def find(path: str) -> File | None:
     return None
 
 
-def walk(pattern: Pattern) -> Iterator[File]:
+def walk(pattern: Pattern) -> Iterator[Version]:
     """The files that match. A folder that cannot be read raises: its files have not vanished."""
     return _walk(pattern, pattern.root, pattern.start, ())
 
 
 def _walk(
     pattern: Pattern, folder: str, positions: Positions, parents: tuple[tuple[int, int], ...]
-) -> Iterator[File]:
+) -> Iterator[Version]:
     with _errors(folder):
         try:
             status, entries = os.stat(folder), list(os.scandir(folder))
@@ -48,7 +48,7 @@ def _walk(
 class Reader:
     """Reads ranges of one version of a file."""
 
-    def __init__(self, file: File) -> None:
+    def __init__(self, file: Version) -> None:
         self._file = file
         with _errors(file.path):
             try:
@@ -79,8 +79,8 @@ class Reader:
         self._opened.close()
 
 
-def _file(path: str, status: os.stat_result) -> File:
-    return File(path, status.st_size, str(status.st_mtime_ns))
+def _file(path: str, status: os.stat_result) -> Version:
+    return Version(path, status.st_size, str(status.st_mtime_ns))
 
 
 @contextlib.contextmanager

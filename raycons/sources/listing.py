@@ -14,6 +14,7 @@ from raycons.formatting import brief
 from raycons.sources import buckets, folders
 from raycons.sources.file import File
 from raycons.sources.patterns import Pattern
+from raycons.sources.versions import Version
 
 Source: TypeAlias = str | os.PathLike[str] | Iterable[str | os.PathLike[str]]
 
@@ -86,7 +87,7 @@ def files(source: Source) -> Files:
     else:
         listed = list(map(_list, paths))
     given = [each for each in entries if isinstance(each, File)]
-    found = [file for some, _ in listed for file in some]
+    found = [File(*file) for some, _ in listed for file in some]
     return Files([*given, *found], [pattern for _, pattern in listed if pattern])
 
 
@@ -116,7 +117,7 @@ def address(source: object) -> str:
     return "/".join([f"{scheme}:/", *names])
 
 
-def _list(path: str) -> tuple[list[File], Pattern | None]:
+def _list(path: str) -> tuple[list[Version], Pattern | None]:
     """A name is taken literally first: `report [final].pdf` is no pattern if it exists."""
     place = buckets if is_in_cloud(path) else folders
     patterns = [Pattern(path), Pattern.parse(path)]

@@ -3,27 +3,30 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
+from raycons.batches.running.ray_options import missing_resources
+from raycons.batches.storage.spec import BatchSpec
 from raycons.errors import BadArgument
+from raycons.serialization.pickles import loads
 from raycons.sources.file import File
 
 PATIENCE_S = 30.0
 _SAMPLES = 8
 
 
-def check_visible(
-    inputs: Iterable[File | str], resources: Mapping[str, float] | None = None
-) -> None:
+def check_visible(inputs: Iterable[File | str], spec: BatchSpec) -> None:
     """Raise BadArgument if a node that may run units lacks some of these files or folders.
 
-    It blocks, and asks only other nodes than this one that have the `resources` of a unit, by
-    default a CPU. A node that is slow to answer, or joins later, is not checked: there, opening the
-    file raises an error that names the node.
+    It blocks, and asks the other nodes that have the resources of a unit of this batch. A node that
+    is slow to answer, or joins later, is not checked: there, opening the file raises an error that
+    names the node.
     """
     local = [each for each in inputs if str(each).startswith("/")]
-    if not local:
+    options = loads(spec.options) if local and spec.options else {}
+    is_placed = not isinstance(options.get("scheduling_strategy") or "", str)
+    if not local or is_placed or options.get("label_selector"):  # the user has chosen the nodes
         return
     import ray
 
@@ -33,11 +36,12 @@ def check_visible(
 
     sample = [*local[:: len(local) // _SAMPLES + 1], local[-1]]
     expected = [(str(each), each.version if isinstance(each, File) else None) for each in sample]
-    here = ray.get_runtime_context().get_node_id()
+    here = _this_node()
     probe: Any = ray.remote(num_cpus=0, max_retries=0)(_make_probe())
     asked = {}
     for node in ray.nodes():  # type: ignore[no-untyped-call]
-        if node["NodeID"] != here and _may_run_units(node, resources or {"CPU": 1}):
+        has_room = node["Alive"] and not missing_resources(options, node["Resources"])
+        if has_room and node["NodeID"] != here:
             there = NodeAffinitySchedulingStrategy(node["NodeID"], soft=False)
             asked[probe.options(scheduling_strategy=there).remote(expected)] = node
     if not asked:
@@ -57,9 +61,10 @@ def check_visible(
             )
 
 
-def _may_run_units(node: Mapping[str, Any], resources: Mapping[str, float]) -> bool:
-    has = node["Resources"]
-    return node["Alive"] and all(has.get(name, 0) >= need for name, need in resources.items())
+def _this_node() -> str:
+    import ray
+
+    return ray.get_runtime_context().get_node_id()
 
 
 def _make_probe() -> Any:

@@ -8,13 +8,14 @@ import sys
 import threading
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
 import pytest
 import ray
 
-from raycons.batches.arguments import build_batch_spec
+from raycons.batches.arguments import build_batch_spec, check_inputs
 from raycons.batches.code.functions import load_function
 from raycons.batches.handle import ResultOptions
 from raycons.errors import BadArgument
@@ -25,6 +26,21 @@ from tests import releases
 def test_unknown_ways_to_deal_with_errors_are_refused(errors: Any) -> None:
     with pytest.raises(BadArgument, match='give "raise" or "return"'):
         ResultOptions(errors=errors).checked()
+
+
+@pytest.mark.parametrize("inputs", ["in/*.parquet", b"content", bytearray(2)])
+def test_one_text_as_the_inputs_gets_a_warning(inputs: object) -> None:
+    with pytest.warns(RuntimeWarning, match=r"becomes a unit: raycons\.files"):
+        check_inputs(inputs)
+
+
+def test_a_path_and_a_dataset_as_the_inputs_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(BadArgument, match=r"one path, 'scans': raycons\.files"):
+        check_inputs(Path("scans"))
+    dataset = type("Dataset", (), {})  # the import of Ray Data takes seconds
+    monkeypatch.setitem(sys.modules, "ray.data", SimpleNamespace(Dataset=dataset))
+    with pytest.raises(BadArgument, match=r"Ray Dataset.*iter_rows"):
+        check_inputs(dataset())
 
 
 class Embedder:

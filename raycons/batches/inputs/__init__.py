@@ -1,6 +1,7 @@
 """The inputs of a batch, and how a later run recognizes them.
 
 matching   finds the unit of each input, and adds new ones
+counts     how many inputs of a repeated `map` are done, new and changed
 digests    digests of inputs and of their keys
 keying     gives keys to a batch that began without
 limit      stops inputs that have no end

@@ -72,6 +72,9 @@ class InputMatcher:
         self.units = array("Q")  # of the inputs so far
         self._records = records
         self.added = (0, 0)  # the first unit that it has stored, and the one after the last
+        self.stored: list[tuple[int, int]] = []  # chains of the units that it has stored
+        self.changed = 0  # how many of these have the key of an earlier unit
+        self._first_change: tuple[int, int, int] | None = None  # position, earlier unit, unit
         self._name = name
         self._is_keyed = is_keyed
         self._length: int | None = None  # of a list without keys that is whole
@@ -131,6 +134,14 @@ class InputMatcher:
             so_far = " so far" if spec.is_open else ""
             raise self._differs(f"it has {total} inputs{so_far}, and {was} is missing now")
 
+    async def describe_first_change(self) -> str:
+        """How the first changed input differs from the last one with its key; "": there is none."""
+        if self._first_change is None:
+            return ""
+        position, *units = self._first_change
+        old, new = [await self._stored_input(unit) for unit in units]
+        return f"input {position} {_describe_change(old, new)}"
+
     async def _store_new(self) -> bool:
         """Returns False if another program has stored units that this one must compare first."""
         first = self._input_digests.total
@@ -145,6 +156,10 @@ class InputMatcher:
             raise self._has_keys() from None
         for unit, each in enumerate(self._new, first):
             self.units[each.position] = unit
+            if earlier := self._input_digests.candidates(each.input.key, each.position):
+                self.changed += 1
+                self._first_change = self._first_change or (each.position, earlier[-1], unit)
+        self.stored.append((first, len(self._new)))
         self._input_digests.add(digests)
         self.added = self.added[0] if any(self.added) else first, self._input_digests.total
         self._new = []

@@ -8,7 +8,7 @@ from typing import IO
 
 import pyarrow as pa
 
-from raycons.sources.errors import FileDamaged
+from raycons.errors import FileDamaged
 from raycons.sources.file import File
 from raycons.sources.tables import parquet
 from raycons.sources.tables.shards import (

@@ -7,7 +7,7 @@ import os
 import sys
 import traceback
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -114,10 +114,47 @@ def test_a_step_whose_result_cannot_be_unpickled_is_named(cluster: Cluster) -> N
 def test_bad_arguments_are_refused_with_their_remedy(cluster: Cluster) -> None:
     with pytest.raises(raycons.BadArgument, match=r"gets its columns.*itertuples"):
         cluster.map("table", len, pandas.DataFrame({"a": [1]}))
+    with pytest.warns(RuntimeWarning, match="each character becomes a unit") as seen:
+        assert list(cluster.map("text", str, "ab")) == ["a", "b"]
+    assert seen[0].filename == __file__
     unknown: Any = "again"
     with pytest.raises(raycons.BadArgument, match='give "keep", "redo" or "raise"'):
         cluster.map("table", len, [], if_changed=unknown)
     assert "table" not in [each.name for each in cluster.batches()]
+
+
+def test_only_new_and_changed_files_run_again(
+    cluster: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def run(files: Sequence[raycons.File]) -> dict[str, bytes]:
+        return dict(cluster.map("files", lambda file: (file.read_text(), os.urandom(8)), files))
+
+    for name in "bcd":
+        (tmp_path / name).write_text(name)
+    first = run(raycons.files(tmp_path))
+    for name, text in (("a", "new"), ("c", "edited")):
+        (tmp_path / name).write_text(text)
+    second = run([file for file in raycons.files(tmp_path) if file.name != "d"])
+    assert list(second) == ["new", "b", "edited"] and second["b"] == first["b"]
+    assert "'files' has 3 inputs: 1 done, 1 new, 1 changed" in capsys.readouterr().err
+
+
+def test_files_that_a_node_lacks_are_refused_before_any_work(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raycons.sources.visibility._this_node", lambda: "another")
+    for name in "ab":
+        (tmp_path / name).touch()
+    files = raycons.files(tmp_path)
+    assert list(cluster.map("seen", os.path.getsize, files)) == [0, 0]
+    for file in files:
+        os.utime(file, (1, 1))
+    with pytest.raises(raycons.BadArgument, match="a is a copy with another time of change"):
+        cluster.map("unseen", str, files)
+    os.remove(files[1])
+    with pytest.raises(raycons.BadArgument, match=r"b does not exist.* node .* Use a bucket"):
+        cluster.map("unseen", str, files)
+    assert "unseen" not in [each.name for each in cluster.batches()]
 
 
 def test_numbers_may_have_any_type(cluster: Cluster) -> None:
