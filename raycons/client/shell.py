@@ -139,7 +139,7 @@ class AsyncClient(ClientDriver):
     ) -> PendingOperation:
         """The first half of `submit`: `done` gets the result; None: a new future."""
         if get_ident() != self._thread or not self._is_running():
-            raise outcome.wrong_loop_error()
+            self._follow_loop()
         if type(operation) in COORDINATION_TYPES:
             check_names(operation, self.settings.max_key_bytes)
             self._join_turn()  # the time of a lease is short, and the turn may have been long
@@ -160,7 +160,7 @@ class AsyncClient(ClientDriver):
     ) -> PendingOperation:
         """The first half of `read`, which `range_result` completes; see `begin`."""
         if get_ident() != self._thread or not self._is_running():
-            raise outcome.wrong_loop_error()
+            self._follow_loop()
         if not self._turn_begun or self._answered:
             self._join_turn()
         deadline = self._due if timeout_s is None else self._deadline(timeout_s)
@@ -287,10 +287,19 @@ class AsyncClient(ClientDriver):
             )
         return self._now + seconds
 
+    def _follow_loop(self) -> None:
+        """Raise WrongEventLoop, unless the client's loop has moved to this thread.
+
+        The threads of a batch's worker take turns at running one loop.
+        """
+        if asyncio._get_running_loop() is not self._loop:
+            raise outcome.wrong_loop_error()
+        self._thread = get_ident()
+
     def _own_future(self) -> Future[Any]:
         """A future for an outcome; raises WrongEventLoop."""
         if get_ident() != self._thread or not self._is_running():
-            raise outcome.wrong_loop_error()
+            self._follow_loop()
         return self._new_future()
 
     async def _outcome(self, pending: PendingOperation) -> Any:

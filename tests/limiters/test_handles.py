@@ -9,12 +9,14 @@ import math
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from typing import Any
 
 import pytest
 
 from raycons import errors
 from raycons.api.blocking import Cluster
+from raycons.api.handle import AsyncCluster
 from raycons.client.background import background
 from raycons.limiters import loans
 from raycons.limiters.handles import AsyncLimiter
@@ -314,3 +316,14 @@ def test_bad_arguments_are_named(
 ) -> None:
     with pytest.raises(errors.BadArgument, match=message):
         cluster.limiter(**{"name": "llm", "limit": 10, **made}).take(**taken)
+
+
+def test_a_handle_follows_its_loop_to_another_thread(members: fakes.Cluster) -> None:
+    async def use(cluster: AsyncCluster) -> None:
+        async with cluster:
+            assert await cluster.limiter("llm", 5).take(timeout=SOON_S)
+            await cluster.kv().put("a", b"1")
+
+    with closing(asyncio.new_event_loop()) as loop, ThreadPoolExecutor(1) as other:
+        cluster = loop.run_until_complete(opened(members))
+        other.submit(loop.run_until_complete, use(cluster)).result()
