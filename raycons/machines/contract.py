@@ -18,7 +18,7 @@ from typing import NamedTuple, Protocol
 
 # The newest format of commands that this release can decode. A group writes the newest format that
 # all members can decode. `kv.formats` lists what each one added.
-VERSION = 5
+VERSION = 6
 
 
 class Table(enum.IntEnum):

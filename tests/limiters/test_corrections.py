@@ -102,7 +102,7 @@ def test_corrections_leave_nothing_behind() -> None:
         (1, {"name": b""}),
         (-1, {"rules": ()}),
         (1, {"rules": (RateRule(0, 1),)}),
-        (1, {"rules": tuple(RateRule(limit, SECOND_US) for limit in range(1, MAX_RULES + 1))}),
+        (1, {"rules": tuple(RateRule(limit, SECOND_US) for limit in range(1, MAX_RULES + 2))}),
     ],
 )
 def test_a_bad_correction_is_refused(permits: int, fields: dict[str, Any]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -22,7 +23,7 @@ from raycons.machines.kv.rate_limits.messages import (
     RateRule,
     WaiterGroup,
 )
-from raycons.machines.kv.rate_limits.sliding_window import MAX_RULES
+from raycons.machines.kv.rate_limits.sliding_window import MAX_RULES, RateLimit
 from raycons.machines.restored import restored_records
 from tests.machines.dict_state import DictState, rows
 
@@ -48,6 +49,10 @@ class Group:
         (drawn,) = self.do(draw(borrower, need, number=self.index + 1, **fields))
         assert isinstance(drawn, PermitsLent)
         return drawn.lent
+
+    def stored(self) -> RateLimit:
+        (row,) = [value for _, key, value in self.rate_limits() if key == b"\x41llm"]
+        return msgspec.msgpack.decode(row, type=RateLimit)
 
     def rate_limits(self) -> list[tuple[Table, bytes, bytes]]:
         return [row for row in rows(self.state) if row[1] >= b"\x40"]
@@ -179,13 +184,37 @@ def test_an_entry_works_on_some_hundred_rate_limits_at_most() -> None:
     assert (entries, group.rate_limits()) == (4, [])
 
 
-def test_a_rate_limit_has_few_rules() -> None:
+def test_format_5_refuses_a_ninth_rule() -> None:
     group = Group()
     for number in range(MAX_RULES):
         group.lent(0, number, 1, rules=(RateRule(100 + number, SECOND_US),))
-    (refused,) = group.do(draw(99))
+    (refused,) = group.do(draw(99), version=5)
     assert isinstance(refused, Failed)
     assert "8 different limits" in refused.message
+
+
+@pytest.mark.parametrize(
+    "limits", [range(100, 130), range(129, 99, -1), [*range(129, 99, -1), 200]]
+)
+def test_a_limit_may_have_any_number_of_values_and_the_lowest_holds(limits: Sequence[int]) -> None:
+    group = Group()
+    for number, limit in enumerate(limits):
+        assert group.lent(number / 100, number, 1, rules=(RateRule(limit, 60 * SECOND_US),)) == 1
+    assert len(group.stored().windows) == MAX_RULES
+    high = (RateRule(200, 60 * SECOND_US),)
+    left = 100 - len(limits)
+    assert group.lent(30, 98, left + 1, rules=high) == 0
+    assert group.lent(30, 98, left, rules=high) == left
+    assert group.lent(62, 99, 200 - left, rules=high) == 200 - left  # the others have ended
+
+
+def test_joined_rules_with_other_windows_both_hold() -> None:
+    group = Group()
+    far = [RateRule(1000**power, SECOND_US) for power in range(1, 5)]
+    far += [RateRule(1000**power, 3600 * SECOND_US) for power in range(1, 4)]
+    near = RateRule(10, 9 * SECOND_US), RateRule(11, 10 * SECOND_US)
+    assert group.lent(0, 1, 1, rules=tuple(far)) == group.lent(0, 2, 1, rules=near) == 1
+    assert {each.rule for each in group.stored().windows} == {*far, RateRule(10, 10 * SECOND_US)}
 
 
 @pytest.mark.parametrize(

@@ -14,6 +14,7 @@ its own.
                 `history_size`; secrets that clients of etcd cannot compare: `etcd.transactions`;
                 replaced and resumed schedules, rules for failed and discarded items: `queues`;
                 the ages of items, and questions for monitoring: `stats`
+    format 6    no operation; a rate limit joins its rules if it has too many: `rate_limits`
 
 The released formats list their operations by name. An operation or question that joins the union
 of its subject, such as `QueueOperation`, therefore belongs to the newest format.
@@ -89,24 +90,39 @@ from raycons.machines.kv.queues.messages import (
     GetItemState,
     ListItems,
     ListSchedules,
+    Postpone,
     QueueOperation,
     QueueQuestion,
     QueueReply,
     QueueResult,
     QueueTransaction,
+    RejectItems,
+    ReplaceSchedule,
+    ResumeSchedule,
     RetryOrDiscard,
+    SetPaused,
     SetSchedule,
+    StartSchedule,
     TakeMany,
+    TakeShared,
     Tick,
     Unschedule,
 )
 from raycons.machines.kv.rate_limits.messages import (
     AdvanceClock,
     BorrowPermits,
+    CorrectUsage,
     RateLimitOperation,
     RateLimitResult,
 )
-from raycons.machines.kv.stats.messages import StatsQuestion, StatsReply
+from raycons.machines.kv.stats.messages import (
+    GetTtls,
+    ListHolders,
+    ListLimits,
+    ListQueues,
+    StatsQuestion,
+    StatsReply,
+)
 
 COORDINATION = 2  # the first format with more than `commands`
 
@@ -155,6 +171,16 @@ _Format4Queues = (
     | Tick
 )
 _Format4 = _Format4Etcd | BorrowPermits | AdvanceClock | _Format4Queues
+_Format5 = (
+    CorrectUsage
+    | TakeShared
+    | RejectItems
+    | Postpone
+    | SetPaused
+    | ReplaceSchedule
+    | ResumeSchedule
+    | StartSchedule
+)
 
 Coordination = _Format2 | _Format3 | EtcdOperation | RateLimitOperation | QueueOperation
 AnyOperation = Operation | Coordination
@@ -205,7 +231,8 @@ OPERATIONS: dict[int, Any] = {
     2: tuple[Operation | _Format2, ...],
     3: tuple[Operation | _Format2 | _Format3, ...],
     4: tuple[Operation | _Format2 | _Format3 | _Format4, ...],
-    5: AnyOperations,
+    5: tuple[Operation | _Format2 | _Format3 | _Format4 | _Format5, ...],
+    6: AnyOperations,
 }
 
 # of the operations and questions of released formats
@@ -219,6 +246,7 @@ _FIRST_FORMATS: dict[type, int] = {
     **dict.fromkeys(
         (*get_args(_Format4), GetEvents, RequestProgress, GetItemState, ListItems, ListSchedules), 4
     ),
+    **dict.fromkeys((*get_args(_Format5), ListQueues, ListHolders, ListLimits, GetTtls), 5),
 }
 
 

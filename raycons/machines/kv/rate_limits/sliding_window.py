@@ -11,14 +11,15 @@ counted, and there was room for one more.
 A refund of permits that were recorded at time T or later removes the earliest ones from T on. If
 those belong to other calls, the refunded ones stand for them, and are no earlier.
 
-Every simplification moves permits to a later time, where they count for longer. All constants are
-part of the log's format.
+Every simplification moves permits to a later time, where they count for longer, or replaces rules
+by a stricter one. All constants are part of the log's format.
 """
 
 from __future__ import annotations
 
 from bisect import insort
-from itertools import pairwise
+from fractions import Fraction
+from itertools import combinations, pairwise
 
 import msgspec
 
@@ -237,6 +238,18 @@ class RateLimit(msgspec.Struct, array_like=True):
                 window = SlidingWindow(rule, 0, [] if longest is None else [*longest.history])
                 self.windows.append(window)
             window.ends_us = max(window.ends_us, until_us + window.span_us)
+        while len(self.windows) > MAX_RULES:
+            self._join_closest_rules()
+
+    def _join_closest_rules(self) -> None:
+        """Replace two rules by one that implies both, for as long as either would hold."""
+        pair = min(
+            combinations(self.windows, 2), key=lambda two: _slowdown(two[0].rule, two[1].rule)
+        )
+        shorter, longer = sorted(pair, key=lambda window: window.span_us)
+        longer.rule = _stricter(shorter.rule, longer.rule)
+        longer.ends_us = max(shorter.ends_us, longer.ends_us)
+        self.windows = [window for window in self.windows if window is not shorter]
 
     def _settle_loan(self, asked: BorrowPermits, now_us: int) -> Borrower:
         """Record what the borrower has used, and take back what it has not kept."""
@@ -303,6 +316,22 @@ class RateLimit(msgspec.Struct, array_like=True):
 
         borrower = self.borrowers.pop(min(self.borrowers, key=claim))
         self._record(borrower.ends_us, borrower.lent)
+
+
+def _stricter(one: RateRule, other: RateRule) -> RateRule:
+    return RateRule(min(one.limit, other.limit), max(one.per_us, other.per_us))
+
+
+def _slowdown(one: RateRule, other: RateRule) -> Fraction:
+    """By what factor the faster of two rules is slowed down if they are joined.
+
+    >>> _slowdown(RateRule(10, 1000), RateRule(12, 1000))
+    Fraction(6, 5)
+    """
+    joined = _stricter(one, other)
+    return max(
+        Fraction(rule.limit * joined.per_us, rule.per_us * joined.limit) for rule in (one, other)
+    )
 
 
 def _fair_share(own: list[Waiting], others: list[Waiting], free: int) -> tuple[int, int]:

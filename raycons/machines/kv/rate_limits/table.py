@@ -150,7 +150,7 @@ class RateLimitTable:
         rate_limit.expire(now_us)
         if rate_limit.is_outdated(asked):
             return BorrowPostponed()
-        if not rate_limit.has_room_for(asked.rules):
+        if self._refuses_rules(rate_limit, asked.rules):
             return self._too_many_rules(asked.name, rate_limit)
         if asked.need > rate_limit.lowest_limit:  # it would hold up all others, for good
             message = (
@@ -181,7 +181,7 @@ class RateLimitTable:
                 return BorrowPostponed()
             # This clock is never faster than replicated time, so the age is not too low.
             rate_limit.refund(asked, time_us - asked.lent_us, now_us)
-        elif not rate_limit.has_room_for(asked.rules):
+        elif self._refuses_rules(rate_limit, asked.rules):
             return self._too_many_rules(asked.name, rate_limit)
         elif rate_limit.recorded + asked.permits >= _MAX_NUMBER:
             return invalid_failure("the permits in a window must fit 62 bits")
@@ -189,6 +189,10 @@ class RateLimitTable:
             rate_limit.charge(asked, now_us)
         self._write(asked.name, rate_limit, is_new=stored is None)
         return UsageCorrected()
+
+    def _refuses_rules(self, rate_limit: RateLimit, rules: tuple[RateRule, ...]) -> bool:
+        """Since format 6, a rate limit makes room for them."""
+        return self._format < 6 and not rate_limit.has_room_for(rules)
 
     def _too_many_rules(self, name: bytes, rate_limit: RateLimit) -> Failed:
         shown = name[:64].decode(errors="replace") if self._format >= 5 else name[:64]
