@@ -2,7 +2,7 @@
 
 import sys
 
-from raycons.lab.bench import bare_hosts
+from raycons.lab.bench.suite import bare_hosts
 
 if bare_hosts.in_bare_job():
     sys.exit(bare_hosts.resubmit(sys.argv[1:]))

@@ -1,4 +1,5 @@
-# What a Ray job needs beside raycons itself on machines that have nothing but Ray; see lab/bench/bare_hosts.py.
+# What a Ray job needs beside raycons itself on machines that have nothing but Ray.
+# See lab/bench/suite/bare_hosts.py.
 # `raycons runtime-env` prints it with raycons, for other jobs that use raycons.
 
 pip: # the project's dependencies, but for what Ray brings

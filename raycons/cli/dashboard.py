@@ -88,8 +88,8 @@ def serve_demo(port: int | None, form: Format) -> int:
     check_extra()
     configure_ray()
     from raycons.dashboard.demo import NAME, working
-    from raycons.lab.bench.arena import private_ray
-    from raycons.lab.bench.scratch import scratch_directory
+    from raycons.lab.bench.harness.arena import private_ray
+    from raycons.lab.bench.harness.scratch import scratch_directory
 
     access = Access(_token())
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from raycons.cli.output import Format, emit, fields
-from raycons.lab.bench.bare_hosts import with_raycons
+from raycons.lab.bench.suite.bare_hosts import with_raycons
 
 
 @click.command()

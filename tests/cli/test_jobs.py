@@ -16,7 +16,7 @@ import numpy as np
 import pytest
 
 from raycons.cli import main
-from raycons.lab.bench import jobs
+from raycons.lab.bench.suite import jobs
 from raycons.lab.bench.suite.environment import PACKAGE, REVISION, revision
 from raycons.lab.bench.suite.records import Result, ResultStore, Round
 from tests.lab.bench.test_records import CASE, suite

@@ -16,10 +16,10 @@ from rich.console import Console
 from raycons.cli import clusters, main, output
 from raycons.cli.tools import demo, mutants, proofs, simulate
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
-from raycons.lab.bench import arena
+from raycons.lab.bench.availability.failover import Milliseconds
 from raycons.lab.bench.demo import run
 from raycons.lab.bench.demo.run import DemoReport
-from raycons.lab.bench.failover import Milliseconds
+from raycons.lab.bench.harness import arena
 from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.chaos.proofs import Proof
 from raycons.lab.simulation.campaign import SeedFailure

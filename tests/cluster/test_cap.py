@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from raycons import aio
-from raycons.lab.bench.partition import WRITES, CapReport, cap_report, read_levels
+from raycons.lab.bench.availability.partition import WRITES, CapReport, cap_report, read_levels
 from tests.cluster.cluster_factory import ClusterFactory
 
 

@@ -7,7 +7,7 @@ from typing import Any, Self
 
 import psycopg
 
-from raycons.lab.bench.postgres import PostgresServer
+from raycons.lab.bench.databases.postgres import PostgresServer
 
 START = 1000  # on each account
 ACCOUNTS = 10  # on each server

@@ -11,7 +11,7 @@ import pytest
 
 import raycons
 from raycons.api.blocking import Cluster
-from raycons.lab.bench.postgres import PostgresServer
+from raycons.lab.bench.databases.postgres import PostgresServer
 from tests.databases.bank import Bank
 
 

@@ -17,7 +17,7 @@ from psycopg.conninfo import conninfo_to_dict
 from psycopg_pool import ConnectionPool
 
 from raycons.databases.conninfo import conninfo_of, database_address, note_source
-from raycons.lab.bench.postgres import PostgresServer
+from raycons.lab.bench.databases.postgres import PostgresServer
 
 
 @pytest.fixture(scope="module")

@@ -22,7 +22,7 @@ from raycons.databases.listing import forget_database, transactions
 from raycons.databases.participants import Participant, Prepared
 from raycons.databases.records import TransactionRecords
 from raycons.errors import BadArgument, CommitUnfinished, Conflict, PartlyCommitted, Refused
-from raycons.lab.bench.postgres import PostgresServer
+from raycons.lab.bench.databases.postgres import PostgresServer
 from tests.databases.bank import START, Bank, move
 from tests.databases.interventions import intervene
 from tests.waiting import eventually

@@ -23,7 +23,7 @@ from raycons.autostart import NAMESPACE, ray_name
 from raycons.databases.commit import TwoPhaseCommit
 from raycons.databases.resolver import PROGRAM
 from raycons.errors import CommitUnfinished
-from raycons.lab.bench.postgres import PostgresServer
+from raycons.lab.bench.databases.postgres import PostgresServer
 from tests.databases.bank import ACCOUNTS, START, Bank
 from tests.databases.bank_clients import transfer, transfer_and_die, transfer_until
 from tests.databases.interventions import after, intervene

@@ -17,7 +17,7 @@ from raycons.api.blocking import Cluster
 from raycons.databases.conninfo import database_address
 from raycons.databases.listing import DatabaseInfo, forget_database, transactions
 from raycons.databases.records import DATABASES, TransactionRecords, participant_of
-from raycons.lab.bench.postgres import PostgresServer
+from raycons.lab.bench.databases.postgres import PostgresServer
 from tests.databases.bank import START, Bank, move
 from tests.waiting import eventually
 

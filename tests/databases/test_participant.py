@@ -17,7 +17,7 @@ from raycons.databases.participants import Away, HeuristicOutcome
 from raycons.databases.postgres import Postgres
 from raycons.databases.sessions import identify_databases, participants_of
 from raycons.errors import OutcomeUnknown, Unavailable
-from raycons.lab.bench.postgres import PostgresServer
+from raycons.lab.bench.databases.postgres import PostgresServer
 from tests.client.cluster import ADDRESSES, Cluster
 from tests.waiting import eventually
 

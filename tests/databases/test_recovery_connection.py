@@ -14,7 +14,7 @@ import pytest
 
 from raycons.databases.participants import Away
 from raycons.databases.recovery_connection import RecoveryConnection, database_id
-from raycons.lab.bench.postgres import PostgresServer
+from raycons.lab.bench.databases.postgres import PostgresServer
 
 Servers = tuple[PostgresServer, PostgresServer]
 

@@ -18,7 +18,7 @@ from raycons.api.blocking import Cluster
 from raycons.databases.branch import PostgresBranch
 from raycons.databases.other_clusters import OtherCluster
 from raycons.databases.participants import Away
-from raycons.lab.bench.transfers import TransferReport, transfer_report
+from raycons.lab.bench.databases.transfers import TransferReport, transfer_report
 from tests.databases.bank import START, Bank, move
 from tests.waiting import eventually
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from raycons.lab.bench.queues import QueueReport
 from raycons.lab.bench.runs import Spread
 from raycons.lab.bench.suite.profiles import plan_of
+from raycons.lab.bench.work.queues import QueueReport
 from raycons.lab.simulation import scenario
 from raycons.lab.simulation.caspaxos.scenario import draw_register_scenario
 from raycons.lab.simulation.coordination.scenario import SHARE_OF_SEEDS as SHARING_SEEDS

@@ -76,7 +76,7 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
         "batches/running/monitor.py",
         "batches/running/scheduler.py",
         "batches/running_units.py",
-        "lab/bench/map_jobs.py",
+        "lab/bench/work/map_jobs.py",
         "cli/transactions.py",
         "cluster/store_holders.py",
         "dashboard/listings.py",

@@ -13,7 +13,7 @@ import pytest
 
 from raycons.config import KIB, MIB
 from raycons.kv.handle import AsyncKv
-from raycons.lab.bench.scratch import scratch_directory
+from raycons.lab.bench.harness.scratch import scratch_directory
 
 from .test_million_keys import Process, connect, found
 

@@ -28,7 +28,7 @@ from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.config import MIB, MemberSettings
 from raycons.kv.handle import AsyncKv
-from raycons.lab.bench.scratch import scratch_directory
+from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.member.codec import MemberCodec
 from raycons.transport.contract import Address
 from raycons.transport.tcp_client import TcpClientTransport

@@ -8,7 +8,7 @@ import pytest
 
 from raycons.cluster.hosts import look_here
 from raycons.errors import StoreError
-from raycons.lab.bench.scratch import file_system
+from raycons.lab.bench.harness.scratch import file_system
 from raycons.store import directory, filesystem
 
 from .local_cluster import local_cluster, run_async

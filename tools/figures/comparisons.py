@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raycons.cli.bench.peers import PeerReport, Row
-from raycons.lab.bench.elections import ElectionsReport
-from raycons.lab.bench.maps import MapReport
+from raycons.lab.bench.availability.elections import ElectionsReport
 from raycons.lab.bench.runs import ClusterLoadReport, FailoverReport, spread
-from raycons.lab.bench.starts import StartTime
+from raycons.lab.bench.work.maps import MapReport
+from raycons.lab.bench.work.starts import StartTime
 from tools.figures.cells import Bench, Rows, command, median, number, ranged
 
 PROCESSES = "compare --peers redis,etcd --processes 1,16,64 --seconds 1 --rounds 3"

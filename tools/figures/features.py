@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from raycons.lab.bench.actors import ActorReport
 from raycons.lab.bench.archive.measuring import ArchiveReport
+from raycons.lab.bench.availability.partition import CapReport
+from raycons.lab.bench.coordination.limiters import LimiterReport
+from raycons.lab.bench.coordination.locks import LockReport
 from raycons.lab.bench.dashboard import DashboardReport
-from raycons.lab.bench.interference import InterferenceReport
-from raycons.lab.bench.large import ConcurrentWrites
-from raycons.lab.bench.limiters import LimiterReport
-from raycons.lab.bench.locks import LockReport
-from raycons.lab.bench.map_jobs import JobReport
-from raycons.lab.bench.maps import MapReport
-from raycons.lab.bench.partition import CapReport
-from raycons.lab.bench.queues import QueueReport
+from raycons.lab.bench.databases.transfers import TransferReport
+from raycons.lab.bench.keys.interference import InterferenceReport
+from raycons.lab.bench.keys.large import ConcurrentWrites
+from raycons.lab.bench.keys.watchers import WatchReport
 from raycons.lab.bench.runs import ClusterLoadReport
-from raycons.lab.bench.transfers import TransferReport
-from raycons.lab.bench.watchers import WatchReport
+from raycons.lab.bench.work.actors import ActorReport
+from raycons.lab.bench.work.map_jobs import JobReport
+from raycons.lab.bench.work.maps import MapReport
+from raycons.lab.bench.work.queues import QueueReport
 from tools.figures.cells import Bench, Rows, command, median, number, ranged
 from tools.figures.comparisons import MAP
 

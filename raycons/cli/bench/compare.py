@@ -77,7 +77,7 @@ def compare(
     three replicas each. If one is not installed, the output says what to install. With etcd,
     raycons is also measured through its gateway, by the client that measures etcd.
     """
-    from raycons.lab.bench.placement import require_single_host
+    from raycons.lab.bench.harness.placement import require_single_host
     from raycons.lab.bench.runs import compare_report
 
     _check_operation(operation, peers, processes)
@@ -161,7 +161,7 @@ def _plan(
 def _compare_with_peers(plan: Plan, out: Path | None, form: Format) -> int:
     """Measure as a suite does, and show the results so far even after an interruption."""
     from raycons.cli.bench.peers import PeerReport, render_comparison, rows
-    from raycons.lab.bench.scratch import scratch_directory
+    from raycons.lab.bench.harness.scratch import scratch_directory
     from raycons.lab.bench.suite.records import ResultStore
 
     place: contextlib.AbstractContextManager[Path]

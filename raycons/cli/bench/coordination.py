@@ -13,9 +13,9 @@ from raycons.lab.bench.options import PROCESSES
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.lab.bench.interference import InterferenceReport
-    from raycons.lab.bench.locks import LockReport
-    from raycons.lab.bench.watchers import WatchReport
+    from raycons.lab.bench.coordination.locks import LockReport
+    from raycons.lab.bench.keys.interference import InterferenceReport
+    from raycons.lab.bench.keys.watchers import WatchReport
 
 
 @click.command()
@@ -45,7 +45,7 @@ def lock(
     For the handover, processes queue for one lock. Each holder is killed with kill -9, and the
     clock runs until the next process has the lock.
     """
-    from raycons.lab.bench.locks import lock_report
+    from raycons.lab.bench.coordination.locks import lock_report
 
     async def measure(cluster: AsyncCluster) -> LockReport:
         with progress("puts and locks, in turns", rounds) as done:
@@ -89,7 +89,7 @@ def watch(
     The time begins before the put. The watchers are spread over processes of their own on this
     host.
     """
-    from raycons.lab.bench.watchers import watch_report
+    from raycons.lab.bench.keys.watchers import watch_report
 
     async def measure(cluster: AsyncCluster) -> WatchReport:
         with progress("rounds of changes", rounds) as done:
@@ -134,7 +134,7 @@ def crowd(
 
     Rounds with and without these clients alternate.
     """
-    from raycons.lab.bench.interference import interference_report
+    from raycons.lab.bench.keys.interference import interference_report
 
     async def measure(cluster: AsyncCluster) -> InterferenceReport:
         with progress(f"puts with and without {kind}, in turns", rounds) as done:

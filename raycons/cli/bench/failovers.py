@@ -17,7 +17,7 @@ from raycons.lab.bench.options import FAULTS
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.lab.bench.elections import ElectionsReport
+    from raycons.lab.bench.availability.elections import ElectionsReport
     from raycons.lab.bench.runs import FailoverReport
 
 
@@ -51,8 +51,8 @@ def failover(
     fault hits the member that the client uses. Otherwise the time is split into detection, election
     and first commit.
     """
-    from raycons.lab.bench.arena import timing
-    from raycons.lab.bench.node_failures import lose_nodes
+    from raycons.lab.bench.availability.node_failures import lose_nodes
+    from raycons.lab.bench.harness.arena import timing
     from raycons.lab.bench.runs import failover_report
 
     shape = replace(
@@ -98,7 +98,7 @@ def elections(trials: int, out: str | None, form: Format) -> None:
     Runs the shipped replicas in virtual time, without Ray, and again without pre-vote, as in the
     paper.
     """
-    from raycons.lab.bench.elections import elections_report, planned_trials
+    from raycons.lab.bench.availability.elections import elections_report, planned_trials
     from raycons.lab.bench.suite.records import ResultStore
 
     records = None if out is None else ResultStore(out)

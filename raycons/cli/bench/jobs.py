@@ -42,7 +42,7 @@ def submit(address: str, profile: str, out: Path, job: str | None, form: Format)
     leaves the job running. Exit code 1 if the job, or one of its cases, failed.
     """
     from raycons.cli.bench.suite_output import job_progress
-    from raycons.lab.bench.jobs import (
+    from raycons.lab.bench.suite.jobs import (
         connect_dashboard,
         download_results,
         submit_suite,

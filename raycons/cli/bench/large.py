@@ -15,7 +15,7 @@ from raycons.cli.output import Format, emit, format_option, text
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.lab.bench.large import ConcurrentWrites
+    from raycons.lab.bench.keys.large import ConcurrentWrites
 
 
 @click.command()
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 @format_option
 def large(keys: int, puts: int, place: BenchTarget, form: Format) -> None:
     """Write with one client while another one pages, counts, commits and deletes many keys."""
-    from raycons.lab.bench.large import REQUESTS, large_report
+    from raycons.lab.bench.keys.large import REQUESTS, large_report
 
     async def measure(cluster: AsyncCluster) -> list[ConcurrentWrites]:
         with progress(f"storing {keys:,} keys, then large requests", REQUESTS) as done:

@@ -12,7 +12,7 @@ from raycons.cli.output import Format, emit, fields, format_option
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.lab.bench.limiters import LimiterReport
+    from raycons.lab.bench.coordination.limiters import LimiterReport
 
 
 @click.command()
@@ -38,7 +38,7 @@ def limiter(
     The processes take them one by one, as fast as they come. The bench fails if any second had more
     than the limit.
     """
-    from raycons.lab.bench.limiters import limiter_report
+    from raycons.lab.bench.coordination.limiters import limiter_report
 
     async def measure(cluster: AsyncCluster) -> LimiterReport:
         with progress("rounds of permits", rounds) as done:

@@ -66,7 +66,7 @@ def read(
     form: Format,
 ) -> None:
     """Measure gets by --clients concurrent clients."""
-    from raycons.lab.bench.reading import ReadFreshness, read_load
+    from raycons.lab.bench.keys.reading import ReadFreshness, read_load
     from raycons.lab.bench.runs import load_report
 
     fresh = ReadFreshness(level, max_lag)

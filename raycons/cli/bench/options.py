@@ -13,7 +13,7 @@ from raycons.config import PROTOCOLS
 from raycons.lab.bench.options import STORAGES, TRANSPORTS
 
 if TYPE_CHECKING:
-    from raycons.lab.bench.arena import Shape
+    from raycons.lab.bench.harness.arena import Shape
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -52,7 +52,7 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(command)
     def with_place(*, name: str | None, **options: Any) -> Any:
-        from raycons.lab.bench.arena import Shape
+        from raycons.lab.bench.harness.arena import Shape
 
         shape = Shape(**{field: options.pop(field) for field in _SHAPE})
         return command(place=BenchTarget(name, shape), **options)

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from raycons.aio import AsyncCluster
-    from raycons.lab.bench.partition import CapReport, Cut
+    from raycons.lab.bench.availability.partition import CapReport, Cut
 
 
 @click.command()
@@ -66,8 +66,8 @@ def cap(
     For each side and level: the share of requests answered, their latency, and how old the answers
     were. A running cluster (--name) needs fault injection.
     """
-    from raycons.lab.bench.partition import cap_report
-    from raycons.lab.bench.partition_records import begin_records, save_results
+    from raycons.lab.bench.availability.partition import cap_report
+    from raycons.lab.bench.availability.partition_records import begin_records, save_results
 
     records = (
         None if out is None else begin_records(out, seconds=seconds, rate=rate, max_lag_s=max_lag)

@@ -15,10 +15,10 @@ from raycons.cli.output import Format, emit, fields, format_option, text
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.lab.bench.actors import ActorReport
-    from raycons.lab.bench.map_jobs import JobReport
-    from raycons.lab.bench.maps import MapReport
-    from raycons.lab.bench.queues import QueueReport
+    from raycons.lab.bench.work.actors import ActorReport
+    from raycons.lab.bench.work.map_jobs import JobReport
+    from raycons.lab.bench.work.maps import MapReport
+    from raycons.lab.bench.work.queues import QueueReport
 
 
 @click.command(name="map")
@@ -56,7 +56,7 @@ def parallel_map(
             raise click.UsageError(f"--unit-ms is for --job tasks, not for {job}")
         _compare_job(job, units, rounds, place, form)
         return
-    from raycons.lab.bench.maps import map_report
+    from raycons.lab.bench.work.maps import map_report
 
     async def measure(cluster: AsyncCluster) -> MapReport:
         with progress("plain tasks and a parallel map, in turns", rounds) as done:
@@ -71,7 +71,7 @@ def parallel_map(
 def _compare_job(
     job: str, units: int | None, rounds: int, place: BenchTarget, form: Format
 ) -> None:
-    from raycons.lab.bench.map_jobs import job_report
+    from raycons.lab.bench.work.map_jobs import job_report
 
     async def measure(cluster: AsyncCluster) -> JobReport:
         with progress("a parallel map and its peers, in turns", rounds) as done:
@@ -107,7 +107,7 @@ def actor(
 
     Each round makes this many calls one by one, and as many with up to 1,000 in flight.
     """
-    from raycons.lab.bench.actors import actor_report
+    from raycons.lab.bench.work.actors import actor_report
 
     async def measure(cluster: AsyncCluster) -> ActorReport:
         with progress("a plain and a durable actor, in turns", rounds) as done:
@@ -143,7 +143,7 @@ def queue(
     form: Format,
 ) -> None:
     """Put items into a queue while processes take them and report them as done."""
-    from raycons.lab.bench.queues import queue_report
+    from raycons.lab.bench.work.queues import queue_report
 
     async def measure(cluster: AsyncCluster) -> QueueReport:
         with progress("rounds of items", rounds) as done:

@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 def on_cluster(place: BenchTarget, measure: Callable[[AsyncCluster], Awaitable[T]]) -> T:
     """Measure the selected cluster."""
-    from raycons.lab.bench.arena import running_cluster, throwaway_cluster
+    from raycons.lab.bench.harness.arena import running_cluster, throwaway_cluster
 
     name, shape = place
 
@@ -44,7 +44,7 @@ def run(main: Callable[[], Coroutine[Any, Any, T]], name: str | None) -> T:
     """
     import uvloop
 
-    from raycons.lab.bench.arena import join_ray_and_await_nodes, private_ray
+    from raycons.lab.bench.harness.arena import join_ray_and_await_nodes, private_ray
 
     if name is None and not click.get_current_context().obj:
         with private_ray():
@@ -58,7 +58,7 @@ def run_missing_rounds(plan: Plan, records: ResultStore) -> None:
     """Measure the rounds of a plan that the directory does not contain yet."""
     from raycons.cli.bench.suite_output import suite_progress
     from raycons.cluster.runtime.connecting import join_or_start_ray
-    from raycons.lab.bench.placement import host_count
+    from raycons.lab.bench.harness.placement import host_count
     from raycons.lab.bench.suite.dispatch import measurement_dispatcher
     from raycons.lab.bench.suite.environment import describe_environment
     from raycons.lab.bench.suite.runner import begin_suite, missing_rounds, run_rounds

@@ -13,7 +13,7 @@ from raycons.cli.bench.running import progress, run
 from raycons.cli.output import Format, emit, format_option, text
 
 if TYPE_CHECKING:
-    from raycons.lab.bench.starts import StartTime
+    from raycons.lab.bench.work.starts import StartTime
 
 
 @click.command()
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 @format_option
 def start(rounds: int, form: Format) -> None:
     """Time new programs and tasks from their first import to their first result."""
-    from raycons.lab.bench.arena import Shape, throwaway_cluster
-    from raycons.lab.bench.starts import start_report
+    from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
+    from raycons.lab.bench.work.starts import start_report
 
     async def measure() -> list[StartTime]:
         async with throwaway_cluster(Shape()) as cluster:

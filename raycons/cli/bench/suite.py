@@ -37,7 +37,7 @@ def suite(profile: str, out: Path | None, only: tuple[Any, ...], form: Format) -
     case failed; the others are measured nonetheless.
     """
     from raycons.cli.bench.suite_output import render_summary
-    from raycons.lab.bench.jobs import results_directory
+    from raycons.lab.bench.suite.jobs import results_directory
     from raycons.lab.bench.suite.profiles import plan_of
     from raycons.lab.bench.suite.records import ResultStore
     from raycons.lab.bench.suite.summary import summarize_suite

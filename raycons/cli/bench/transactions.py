@@ -13,7 +13,7 @@ from raycons.cli.output import Format, emit, format_option, text
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.lab.bench.transfers import TransferReport
+    from raycons.lab.bench.databases.transfers import TransferReport
 
 
 @click.command()
@@ -45,8 +45,8 @@ def transactions(
 
     The servers are temporary. They need PostgreSQL on this host: `apt-get install postgresql`.
     """
-    from raycons.lab.bench.postgres import PostgresServer
-    from raycons.lab.bench.transfers import transfer_report
+    from raycons.lab.bench.databases.postgres import PostgresServer
+    from raycons.lab.bench.databases.transfers import transfer_report
 
     async def measure(cluster: AsyncCluster) -> TransferReport:
         with (

@@ -23,7 +23,7 @@ from raycons.lab.bench.options import STORAGES, TRANSPORTS
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.lab.bench.arena import Shape
+    from raycons.lab.bench.harness.arena import Shape
     from raycons.lab.chaos.hosts import LocalHosts
     from raycons.lab.chaos.nodes import LocalNodes
     from raycons.lab.chaos.report import ChaosReport
@@ -159,7 +159,7 @@ def chaos(
     configure_ray()
     import uvloop
 
-    from raycons.lab.bench.arena import Shape
+    from raycons.lab.bench.harness.arena import Shape
     from raycons.lab.chaos.kinds import check_names
     from raycons.lab.chaos.rpc_failures import rpc_failure_environment
 
@@ -216,8 +216,8 @@ class _FaultTargets(NamedTuple):
 @contextlib.contextmanager
 def _ray(chosen: bool, nodes: int | None, hosts: int | None) -> Iterator[_FaultTargets]:
     """The Ray of the run; yields the parts of it that may fail."""
-    from raycons.lab.bench.arena import private_ray
-    from raycons.lab.bench.scratch import scratch_directory
+    from raycons.lab.bench.harness.arena import private_ray
+    from raycons.lab.bench.harness.scratch import scratch_directory
     from raycons.lab.chaos.hosts import LocalHosts
     from raycons.lab.chaos.nodes import LocalNodes
 
@@ -241,8 +241,8 @@ async def _run(
 ) -> ChaosReport:
     import msgspec
 
-    from raycons.lab.bench.arena import running_cluster, throwaway_cluster
-    from raycons.lab.bench.scratch import scratch_directory, scratch_root
+    from raycons.lab.bench.harness.arena import running_cluster, throwaway_cluster
+    from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
     from raycons.lab.chaos.gateways import open_gateways
     from raycons.lab.chaos.nodes import spread_cluster
     from raycons.lab.chaos.run import run_chaos

@@ -42,8 +42,8 @@ def check_options(kinds: str | None, protocol: str, others: Mapping[str, object]
 def run(losses: int, seed: int, settings: Mapping[str, Any], *, transfers: bool) -> LossReport:
     """Carry out a run with a folder as the archive; `settings` are those of `raycons.start`."""
     from raycons.databases.interface import check_psycopg
-    from raycons.lab.bench.postgres import PostgresServer
-    from raycons.lab.bench.scratch import scratch_directory, scratch_root
+    from raycons.lab.bench.databases.postgres import PostgresServer
+    from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
     from raycons.lab.chaos.losses.run import LossPlan, run_losses
 
     if transfers:

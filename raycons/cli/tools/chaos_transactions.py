@@ -37,8 +37,8 @@ def run(plan: ChaosPlan, settings: Mapping[str, Any], progress: Progress) -> Tra
     from raycons.databases.interface import check_psycopg
 
     check_psycopg()
-    from raycons.lab.bench.postgres import PostgresServer
-    from raycons.lab.bench.scratch import scratch_directory, scratch_root
+    from raycons.lab.bench.databases.postgres import PostgresServer
+    from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
     from raycons.lab.chaos.transactions.run import check_kinds, run_chaos
 
     check_kinds(plan.kinds)

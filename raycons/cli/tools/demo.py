@@ -54,9 +54,9 @@ def demo(page: Path, dashboard: bool, port: int | None, form: Format) -> int:
 
     configure_ray()
     ignore_archive()
-    from raycons.lab.bench.arena import private_ray
     from raycons.lab.bench.demo.run import STEPS, run_demo
-    from raycons.lab.bench.scratch import scratch_directory
+    from raycons.lab.bench.harness.arena import private_ray
+    from raycons.lab.bench.harness.scratch import scratch_directory
     from raycons.lab.bench.suite.records import ResultStore
     from raycons.lab.report import write
 

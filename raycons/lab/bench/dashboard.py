@@ -22,8 +22,8 @@ import psutil
 from raycons.aio import AsyncCluster
 from raycons.cluster.runtime.heads import joined_head
 from raycons.errors import ClusterError
+from raycons.lab.bench.harness.workload import summarize
 from raycons.lab.bench.runs import write_load
-from raycons.lab.bench.workload import summarize
 
 NAME = "bench-dashboard"  # begins the names of all that it stores
 VIEWS = (

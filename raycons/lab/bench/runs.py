@@ -10,12 +10,12 @@ import msgspec
 
 from raycons.aio import AsyncCluster
 from raycons.config import Roles
-from raycons.lab.bench import bound
-from raycons.lab.bench.failover import Milliseconds, Trial, milliseconds, run_trials
-from raycons.lab.bench.faults import FaultKind, LeaderFaultInjector
-from raycons.lab.bench.phases import Phases
-from raycons.lab.bench.reading import KEYS, WARM_UP_S, ReadFreshness, read_load
-from raycons.lab.bench.workload import ClosedLoopResult, LoadReport, closed_loop, summarize
+from raycons.lab.bench.availability.failover import Milliseconds, Trial, milliseconds, run_trials
+from raycons.lab.bench.availability.faults import FaultKind, LeaderFaultInjector
+from raycons.lab.bench.availability.phases import Phases
+from raycons.lab.bench.harness.workload import ClosedLoopResult, LoadReport, closed_loop, summarize
+from raycons.lab.bench.keys import bound
+from raycons.lab.bench.keys.reading import KEYS, WARM_UP_S, ReadFreshness, read_load
 from raycons.lab.chaos.nodes import Nodes
 
 Progress = Callable[[int], None]
@@ -43,12 +43,12 @@ class ClusterLoadReport(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FailoverReport(msgspec.Struct, frozen=True, kw_only=True):
-    """How long faults of the serving member interrupt clients; see `raycons.lab.bench.failover`."""
+    """How long faults of the serving member interrupt clients; see `availability.failover`."""
 
     fault: FaultKind
     trials: int
     failover_ms: Milliseconds
-    # The parts of that time, as `raycons.lab.bench.phases` defines them; None if unknown.
+    # The parts of that time, as `availability.phases` defines them; None if unknown.
     detection_ms: Milliseconds | None = None
     election_ms: Milliseconds | None = None
     first_commit_ms: Milliseconds | None = None

@@ -7,7 +7,7 @@
     failover = answer - began
 
 Writes sent before `injected` do not count, because the old leader may have answered them.
-(`raycons.lab.bench.failover` measures the same with its own writer.)
+(`raycons.lab.bench.availability.failover` measures the same with its own writer.)
 """
 
 from __future__ import annotations

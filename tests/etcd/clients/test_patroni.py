@@ -17,7 +17,7 @@ import psutil
 import psycopg
 import pytest
 
-from raycons.lab.bench.postgres import find_binaries
+from raycons.lab.bench.databases.postgres import find_binaries
 from raycons.lab.bench.suite.peers.processes import free_ports
 from tests.cli.sandbox import Sandbox
 from tests.etcd.clients.deployment import PATIENCE_S, Deployment, deployed, server

@@ -11,7 +11,7 @@ import ray
 
 from raycons import aio
 from raycons.errors import ClusterError
-from raycons.lab.bench import arena
+from raycons.lab.bench.harness import arena
 
 
 def test_in_a_private_ray_no_other_is_known(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 import raycons
 from raycons.cli.runtime_env import command
-from raycons.lab.bench import bare_hosts
+from raycons.lab.bench.suite import bare_hosts
 
 ROOT = Path(__file__).parents[3]
 BROUGHT_BY_RAY = {"ray", "click"}

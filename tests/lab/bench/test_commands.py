@@ -9,7 +9,9 @@ from typing import Any
 import pytest
 
 from raycons.cli import main
-from raycons.lab.bench import failover, partition, reading, runs
+from raycons.lab.bench import runs
+from raycons.lab.bench.availability import failover, partition
+from raycons.lab.bench.keys import reading
 from tests.cluster.cluster_factory import ClusterFactory
 
 Bench = Callable[..., Any]

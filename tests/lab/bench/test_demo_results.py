@@ -9,9 +9,9 @@ import numpy as np
 import pytest
 
 from raycons.lab.bench.demo.results import save_results
+from raycons.lab.bench.harness.workload import ClosedLoopResult
 from raycons.lab.bench.suite.elections.timeline import failover_measurement
 from raycons.lab.bench.suite.records import ResultStore
-from raycons.lab.bench.workload import ClosedLoopResult
 from raycons.lab.chaos.proofs import Proof
 from raycons.lab.report import failovers
 from raycons.lab.report.loading import read

@@ -6,7 +6,7 @@ import pytest
 import uvloop
 
 from raycons.config import RaftSettings
-from raycons.lab.bench.arena import Shape, throwaway_cluster
+from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 
 # Shorter than any disk's sync; a lone member elects itself all the same.
 HASTY = RaftSettings(election_timeout_s=2e-5, heartbeat_interval_s=1e-5)

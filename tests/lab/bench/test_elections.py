@@ -10,7 +10,12 @@ import pytest
 
 from raycons.cli import bench, main
 from raycons.errors import BadArgument
-from raycons.lab.bench.elections import FIGURE_16, PAPER, elections_report, planned_trials
+from raycons.lab.bench.availability.elections import (
+    FIGURE_16,
+    PAPER,
+    elections_report,
+    planned_trials,
+)
 from raycons.lab.bench.suite import environment
 from raycons.lab.bench.suite.environment import describe_environment
 from raycons.lab.bench.suite.profiles import plan_of

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from raycons.errors import ClusterError, Unavailable
-from raycons.lab.bench.failover import RecoveryTimer, Writer
+from raycons.lab.bench.availability.failover import RecoveryTimer, Writer
 
 
 class FaultAt:

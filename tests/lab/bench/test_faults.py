@@ -11,7 +11,7 @@ import ray
 
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
-from raycons.lab.bench.faults import LeaderFaultInjector
+from raycons.lab.bench.availability.faults import LeaderFaultInjector
 from raycons.lab.chaos.target import ClusterUnderTest
 
 

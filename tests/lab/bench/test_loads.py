@@ -12,7 +12,7 @@ import uvloop
 
 from raycons.config import Roles
 from raycons.kv.handle import AsyncKv
-from raycons.lab.bench.arena import Shape
+from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.dispatch import measurement_dispatcher
 from raycons.lab.bench.suite.environment import describe_environment
 from raycons.lab.bench.suite.loads.cases import (

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import numpy as np
 
-from raycons.lab.bench.partition import (
+from raycons.lab.bench.availability.partition import (
     SIDES,
     WRITES,
     CapReport,
@@ -16,7 +16,7 @@ from raycons.lab.bench.partition import (
     read_levels,
     summarize_side,
 )
-from raycons.lab.bench.partition_records import begin_records, save_results
+from raycons.lab.bench.availability.partition_records import begin_records, save_results
 from raycons.lab.report import write
 
 

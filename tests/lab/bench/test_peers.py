@@ -136,8 +136,8 @@ import ray
 from ray._private.state import state
 from ray.cluster_utils import Cluster
 
-from raycons.lab.bench import bound
-from raycons.lab.bench.placement import host_count
+from raycons.lab.bench.keys import bound
+from raycons.lab.bench.harness.placement import host_count
 from raycons.lab.bench.suite.peers.serving import PeerRunner
 from raycons.lab.bench.suite.plan import NotMeasurable
 from tests.lab.bench.test_peers import planned

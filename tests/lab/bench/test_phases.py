@@ -7,7 +7,7 @@ import platform
 import pytest
 
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
-from raycons.lab.bench.phases import Interruption, Phases, split_into_phases
+from raycons.lab.bench.availability.phases import Interruption, Phases, split_into_phases
 from raycons.member.monitoring.report import RoleChange
 
 OUTAGE = Interruption(10.0, 10.5)

@@ -8,9 +8,10 @@ from typing import Any
 import numpy as np
 import pytest
 
-from raycons.lab.bench import bound, runs
+from raycons.lab.bench import runs
+from raycons.lab.bench.harness.workload import ClosedLoopResult, LoadReport
+from raycons.lab.bench.keys import bound
 from raycons.lab.bench.runs import Operation, Round, Spread, compare_rounds
-from raycons.lab.bench.workload import ClosedLoopResult, LoadReport
 
 
 def report(rate: int, p50_ms: float) -> LoadReport:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.lab.bench import scratch
+from raycons.lab.bench.harness import scratch
 
 MOUNTS = """\
 /dev/sda1 / ext4 rw 0 0

@@ -9,7 +9,7 @@ import pytest
 
 from raycons.config import RaftSettings
 from raycons.errors import ClusterError
-from raycons.lab.bench.failover import milliseconds
+from raycons.lab.bench.availability.failover import milliseconds
 from raycons.lab.bench.runs import FailoverReport
 from raycons.lab.bench.suite.elections import cases
 from raycons.lab.bench.suite.elections.clusters import ElectionRunner, summarize_round

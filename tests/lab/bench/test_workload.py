@@ -7,7 +7,7 @@ from itertools import pairwise
 import numpy as np
 import pytest
 
-from raycons.lab.bench.workload import (
+from raycons.lab.bench.harness.workload import (
     ClosedLoopResult,
     OpenLoopResult,
     closed_loop,

@@ -12,7 +12,7 @@ import pytest
 
 from raycons.cli.main import run
 from raycons.lab.bench.archive.minio import minio_server
-from raycons.lab.bench.postgres import PostgresServer
+from raycons.lab.bench.databases.postgres import PostgresServer
 from raycons.lab.chaos.losses.journal import (
     Journal,
     Kind,

@@ -9,7 +9,7 @@ import pytest
 
 from raycons.errors import OutcomeUnknown, Unavailable
 from raycons.lab.bench.demo import run
-from raycons.lab.bench.workload import LoadReport
+from raycons.lab.bench.harness.workload import LoadReport
 from raycons.lab.chaos import recorded_clients
 from raycons.lab.chaos.ledger import Ledger
 from raycons.lab.chaos.proofs import Proof

@@ -16,7 +16,7 @@ import ray
 import raycons
 import raycons.aio
 from raycons.cluster.settings import Protocol
-from raycons.lab.bench.limiters import max_in_window
+from raycons.lab.bench.coordination.limiters import max_in_window
 from raycons.limiters.handles import AsyncLimiter, Limiter
 from raycons.member.clock import boottime
 from tests.cluster.cluster_factory import ClusterFactory

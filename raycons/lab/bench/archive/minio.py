@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raycons.errors import ClusterError
-from raycons.lab.bench.scratch import scratch_directory
+from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.suite.peers.processes import LOOPBACK, free_ports
 from raycons.system.processes import bound
 

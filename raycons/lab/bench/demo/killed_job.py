@@ -14,7 +14,7 @@ import ray
 import raycons
 from raycons.aio import AsyncCluster
 from raycons.batches.progress import Progress
-from raycons.lab.bench.placement import on_this_node
+from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.chaos.proofs import Proof
 
 NAME = "squares"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raycons.lab.bench.scratch import scratch_directory
+from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.chaos.losses.run import LossPlan, run_losses
 from raycons.lab.chaos.proofs import Proof
 

@@ -7,13 +7,13 @@ from collections.abc import Sequence
 import msgspec
 import numpy as np
 
+from raycons.lab.bench.harness.workload import ClosedLoopResult
 from raycons.lab.bench.suite.elections.cases import election_case, failover_case
 from raycons.lab.bench.suite.latencies import measurement
 from raycons.lab.bench.suite.loads.cases import closed_loop_case
 from raycons.lab.bench.suite.plan import Plan, PlannedCase
 from raycons.lab.bench.suite.records import CheckResult, Environment, Result, ResultStore, Round
 from raycons.lab.bench.suite.runner import Measurement, begin_suite
-from raycons.lab.bench.workload import ClosedLoopResult
 from raycons.lab.chaos.proofs import Proof
 
 

@@ -18,19 +18,19 @@ import msgspec
 from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError
+from raycons.lab.bench.availability.failover import Milliseconds, RecoveryTimer, milliseconds
+from raycons.lab.bench.availability.faults import LeaderFaultInjector
+from raycons.lab.bench.availability.phases import Interruption
+from raycons.lab.bench.coordination.handover import KEY, check_mutual_exclusion, measure_handovers
 from raycons.lab.bench.demo.killed_job import check_job_resumes
 from raycons.lab.bench.demo.lost_cluster import check_job_outlives_cluster
 from raycons.lab.bench.demo.results import save_results
-from raycons.lab.bench.failover import Milliseconds, RecoveryTimer, milliseconds
-from raycons.lab.bench.faults import LeaderFaultInjector
-from raycons.lab.bench.handover import KEY, check_mutual_exclusion, measure_handovers
-from raycons.lab.bench.phases import Interruption
+from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
+from raycons.lab.bench.harness.workload import LoadReport, summarize
 from raycons.lab.bench.runs import write_load, write_operation
-from raycons.lab.bench.scratch import scratch_directory, scratch_root
 from raycons.lab.bench.suite.elections.timeline import record_acknowledgements
 from raycons.lab.bench.suite.environment import describe_environment
 from raycons.lab.bench.suite.records import ResultStore
-from raycons.lab.bench.workload import LoadReport, summarize
 from raycons.lab.chaos.faults import FaultKind, fault_on_server, wait_until_healthy
 from raycons.lab.chaos.ledger import Ledger, audit, entries, tallies
 from raycons.lab.chaos.proofs import Proof, check_replicas_equal

@@ -15,7 +15,7 @@ from importlib.metadata import PackageNotFoundError, distribution, version
 from pathlib import Path
 
 import raycons
-from raycons.lab.bench.scratch import file_system, scratch_directory, scratch_root
+from raycons.lab.bench.harness.scratch import file_system, scratch_directory, scratch_root
 from raycons.lab.bench.suite.records import Environment
 from raycons.system import disks, own
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 import msgspec
 
 from raycons.errors import BadArgument
-from raycons.lab.bench.arena import Shape
+from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.blocking.callers import PEER_CALLERS
 from raycons.lab.bench.suite.loads.cases import DEFAULT_VALUE_BYTES, closed_loop_case
 from raycons.lab.bench.suite.peers.cases import ROUND_OVERHEAD_S, peer_case

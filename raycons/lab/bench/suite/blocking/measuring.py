@@ -6,7 +6,7 @@ from functools import partial
 from types import TracebackType
 from typing import Self
 
-from raycons.lab.bench.placement import require_single_host
+from raycons.lab.bench.harness.placement import require_single_host
 from raycons.lab.bench.suite.blocking.callers import PEER_CALLERS, RayconsCaller
 from raycons.lab.bench.suite.blocking.cases import BlockingCase
 from raycons.lab.bench.suite.blocking.processes import CallingProcesses, Load

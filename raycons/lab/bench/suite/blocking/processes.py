@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from raycons.errors import ClusterError
-from raycons.lab.bench.client_processes import EXIT_TIMEOUT_S, MAX_CONCURRENT_STARTS
+from raycons.lab.bench.harness.client_processes import EXIT_TIMEOUT_S, MAX_CONCURRENT_STARTS
 from raycons.lab.bench.suite.blocking.callers import Caller
 from raycons.lab.bench.suite.records import Samples
 

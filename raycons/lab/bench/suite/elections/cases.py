@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from raycons.config import RaftSettings
-from raycons.lab.bench.arena import Shape, timing
-from raycons.lab.bench.faults import FaultKind
+from raycons.lab.bench.availability.faults import FaultKind
+from raycons.lab.bench.harness.arena import Shape, timing
 from raycons.lab.bench.suite.plan import PlannedCase
 from raycons.lab.bench.suite.records import Case, Family
 

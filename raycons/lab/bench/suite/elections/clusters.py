@@ -19,9 +19,9 @@ import numpy as np
 
 from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError
-from raycons.lab.bench.arena import Shape, throwaway_cluster
-from raycons.lab.bench.faults import LeaderFaultInjector
-from raycons.lab.bench.node_failures import lose_nodes
+from raycons.lab.bench.availability.faults import LeaderFaultInjector
+from raycons.lab.bench.availability.node_failures import lose_nodes
+from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.runs import FailoverReport, failover_report, write_operation
 from raycons.lab.bench.suite.elections.cases import DEFAULT_SHAPE, ElectionCase, FailoverCase
 from raycons.lab.bench.suite.elections.timeline import record_acknowledgements

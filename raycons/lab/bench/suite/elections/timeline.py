@@ -7,8 +7,8 @@ import asyncio
 import numpy as np
 
 from raycons.errors import ClusterError, RayconsError
-from raycons.lab.bench.failover import Write
-from raycons.lab.bench.faults import LeaderFaultInjector
+from raycons.lab.bench.availability.failover import Write
+from raycons.lab.bench.availability.faults import LeaderFaultInjector
 from raycons.lab.bench.suite.records import Samples
 from raycons.lab.bench.suite.runner import Measurement
 from raycons.member.clock import boottime

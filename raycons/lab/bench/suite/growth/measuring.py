@@ -10,11 +10,11 @@ import numpy as np
 from raycons.aio import AsyncCluster
 from raycons.cluster.status import ClusterStatus
 from raycons.kv.handle import AsyncKv
-from raycons.lab.bench.arena import Shape, throwaway_cluster
+from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
+from raycons.lab.bench.harness.workload import closed_loop
 from raycons.lab.bench.suite.growth.cases import VALUE_BYTES, GrowthCase
 from raycons.lab.bench.suite.records import Samples
 from raycons.lab.bench.suite.runner import Measurement
-from raycons.lab.bench.workload import closed_loop
 from raycons.lab.chaos.faults import POLL_INTERVAL_S, wait_until_healthy
 from raycons.member.runtime.naming import NAMESPACE, member_name
 

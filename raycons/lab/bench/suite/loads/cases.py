@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from raycons.lab.bench.arena import Shape
+from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.loads.ycsb import CORE_WORKLOADS, OperationMix
 from raycons.lab.bench.suite.plan import PlannedCase
 from raycons.lab.bench.suite.records import Case, Family

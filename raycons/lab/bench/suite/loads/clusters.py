@@ -18,13 +18,13 @@ from raycons.aio import AsyncCluster
 from raycons.cluster.runtime.connecting import join_or_start_ray
 from raycons.config import KIB, WITH_A_LOG
 from raycons.errors import ClusterError
-from raycons.lab.bench.arena import Shape, throwaway_cluster
+from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
+from raycons.lab.bench.harness.workload import closed_loop, open_loop
 from raycons.lab.bench.suite.latencies import measurement
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.loads.processes import ClientProcessPool
 from raycons.lab.bench.suite.loads.table import RecordTable
 from raycons.lab.bench.suite.runner import Measurement, failure_reason
-from raycons.lab.bench.workload import closed_loop, open_loop
 
 # From this size of values on, old revisions are dropped after each round: a cluster keeps the last
 # 100,000 by default, which would be gigabytes.

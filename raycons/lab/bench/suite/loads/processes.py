@@ -12,9 +12,9 @@ from typing import Any, Self
 import ray
 
 from raycons import aio
+from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.loads.table import RecordTable
-from raycons.lab.bench.workload import ClosedLoopResult, closed_loop
 
 
 class ClientProcess:

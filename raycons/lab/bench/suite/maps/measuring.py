@@ -7,9 +7,9 @@ import asyncio
 import numpy as np
 
 from raycons.aio import AsyncCluster
-from raycons.lab.bench.maps import map_round
 from raycons.lab.bench.suite.maps.cases import MapCase
 from raycons.lab.bench.suite.runner import Measurement
+from raycons.lab.bench.work.maps import map_round
 
 
 async def measure(cluster: AsyncCluster, planned: MapCase) -> Measurement:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
-from raycons.lab.bench.arena import Shape
+from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.options import PEERS
 from raycons.lab.bench.suite.loads.cases import DEFAULT_VALUE_BYTES, closed_loop_case, with_duration
 from raycons.lab.bench.suite.peers.catalogue import select_peers

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 import msgspec
 
-from raycons.lab.bench.arena import Shape, throwaway_cluster
+from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.suite.peers.contract import Client
 from raycons.lab.bench.suite.peers.etcd import ETCD, connect_client
 from raycons.lab.bench.suite.peers.processes import ProcessGroup, free_ports

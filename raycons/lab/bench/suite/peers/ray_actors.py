@@ -9,8 +9,8 @@ from typing import Any
 
 import ray
 
-from raycons.lab.bench.bound import Writer, three_replicas
-from raycons.lab.bench.placement import on_this_node
+from raycons.lab.bench.harness.placement import on_this_node
+from raycons.lab.bench.keys.bound import Writer, three_replicas
 from raycons.lab.bench.suite.peers.contract import Client, Peer
 from raycons.lab.bench.suite.peers.processes import ProcessGroup
 

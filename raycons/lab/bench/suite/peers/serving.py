@@ -16,8 +16,9 @@ import numpy as np
 import ray
 
 from raycons.errors import ClusterError, RayconsError
-from raycons.lab.bench.placement import on_this_node, require_single_host
-from raycons.lab.bench.scratch import scratch_directory
+from raycons.lab.bench.harness.placement import on_this_node, require_single_host
+from raycons.lab.bench.harness.scratch import scratch_directory
+from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop
 from raycons.lab.bench.suite.latencies import measurement
 from raycons.lab.bench.suite.loads.cases import SIMPLE_MIXES
 from raycons.lab.bench.suite.loads.table import CONCURRENT_INSERTS, OPERATIONS_PER_ROUND, RECORDS
@@ -28,7 +29,6 @@ from raycons.lab.bench.suite.peers.contract import Client, Peer
 from raycons.lab.bench.suite.peers.processes import ProcessGroup
 from raycons.lab.bench.suite.peers.watching import WATCHES
 from raycons.lab.bench.suite.runner import Measurement
-from raycons.lab.bench.workload import ClosedLoopResult, closed_loop
 
 TIMEOUT_S = 15.0  # for the last answers of a round, and for writing the records beforehand
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raycons.lab.bench.arena import Shape
+from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.plan import PlannedCase
 from raycons.lab.bench.suite.records import Case
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from raycons.aio import AsyncCluster
+from raycons.lab.bench.keys.watchers import measure_deliveries
 from raycons.lab.bench.suite.latencies import measurement
 from raycons.lab.bench.suite.runner import Measurement
 from raycons.lab.bench.suite.watches.cases import WatchCase
-from raycons.lab.bench.watchers import measure_deliveries
 
 
 async def measure(cluster: AsyncCluster, planned: WatchCase) -> Measurement:

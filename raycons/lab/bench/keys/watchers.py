@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 
 from raycons.aio import AsyncCluster
-from raycons.lab.bench.client_processes import client_processes
+from raycons.lab.bench.harness.client_processes import client_processes
 from raycons.lab.bench.runs import Progress, Spread, spread
 from raycons.member.clock import boottime
 

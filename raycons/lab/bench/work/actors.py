@@ -13,7 +13,7 @@ import numpy as np
 import ray
 
 from raycons.actors.handles import durable
-from raycons.lab.bench.placement import on_this_node
+from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.runs import Progress, Spread, spread
 
 CONCURRENT_CALLS = 1000

@@ -26,8 +26,8 @@ import numpy as np
 
 from raycons.cluster.status import ClusterStatus
 from raycons.errors import ClusterError, RayconsError
-from raycons.lab.bench.faults import LeaderFaultInjector
-from raycons.lab.bench.phases import Interruption, Phases, split_into_phases
+from raycons.lab.bench.availability.faults import LeaderFaultInjector
+from raycons.lab.bench.availability.phases import Interruption, Phases, split_into_phases
 from raycons.lab.chaos.faults import Fault
 from raycons.member.clock import boottime
 

@@ -18,9 +18,9 @@ import ray
 
 from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError
-from raycons.lab.bench.placement import on_this_node
+from raycons.lab.bench.harness.placement import on_this_node
+from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.runs import Progress, Spread, spread
-from raycons.lab.bench.scratch import scratch_directory
 
 TIMEOUT_S = 180.0
 

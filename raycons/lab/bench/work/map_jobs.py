@@ -23,8 +23,8 @@ from ray.util import ActorPool
 
 import raycons
 from raycons.errors import BadArgument, ClusterError
-from raycons.lab.bench.maps import in_new_program
 from raycons.lab.bench.runs import Progress, Spread, spread
+from raycons.lab.bench.work.maps import in_new_program
 
 WAIT_S, IN_FLIGHT = 0.1, 200
 STAGE_UNIT_S = 0.05

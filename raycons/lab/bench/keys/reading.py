@@ -12,8 +12,8 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 
 from raycons.aio import AsyncCluster
-from raycons.lab.bench.client_processes import client_processes
-from raycons.lab.bench.workload import ClosedLoopResult, closed_loop
+from raycons.lab.bench.harness.client_processes import client_processes
+from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop
 
 KEYS = 1000  # the number of keys, which the load uses in turn
 WARM_UP_S = 0.5

@@ -21,7 +21,7 @@ from ray.job_submission import JobDetails, JobSubmissionClient
 from raycons.cluster.runtime.connecting import explain_refusal, join_or_start_ray
 from raycons.cluster.runtime.heads import accepts_connections
 from raycons.errors import BadArgument, ClusterError
-from raycons.lab.bench.bare_hosts import (
+from raycons.lab.bench.suite.bare_hosts import (
     JOB_CONFIG_VARIABLE,
     PACKAGE,
     job_command,

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import msgspec
 import uvloop
 
-from raycons.lab.bench.arena import Shape, private_multi_node_ray
+from raycons.lab.bench.harness.arena import Shape, private_multi_node_ray
 from raycons.lab.bench.runs import FailoverReport, failover_report
 from raycons.lab.chaos.nodes import spread_cluster
 

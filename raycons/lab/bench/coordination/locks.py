@@ -9,11 +9,11 @@ import msgspec
 import numpy as np
 
 from raycons.aio import AsyncCluster
-from raycons.lab.bench.failover import Milliseconds, milliseconds
-from raycons.lab.bench.handover import measure_handovers
-from raycons.lab.bench.reading import KEYS, WARM_UP_S
+from raycons.lab.bench.availability.failover import Milliseconds, milliseconds
+from raycons.lab.bench.coordination.handover import measure_handovers
+from raycons.lab.bench.harness.workload import closed_loop
+from raycons.lab.bench.keys.reading import KEYS, WARM_UP_S
 from raycons.lab.bench.runs import Progress, Spread, spread, write_operation
-from raycons.lab.bench.workload import closed_loop
 
 
 class LockReport(msgspec.Struct, frozen=True, kw_only=True):

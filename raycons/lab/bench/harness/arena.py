@@ -17,8 +17,8 @@ from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.cluster.settings import Protocol, Storage, TransportKind
 from raycons.config import RaftSettings, Roles
 from raycons.errors import ClusterError, ClusterNotFound
-from raycons.lab.bench.disks import warn_of_slow_disks
-from raycons.lab.bench.scratch import scratch_directory
+from raycons.lab.bench.harness.disks import warn_of_slow_disks
+from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.chaos.nodes import LocalNodes
 
 READY_TIMEOUT_S = 900.0  # a slow node may have to install packages

@@ -15,7 +15,7 @@ import ray
 from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.errors import BadArgument
-from raycons.lab.bench.placement import on_this_node
+from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.runs import Progress, write_operation
 from raycons.member.clock import boottime
 

@@ -22,9 +22,9 @@ from typing import Any, cast
 import msgspec
 import ray
 
-from raycons.lab.bench.placement import on_this_node
-from raycons.lab.bench.scratch import scratch_directory
-from raycons.lab.bench.workload import ClosedLoopResult, closed_loop
+from raycons.lab.bench.harness.placement import on_this_node
+from raycons.lab.bench.harness.scratch import scratch_directory
+from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop
 from raycons.system.disks import sync_data
 
 MAX_IN_FLIGHT = 4  # frames in flight to each follower

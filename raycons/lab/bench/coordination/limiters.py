@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 import raycons
 from raycons.aio import AsyncCluster
-from raycons.lab.bench.placement import on_this_node
+from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.runs import Progress, Spread, spread
 from raycons.member.clock import boottime
 

@@ -21,7 +21,7 @@ from raycons.batches.running.coordinator import PROGRAM
 from raycons.batches.storage.keys import DATA
 from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.errors import ClusterError
-from raycons.lab.bench.placement import on_this_node
+from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.runs import Progress, Spread, spread
 from raycons.system.own import peak_bytes, reset_peak
 

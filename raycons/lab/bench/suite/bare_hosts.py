@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 JOB_CONFIG_VARIABLE = "RAY_JOB_CONFIG_JSON_ENV_VAR"  # Ray sets it for the command of a job
-PACKAGE = Path(__file__).parents[2]
+PACKAGE = Path(__file__).parents[3]
 RUNTIME_ENV = PACKAGE / "runtime-env.yaml"
 
 

@@ -13,7 +13,7 @@ import ray
 import raycons
 from raycons.aio import AsyncCluster
 from raycons.errors import QueueEmpty
-from raycons.lab.bench.placement import on_this_node
+from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.runs import Progress, Spread, spread
 
 QUEUE = "bench"

@@ -18,10 +18,10 @@ import psycopg
 
 from raycons import aio
 from raycons.aio import AsyncCluster
-from raycons.lab.bench.postgres import PostgresServer
-from raycons.lab.bench.reading import WARM_UP_S
+from raycons.lab.bench.databases.postgres import PostgresServer
+from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop
+from raycons.lab.bench.keys.reading import WARM_UP_S
 from raycons.lab.bench.runs import Progress, Spread, spread
-from raycons.lab.bench.workload import ClosedLoopResult, closed_loop
 
 Connection = psycopg.AsyncConnection[Any]
 Transfer = Callable[[Connection, Connection, int], Awaitable[None]]  # the servers, an account

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime
 
-from raycons.lab.bench.partition import SIDES, WRITES, CapReport, Cut, read_levels
+from raycons.lab.bench.availability.partition import SIDES, WRITES, CapReport, Cut, read_levels
 from raycons.lab.bench.suite.environment import describe_environment
 from raycons.lab.bench.suite.plan import Plan, PlannedCase
 from raycons.lab.bench.suite.records import Case, Result, ResultStore, Round

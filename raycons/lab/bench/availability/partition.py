@@ -27,8 +27,8 @@ from raycons.client.shell import AsyncClient
 from raycons.cluster.connection import find_live_members, serving_members, transport_to
 from raycons.cluster.member_actors import ClusterSpec
 from raycons.errors import ClusterError, RayconsError
-from raycons.lab.bench.partitioned_transport import PartitionedClientTransport
-from raycons.lab.bench.reading import ReadFreshness
+from raycons.lab.bench.availability.partitioned_transport import PartitionedClientTransport
+from raycons.lab.bench.keys.reading import ReadFreshness
 from raycons.member.clock import boottime
 from raycons.member.runtime.rediscovery import addresses
 from raycons.transport.contract import ClientHandler, PeerId

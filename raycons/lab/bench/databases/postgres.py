@@ -19,7 +19,7 @@ from types import TracebackType
 from typing import Self
 
 from raycons.errors import ClusterError
-from raycons.lab.bench.scratch import scratch_root
+from raycons.lab.bench.harness.scratch import scratch_root
 
 # Where packages of Debian and of PostgreSQL's own repositories put the programs.
 INSTALL_DIRECTORIES = ("usr/lib/postgresql/[0-9]*/bin", "usr/pgsql-[0-9]*/bin")

@@ -12,10 +12,10 @@ from typing import Any
 import msgspec
 
 from raycons.aio import AsyncCluster
-from raycons.lab.bench.client_processes import Workload, client_processes
+from raycons.lab.bench.harness.client_processes import Workload, client_processes
+from raycons.lab.bench.harness.workload import ClosedLoopResult
 from raycons.lab.bench.options import BackgroundLoad
 from raycons.lab.bench.runs import Progress, Spread, spread, write_load
-from raycons.lab.bench.workload import ClosedLoopResult
 
 LOCK = "bench/crowd"
 POLL_S = 0.2

@@ -23,7 +23,7 @@ import ray
 
 import raycons
 from raycons.aio import AsyncCluster
-from raycons.lab.bench.placement import on_this_node
+from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.chaos.proofs import Proof
 from raycons.member.clock import boottime
 

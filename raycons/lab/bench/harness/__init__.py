@@ -1,0 +1,9 @@
+"""Where a bench runs, and the load that it makes.
+
+arena              a temporary Ray and cluster, or a running cluster
+placement          keeps the processes of comparisons on this host
+scratch            temporary directories on a real disk
+disks              warns if disks are too slow
+workload           closed and open loops of one process
+client_processes   clients in other processes
+"""
