@@ -50,6 +50,7 @@ from raycons.transport.contract import (
 )
 from raycons.transport.deferred_client import DeferredClientTransport
 from raycons.transport.fallback_client import FallbackClientTransport
+from raycons.transport.resolving import probe
 from raycons.transport.settings import TransportSettings
 from raycons.transport.tcp_client import TcpClientTransport
 from raycons.transport.tls import ray_tls_contexts
@@ -304,10 +305,9 @@ async def _any_port_open(known: Mapping[PeerId, FoundMember]) -> bool:
 
 async def _accepts_connections(at: Address) -> bool:
     try:
-        _, writer = await asyncio.wait_for(asyncio.open_connection(at.host, at.port), CONNECT_S)
+        await asyncio.wait_for(probe(at.host, at.port), CONNECT_S)
     except (OSError, TimeoutError):
         return False
-    writer.close()
     return True
 
 

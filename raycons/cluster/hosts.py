@@ -42,6 +42,7 @@ from raycons.errors import ClusterError, StoreError, StoreFormatMismatch, StoreL
 from raycons.member.runtime.lookup import call_in_thread, ray_connection_id
 from raycons.store import directory
 from raycons.store.clones import has_stores, host_id_location, renew_host_id
+from raycons.transport.resolving import probe
 
 log = logging.getLogger(__name__)
 
@@ -281,11 +282,9 @@ async def _wait_until_raylet_down(node: Mapping[str, Any]) -> None:
     while True:
         try:
             async with asyncio.timeout(CONNECT_S):
-                at = node["NodeManagerAddress"], node["NodeManagerPort"]
-                _, writer = await asyncio.open_connection(*at)
+                await probe(node["NodeManagerAddress"], node["NodeManagerPort"])
         except OSError:  # also a TimeoutError
             return
-        writer.close()
         await asyncio.sleep(CONNECT_S)
 
 

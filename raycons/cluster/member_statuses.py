@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from raycons.errors import RayconsError
 from raycons.transport.contract import Address, PeerId
+from raycons.transport.resolving import probe
 
 if TYPE_CHECKING:
     from raycons.client.shell import AsyncClient
@@ -165,10 +166,9 @@ async def _probe_port(at: Address | None) -> PortState:
         return PortState.UNKNOWN
     try:
         async with asyncio.timeout(PROBE_S):
-            _, writer = await asyncio.open_connection(at.host, at.port)
+            await probe(at.host, at.port)
     except ConnectionRefusedError:
         return PortState.CLOSED
     except OSError:  # also a TimeoutError
         return PortState.SILENT
-    writer.close()
     return PortState.OPEN

@@ -6,8 +6,10 @@ import asyncio
 import ssl
 from collections.abc import Callable
 from random import Random
+from typing import Any
 
 from raycons.backoff import doubled
+from raycons.transport import resolving
 from raycons.transport.connection import Connection
 from raycons.transport.contract import Address
 from raycons.transport.local import connect_locally
@@ -109,11 +111,10 @@ class Dialer:
                     # uvloop closed it, and another file may have its descriptor by now
                     sock.detach()
                 return connection
-            _, connection = await loop.create_connection(self._make, *self.address)
-            return connection
         # Certificates of a Ray cluster rarely list every node's address. The greeting proves that
         # the other side is the dialed member.
-        _, connection = await loop.create_connection(
-            self._make, *self.address, ssl=self._context, server_hostname=""
+        tls: dict[str, Any] = {"ssl": self._context, "server_hostname": ""} if self._context else {}
+        _, connection = await resolving.connect(
+            *self.address, lambda host, port: loop.create_connection(self._make, host, port, **tls)
         )
         return connection

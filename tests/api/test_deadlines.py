@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import ray
@@ -138,6 +139,7 @@ def test_a_status_does_not_wait_for_a_ray_that_has_ended(
 
     monkeypatch.setattr(member_actors.MemberActors, "_status", status)
     monkeypatch.setattr(monitoring, "MEMBERS_S", 0.1)
+    monkeypatch.setattr("raycons.cluster.member_statuses.probe", AsyncMock(side_effect=OSError))
     for module in (monitoring, connection):
         monkeypatch.setattr(module, "is_head_down", lambda: True)
     members = fakes.Cluster()

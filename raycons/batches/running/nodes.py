@@ -10,6 +10,8 @@ import asyncio
 from contextlib import suppress
 from typing import Any
 
+from raycons.transport.resolving import probe
+
 ANSWER_S = 3.0  # for Ray's head, and for a raylet
 SHUTDOWN_S = 0.3  # from the end of a node's workers to that of its raylet
 
@@ -27,11 +29,9 @@ async def is_gone(node: str) -> bool:
             return True
         try:
             async with asyncio.timeout(ANSWER_S):
-                at = found["NodeManagerAddress"], found["NodeManagerPort"]
-                _, writer = await asyncio.open_connection(*at)
+                await probe(found["NodeManagerAddress"], found["NodeManagerPort"])
         except OSError:  # also a TimeoutError
             return True
-        writer.close()
     return False
 
 
