@@ -2,13 +2,14 @@
 
 raycons/batches/data/ID/code    the present version, and the units that earlier ones have answered
 
-a result is of the present version unless the record lists it. A change has two steps:
+A result is of the present version unless the record lists it. A change has two steps:
 
 1. `map` writes the spec and marks the record as changing, in one transaction. Each store of
    a worker requires the revision of an unchanging record, so no result is stored from then on.
-2. `finish_code_change` lists the results that there are under the previous version, or removes them
-   for `if_changed="redo"`, and clears the mark. A worker of an earlier version then drops its
-   results. Checkpoints name their version; they are fenced and removed in the same way.
+2. `finish_code_change` removes the failures of other versions, and for `if_changed="redo"` their
+   results. It lists the rest under the previous version, and clears the mark. A worker of an
+   earlier version then drops its results. Checkpoints name their version; they are fenced and
+   removed in the same way.
 
 Programs, schedulers and workers all do the second step if they find the mark. It is idempotent, and
 each of its writes requires the marked record. So any of them can die in it, or come late.
@@ -100,14 +101,18 @@ class StaleResultCount(NamedTuple):
     """How many inputs have a result or a checkpoint of other code."""
 
     results: int = 0
-    failures: int = 0
+    failures: int = 0  # which a change removes, whatever `if_changed` is
     checkpoints: int = 0
+
+    def without_failures(self) -> StaleResultCount:
+        """What `if_changed` decides about."""
+        return self._replace(failures=0)
 
     def describe(self, name: str) -> str:
         """The counts as text, for the batch of this name.
 
-        >>> print(StaleResultCount(1200, 1).describe("a"))
-        the function of batch 'a' has changed: other code has computed 1,200 results and 1 failure
+        >>> print(StaleResultCount(1200).describe("a"))
+        the function of batch 'a' has changed: other code has computed 1,200 results
         """
         counts = zip(self, ("result", "failure", "checkpoint"), strict=True)
         counted = " and ".join(f"{n:,} {what}{'s' * (n > 1)}" for n, what in counts if n)
@@ -171,16 +176,19 @@ class Provenance:
         failures = sum((each.failed & units).bit_count() for each, units in selected)
         return StaleResultCount(results - failures, failures)
 
+    def is_present(self, version: CodeVersion) -> bool:
+        """Whether this version runs the units without a result."""
+        return self._present.matches(version)
+
     async def replace(self, spec: BatchSpec, *, redo: bool) -> bool:
         """Store a spec with its version; returns False if another one was stored since.
 
-        With `redo`, the selected results of other versions run again.
+        The failures of other versions run again, and with `redo` their selected results.
         """
         state, wanted = self._state, CodeVersion.of(spec)
         record = replace(state.record, present=wanted, pythons=state.record.pythons | {PYTHON})
-        if redo or not self._present.matches(wanted):
+        if redo or not self.is_present(wanted) or self._lists_failures():
             record = replace(record, previous=self._present, redo=redo)
-        if redo:
             spec = replace(spec, redone=state.described_at)
         if record == state.record and spec == state.description:
             return True
@@ -190,6 +198,11 @@ class Provenance:
             spec,
             state.described_at,
         )
+
+    def _lists_failures(self) -> bool:
+        """Whether an earlier release has finished the last change, and has kept the failures."""
+        pages = (page for each in self._earlier for page in each.pages.values())
+        return any(DoneBitmap.decode(page).failed for page in pages)
 
 
 class CodeVersionFence:
@@ -272,18 +285,18 @@ async def _finish(records: BatchRecords, state: _VersionState, previous: CodeVer
     present, pages = state.record.present, await records.results.pages()
     listed = _with_unlisted_results(await _earlier_results(records, state), pages, previous, state)
     listed = [each for each in listed if not each.version.matches(present)]
+    redone = UnitSelection([])
     if state.record.redo:
-        selection = await records.selection(state.description)
-        for page, stale in _units(listed, pages).items():
-            if units := stale.recorded & selection.pages.get(page, 0):
-                await remove_results(records, page, units, records.has_code(state.revision))
-        for unit in await _stale_checkpoints(records, present, selection):
+        redone = await records.selection(state.description)
+        for unit in await _stale_checkpoints(records, present, redone):
             await records.checkpoints.delete(unit, records.has_code(state.revision))
+    if outdated := _outdated_units(listed, pages, redone):
+        for page, units in outdated.items():
+            await remove_results(records, page, units, records.has_code(state.revision))
         # A `retry` may have split a record meanwhile, whose parts were then passed over.
-        left = _units(listed, await records.results.pages())
-        if any(each.recorded & selection.pages.get(page, 0) for page, each in left.items()):
+        if _outdated_units(listed, await records.results.pages(), redone):
             return
-        listed = [_without(each, selection.pages) for each in listed]
+    listed = [_without(_without_failures(each), redone.pages) for each in listed]
     listed = [each for each in listed if each.pages]
     data = zlib.compress(msgspec.msgpack.encode(listed))
     earlier = await records.pack_separately(data) if listed else b""
@@ -291,10 +304,21 @@ async def _finish(records: BatchRecords, state: _VersionState, previous: CodeVer
     is_done = await records.put_code(
         msgspec.msgpack.encode(_VersionRecord(present, earlier, pythons=state.record.pythons)),
         state.revision,
-        state.description if state.record.redo else None,
+        state.description,
         state.described_at,
     )
     await records.delete_large(state.record.earlier if is_done else earlier)
+
+
+def _outdated_units(
+    listed: list[_EarlierResults], pages: Mapping[int, DoneBitmap], redone: UnitSelection
+) -> dict[int, int]:
+    """The listed units that have failed, or that are `redone`, by page."""
+    return {
+        page: units
+        for page, stale in _units(listed, pages).items()
+        if (units := stale.failed | stale.recorded & redone.pages.get(page, 0))
+    }
 
 
 async def _stale_checkpoints(
@@ -315,14 +339,8 @@ async def _earlier_results(records: BatchRecords, state: _VersionState) -> list[
         return []
     data = zlib.decompress(await records.unpack(state.record.earlier))
     listed = msgspec.msgpack.decode(data, type=list[_EarlierResults])
-    return [
-        _without(
-            each, {page: DoneBitmap.decode(units).failed for page, units in each.pages.items()}
-        )
-        if each.revision <= state.description.retried
-        else each
-        for each in listed
-    ]
+    retried = state.description.retried
+    return [_without_failures(each) if each.revision <= retried else each for each in listed]
 
 
 def _with_unlisted_results(
@@ -355,3 +373,8 @@ def _without(earlier: _EarlierResults, units: Mapping[int, int]) -> _EarlierResu
         for page, data in earlier.pages.items()
     }
     return replace(earlier, pages={n: each.encode() for n, each in left.items() if each.recorded})
+
+
+def _without_failures(earlier: _EarlierResults) -> _EarlierResults:
+    failed = {page: DoneBitmap.decode(units).failed for page, units in earlier.pages.items()}
+    return _without(earlier, failed)

@@ -94,20 +94,20 @@ class Publisher:
         # Count again after the change: workers of the previous function store results until then.
         while True:
             provenance = await Provenance.read(records)
-            self.stale, before = (
-                await provenance.count_stale(version, selection, self._if_changed),
-                provenance.description,
-            )
+            stale = await provenance.count_stale(version, selection, self._if_changed)
+            self.stale, before = stale.without_failures(), provenance.description
             if any(self.stale) and self._if_changed == "raise":
                 raise self._has_stale()
             redo = any(self.stale) and self._if_changed == "redo"
-            if is_stored and not redo:
+            runs_again = redo or stale.failures > 0
+            # A later program may have brought its own function, whose failures are not ours to end.
+            if is_stored and not (redo or (runs_again and provenance.is_present(version))):
                 return sealed
             await matcher.check_whole(before)
             sealed = await _with_inputs(
                 records, matcher, await self._with_function(records, before)
             )
-            sealed = await self._in_job(records, before, sealed, None if redo else selection)
+            sealed = await self._in_job(records, before, sealed, None if runs_again else selection)
             is_stored = await provenance.replace(sealed, redo=redo)
             await _drop_unused(records, before, sealed, is_stored=is_stored)
 
@@ -117,8 +117,8 @@ class Publisher:
             provenance = await Provenance.read(records)
             everything = UnitSelection([(0, provenance.description.total)])
             stale = await provenance.count_stale(CodeVersion.of(self._wanted), everything, "raise")
-            if any(stale) and not provenance.description.is_keyed:
-                self.stale = stale
+            if any(stale.without_failures()) and not provenance.description.is_keyed:
+                self.stale = stale.without_failures()
                 raise self._has_stale()
 
     async def _begin(self, records: BatchRecords, matcher: InputMatcher) -> None:
@@ -128,7 +128,7 @@ class Publisher:
             stale = await provenance.count_stale(
                 CodeVersion.of(self._wanted), UnitSelection([(0, matcher.total)]), self._if_changed
             )
-            self._waits_for_end = any(stale)
+            self._waits_for_end = any(stale.without_failures())
         if not self._waits_for_end:
             before = provenance.description
             matcher.follow(before)

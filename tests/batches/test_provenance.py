@@ -15,12 +15,12 @@ from raycons.batches.bar import ProgressBar
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.execution import UnitResult, store_effect_for
 from raycons.batches.core.planner import Run
-from raycons.batches.failures import retry_failures
 from raycons.batches.provenance import (
     CodeChanged,
     CodeVersion,
     CodeVersionFence,
     IfChanged,
+    Provenance,
     StaleResultCount,
     finish_code_change,
 )
@@ -32,7 +32,6 @@ from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.keys import DATA
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.result_records import ResultRecords
-from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
@@ -87,11 +86,9 @@ class Program:
     def call(self, function: Any) -> Any:
         return self.client.run(lambda client: function(BatchRecords(client, self.id)))
 
-    def retry(self, total: int) -> None:
-        selection = UnitSelection([(0, total)])
-        self.client.run(
-            lambda c: retry_failures(BatchCatalog(c), BatchRecords(c, self.id), selection)
-        )
+    def failures(self) -> int:
+        pages = self.call(lambda records: records.results.pages())
+        return sum(each.failed.bit_count() for each in pages.values())
 
 
 @pytest.fixture
@@ -114,18 +111,66 @@ def test_every_start_counts_the_results_of_other_code(program: Program) -> None:
     assert program.start("b", inputs) == (8, 0, 0)
 
 
-def test_a_failure_of_other_code_counts_until_it_is_retried(program: Program) -> None:
+@pytest.mark.parametrize("key", [None, str])
+def test_a_failure_stays_until_other_code_tries_again(program: Program, key: Any) -> None:
     inputs = [1, "bad", 2]
-    program.start("a", inputs)
+    program.start("a", inputs, key=key)
     program.run(3)
-    assert program.start("b", inputs) == (2, 1, 0)
-    program.retry(3)
+    program.start("a", inputs, key=key)
+    assert program.failures() == 1
+    assert program.start("b", inputs, key=key) == (2, 0, 0)
     assert repr(program.run(3)) == "['a', ValueError('b'), 'a']"
-    assert program.start("b", inputs) == (2, 0, 0)
-    assert program.start("mended", inputs) == (2, 1, 0)
-    program.retry(3)
+    assert (program.start("b", inputs, key=key), program.failures()) == ((2, 0, 0), 1)
+    assert program.start("mended", inputs, key=key) == (2, 0, 0)
     assert program.run(3) == ["a", "mended", "a"]
-    assert program.start("a", inputs) == (1, 0, 0)
+    assert program.start("a", inputs, key=key) == (1, 0, 0)
+
+
+@pytest.mark.parametrize("if_changed", ["keep", "redo", "raise"])
+def test_failures_alone_are_no_reason_to_refuse_or_to_warn(
+    program: Program, if_changed: IfChanged
+) -> None:
+    program.start("a", ["bad"])
+    program.run(1)
+    assert program.start("mended", ["bad"], if_changed) == (0, 0, 0)
+    assert program.run(1) == ["mended"]
+
+
+def test_a_refused_map_leaves_the_failures(program: Program) -> None:
+    program.start("a", [1, "bad"])
+    program.run(2)
+    with pytest.raises(BadArgument, match=r"has computed 1 result\."):
+        program.start("mended", [1, "bad"], "raise")
+    assert program.failures() == 1
+
+
+def test_a_failure_runs_again_when_its_input_returns(program: Program) -> None:
+    program.start("a", [1, "bad"], key=str)
+    program.run(2)
+    program.start("mended", [1], key=str)
+    program.start("mended", [1, "bad"], key=str)
+    assert program.run(2) == ["a", "mended"]
+
+
+def test_failures_that_an_earlier_release_has_kept_run_again(
+    program: Program, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def as_earlier_release(records: BatchRecords) -> None:
+        found = await Provenance.read(records)
+        await found.replace(
+            msgspec.structs.replace(found.description, fingerprint="mended"), redo=False
+        )
+        await finish_code_change(records)
+
+    program.start("a", [1, "bad"])
+    program.run(2)
+    with monkeypatch.context() as patch:
+        patch.setattr(provenance, "_outdated_units", lambda *_: {})
+        patch.setattr(provenance, "_without_failures", lambda each: each)
+        program.call(as_earlier_release)
+    assert program.failures() == 1
+    assert program.start("mended", [1, "bad"]) == (1, 0, 0)
+    assert program.run(2) == ["a", "mended"]
 
 
 def test_raise_changes_nothing(program: Program) -> None:
@@ -143,16 +188,16 @@ def test_redo_removes_the_answers_of_other_code_with_their_parts(program: Progra
         found = await AsyncKv[bytes](client, "bytes").range(prefix=DATA)
         return sum(b"a" * 2000 in (entry.value or b"") for entry in found)
 
-    for inputs in (["long", "bad", 1], ["long", "bad", 1, 2]):  # a whole page, and a part of one
+    # A whole page, and a part of one.
+    for inputs, recorded in ((["long", "bad", 1], 0), (["long", "bad", 1, 2], 0b1010)):
         program.start("a", inputs)
         program.run(3)
         program.start("mended", inputs)
-        program.run(len(inputs))
+        if len(inputs) > 3:
+            program.run(len(inputs))
         assert program.client.run(parts) == 1
         assert program.start("mended", inputs, "redo") == (0, 0, 0)
-        assert (
-            program.call(lambda it: it.results.pages())[0].recorded.bit_count() == len(inputs) - 3
-        )
+        assert program.call(lambda it: it.results.pages())[0].recorded == recorded
         assert program.client.run(parts) == 0
         assert {each[:6] for each in program.run(len(inputs))} == {"mended"}
         assert program.start("a", inputs) == (len(inputs), 0, 0)
@@ -182,20 +227,21 @@ def test_a_change_survives_the_death_of_its_program_at_each_write(
 
         return write
 
-    for writes in range(1, 5 if if_changed == "redo" else 3):
+    for writes in range(1, 5 if if_changed == "redo" else 4):
         with in_memory_client() as client:
             program, left, total = Program(client), writes, PAGE + 3
-            program.start("a", range(total))
+            inputs = ["bad", *range(1, total)]
+            program.start("a", inputs)
             program.run(PAGE + 1)
             with monkeypatch.context() as patch:
                 for kind, name in ((BatchRecords, "put_code"), (ResultRecords, "store")):
                     patch.setattr(kind, name, dying(getattr(kind, name)))
                 with pytest.raises(Killed):
-                    program.start("b", range(total), if_changed)
+                    program.start("mended", inputs, if_changed)
             program.call(finish_code_change)  # as the scheduler does
-            kept = PAGE + 1 if if_changed == "keep" else 0
-            assert program.run(total) == ["a"] * kept + ["b"] * (total - kept)
-            assert program.start("b", range(total)) == (kept, 0, 0)
+            kept = PAGE if if_changed == "keep" else 0
+            assert program.run(total) == ["mended"] + ["a"] * kept + ["mended"] * (total - kept - 1)
+            assert program.start("mended", inputs) == (kept, 0, 0)
 
 
 def test_a_process_that_finishes_a_redo_late_removes_nothing(
