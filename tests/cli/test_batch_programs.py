@@ -160,9 +160,7 @@ def test_units_have_the_runtime_environment_of_their_program(
 
 NEEDS_A_MODULE = """
 import os, sys, time
-import ray, raycons
-
-ray.init(address="auto", runtime_env={"working_dir": "files"})
+import raycons
 import model  # as an installed package, which is not stored with the function
 
 go = os.path.abspath("go")
@@ -180,9 +178,6 @@ MODEL = "def triple(number):\n    return 3 * number\n"
 def test_a_module_that_is_missing_after_a_restart_fails_no_unit(
     sandbox: Sandbox, tmp_path: Path
 ) -> None:
-    """The files that the program had uploaded to Ray are gone, too."""
-    (tmp_path / "files").mkdir()
-    (tmp_path / "files" / "note").touch()
     model = tmp_path / "site-packages" / "model.py"
     model.parent.mkdir()
     model.write_text(MODEL)
@@ -197,6 +192,39 @@ def test_a_module_that_is_missing_after_a_restart_fails_no_unit(
     model.write_text(MODEL)
     shown = sandbox.json("batch", "triples", "--watch")
     assert (shown["done"], shown["failed"]) == (10, 0)
+
+
+NEEDS_ITS_FILES = """
+import os, sys, time
+import ray, raycons
+
+ray.init(address="auto", runtime_env={"working_dir": "files"})
+go = os.path.abspath("go")
+
+def work(number):
+    while not os.path.exists(go):
+        time.sleep(0.05)
+    with open("factor") as file:
+        return number * int(file.read())
+
+batch = raycons.connect("prod").map("products", work, range(4))
+if os.path.exists(go):
+    print(*batch)
+"""
+
+
+def test_a_batch_whose_files_ray_has_lost_waits_for_the_next_map(
+    sandbox: Sandbox, tmp_path: Path
+) -> None:
+    (tmp_path / "files").mkdir()
+    (tmp_path / "files" / "factor").write_text("3")
+    sandbox.json("up", "--name", "prod", "--replicas", "1")
+    ended(begin(sandbox, tmp_path / "job.py", NEEDS_ITS_FILES))
+    sandbox.json("down", "--name", "prod")
+    (tmp_path / "go").touch()
+    sandbox.json("up", "--name", "prod")
+    eventually(lambda: "working_dir" in sandbox.json("batch", "products")["trouble"])
+    assert ended(begin(sandbox, tmp_path / "job.py", NEEDS_ITS_FILES))[0] == "0 3 6 9\n"
 
 
 FILLS_THE_DISK = """

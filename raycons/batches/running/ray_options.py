@@ -1,7 +1,8 @@
 """The options of the Ray tasks and actors that run a batch.
 
 The coordinator submits them, long after the program has ended. Still they get what tasks of that
-program would: the options of its function, within the runtime environment of its Ray job.
+program would: the options of its function, within the runtime environment of its Ray job. If Ray
+cannot make that environment, the batch waits: in another one, units would run other code.
 """
 
 from __future__ import annotations
@@ -74,15 +75,12 @@ class RayOptions:
     def __init__(self, inherited: bytes) -> None:
         """`inherited` is the `job_environment` of the coordinator, which Ray gives to its tasks."""
         self._inherited = {*json.loads(inherited or b"{}").get("env_vars", ())}
-        self._without_files: bytes | None = None  # the job's environment whose files are gone
 
     def of(self, spec: BatchSpec) -> dict[str, Any]:
         """The options for the next task or actor."""
         options: dict[str, Any] = pickle.loads(spec.options) if spec.options else {}
         job = json.loads(spec.environment or b"{}")
         unwanted = self._inherited - {*job.pop(_WITHHELD, ())}
-        if self._without_files == spec.environment:
-            job = {part: job[part] for part in _PERSISTENT_FIELDS if part in job}
         wanted = nest_runtime_env(job, options.get("runtime_env") or {})
         variables = {OOM_RETRIES_VARIABLE: "-1"} | (wanted.get("env_vars") or {})  # Ray's default
         ours = {
@@ -96,16 +94,29 @@ class RayOptions:
 
     def version(self, spec: BatchSpec) -> object:
         """A value that changes when workers need other options than they have."""
-        return (
-            spec.program,
-            spec.options,
-            spec.environment,
-            self._without_files,
-        )
+        return spec.program, spec.options, spec.environment
 
-    def drop_uploaded_files(self, spec: BatchSpec) -> None:
-        """Ray could not make the environment. The function was stored with its modules."""
-        self._without_files = spec.environment
+
+def lost_upload(options: Mapping[str, Any]) -> str:
+    """The field of their runtime environment whose files Ray no longer has; "": none. May block."""
+    from ray._private.runtime_env.packaging import package_exists
+
+    for field, uri in uploads(options):
+        if not package_exists(uri):
+            return field
+    return ""
+
+
+def uploads(options: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """The files in Ray's own store that workers with these options need, each after its field.
+
+    >>> uploads({"runtime_env": {"working_dir": "s3://b/a.zip", "py_modules": ["gcs://b.zip"]}})
+    [('py_modules', 'gcs://b.zip')]
+    """
+    environment = options["runtime_env"]
+    found = [("working_dir", environment.get("working_dir"))]
+    found += [("py_modules", uri) for uri in environment.get("py_modules") or ()]
+    return [(field, uri) for field, uri in found if str(uri).startswith("gcs://")]
 
 
 def nest_runtime_env(job: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:

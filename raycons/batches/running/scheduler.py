@@ -142,7 +142,8 @@ class BatchScheduler:
             self._interrupted = self._planner or self._interrupted
         if spec.is_stopped or is_mended:
             self._stop()
-        if spec.code != before.code or before.paused:  # the runs may have waited for this
+        is_renewed = (spec.code, spec.job) != (before.code, before.job)  # a job brings its files
+        if is_renewed or before.paused:  # the runs may have waited for this
             self._paused_until, self._pause_s, self._failed_inits = 0.0, MIN_BACKOFF_S, 0
         self._wake.set()
 

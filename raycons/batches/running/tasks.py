@@ -25,9 +25,11 @@ from raycons.batches.running.ray_options import (
     RayOptions,
     drop_inherited_variables,
     job_environment,
+    lost_upload,
     missing_resources,
     pending_reason,
     slots_for,
+    uploads,
 )
 from raycons.batches.running.scheduler import (
     UnattributedDeath,
@@ -44,6 +46,7 @@ from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
 from raycons.cluster.task_clients import with_client
 from raycons.formatting import printable
 from raycons.limiters.loans import return_unused_permits
+from raycons.transport.threads import call_in_thread
 
 T = TypeVar("T")
 
@@ -120,6 +123,7 @@ class RayExecutor:
         self._id = id
         self._starts = PendingWorkers()
         self._options = RayOptions(job_environment())
+        self._found_uploads: list[tuple[str, str]] = []  # which Ray had at the last look
         self._tasks: set[Any] = set()  # references to those under way
         self._placed: dict[int, _RunLocation] = {}  # by the numbers of the runs
         self._nodes: dict[Any, str] = {}  # of the actors that have started
@@ -163,6 +167,7 @@ class RayExecutor:
         """See Executor."""
         from ray.exceptions import RuntimeEnvSetupError
 
+        await self._check_uploads(spec)
         placed = self._placed[run.number] = _RunLocation()
         try:
             if spec.is_class or spec.concurrency > 1:
@@ -170,7 +175,7 @@ class RayExecutor:
             arguments = *self._arguments(spec), run
             report: RunReport = await self._run_in_task(carry_out, arguments, spec, placed)
         except RuntimeEnvSetupError:
-            self._options.drop_uploaded_files(spec)
+            self._found_uploads = []
             raise
         except Exception as error:
             if placed.is_killed or isinstance(error, WorkerDied):
@@ -180,6 +185,14 @@ class RayExecutor:
             del self._placed[run.number]
         self._loaded = spec.code
         return report
+
+    async def _check_uploads(self, spec: BatchSpec) -> None:
+        """Raise CannotRun if files are gone. Ray would remember a failed task for ten minutes."""
+        options = self._options.of(spec)
+        if (needed := uploads(options)) and needed != self._found_uploads:
+            if field := await call_in_thread(functools.partial(lost_upload, options)):
+                raise CannotRun(f"Ray no longer has the {field} of its job: call map again")
+            self._found_uploads = needed
 
     async def _explained(
         self, error: Exception, spec: BatchSpec, placed: _RunLocation

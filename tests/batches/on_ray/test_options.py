@@ -26,14 +26,10 @@ def environment(options: RayOptions, job: object) -> dict[str, Any]:
     return {**made["runtime_env"], "env_vars": kept}
 
 
-def test_a_batch_goes_on_without_the_files_of_a_job_that_has_ended() -> None:
+def test_units_get_the_files_of_their_job() -> None:
     options = RayOptions(inherited=b"")
     both = {"pip": ["torch"], "env_vars": {"A": "1", "B": "2"}}
     assert environment(options, JOB) == JOB | both
-    before = options.version(described(JOB))
-    options.drop_uploaded_files(described(JOB))
-    assert environment(options, JOB) == both
-    assert options.version(described(JOB)) != before
     next_job = JOB | {"working_dir": "gcs://other.zip"}
     assert environment(options, next_job) == next_job | both
 
