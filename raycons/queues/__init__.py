@@ -17,8 +17,7 @@ with `holding=item` are refused once another program has had the item.
     listings   lengths, and the items in a queue
     stats      ages and holders, for monitoring
     steps      steps of transactions
-    worker     the loop of `work`
-    calls      its threads, and its event loop
+    worker     the loop of `work`, whose calls `raycons.calling` makes
     sigterm    stops that loop
     rules      the ticks of a schedule
     cron       the spellings of schedules

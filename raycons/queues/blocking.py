@@ -34,7 +34,6 @@ from raycons.queues import (
     Schedule,  # noqa: F401
 )
 from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of  # noqa: F401
-from raycons.queues.calls import Calls
 from raycons.queues.rules import Missed  # noqa: F401
 from raycons.queues.sigterm import Aborted, SigtermStop
 from raycons.queues.stats import QueueConsumer, QueueStats  # noqa: F401
@@ -304,19 +303,17 @@ class Queue(Generic[V]):
         batch_size: int | None = None,
         timeout: float | None = None,
     ) -> int:
-        worker, calls = (
-            QueueWorker(self._builder, timeout, concurrency, batch_size),
-            Calls(function, self._builder.at_most_s),
-        )
+        worker = QueueWorker(self._builder, function, timeout, concurrency, batch_size)
         sigterm = SigtermStop(worker.stop, worker.abort)
         leaving = self._client.prepare_release(lambda _, error: worker.leave(error))
         try:
+            worker.caller.prepare(on_this_loop=False)
             sigterm.listen()
             if len(worker.slots) == 1:
                 while self._client.run(worker.slots[0].advance):
-                    worker.slots[0].call(partial(sigterm.call, calls.here))
+                    worker.slots[0].call(sigterm)
             else:
-                self._client.run(partial(worker.run_slots, call=calls.on_another_loop))
+                self._client.run(partial(worker.run_slots, call=worker.caller.on_another_loop))
             sigterm.close()
         except BaseException as error:
             try:
@@ -327,7 +324,7 @@ class Queue(Generic[V]):
             if not isinstance(error, Aborted):
                 raise
         finally:
-            calls.close()
+            worker.caller.close()
         return worker.done
 
     pause = forward(AsyncQueue[V].pause)

@@ -6,6 +6,7 @@ import traceback
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Generic, Protocol, TypeVar
 
+from raycons.calling.failures import causes
 from raycons.client.names import text_bytes
 from raycons.client.settings import ClientSettings
 from raycons.errors import BadArgument
@@ -200,8 +201,11 @@ def error_text(error: BaseException | str | None) -> str:
 
     >>> error_text(KeyError("ada"))
     "KeyError: 'ada'"
+    >>> error_text(ExceptionGroup("unhandled errors in a TaskGroup", [KeyError(1), OSError()]))
+    'KeyError: 1; OSError'
     """
     if isinstance(error, BaseException):
-        error = "".join(traceback.format_exception_only(error)).strip()
+        lines = ("".join(traceback.format_exception_only(each)).strip() for each in causes(error))
+        error = "; ".join(dict.fromkeys(lines))
     text = "" if error is None else str(error).encode("utf-8", "backslashreplace").decode()
     return shortened(text, MAX_ERROR_LENGTH)

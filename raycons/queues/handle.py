@@ -217,7 +217,8 @@ class AsyncQueue(Generic[V]):
         handler is still called.
 
         Args:
-            function: a plain function or a coroutine function.
+            function: a plain function or a coroutine function. Of a class with `__call__`, one
+                instance gets all calls.
             concurrency: so many calls run at a time: coroutines on one event loop, and plain
                 functions in threads. With 1, a plain function runs in the calling thread.
             batch_size: `function` gets a list of up to so many values, and returns as many results,
@@ -225,10 +226,10 @@ class AsyncQueue(Generic[V]):
             timeout: the work ends when no call has run for so many seconds; None: never.
 
         Raises:
-            BadArgument: the codec can decode none of several items.
+            BadArgument: the function yields, or the codec can decode none of several items.
         """
-        worker = QueueWorker(self._builder, timeout, concurrency, batch_size)
-        return await worker.run(self._client, function)
+        worker = QueueWorker(self._builder, function, timeout, concurrency, batch_size)
+        return await worker.run(self._client)
 
     async def pause(self, *, timeout: float | None = None) -> bool:
         """Give no item to any worker until `resume`; returns False if the queue was paused already.

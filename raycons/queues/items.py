@@ -16,6 +16,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, overload
 
 from raycons import errors
+from raycons.calling.failures import decisive
 from raycons.client.claims import acquiring
 from raycons.client.claims.acquiring import REPLY_TIMEOUT_S, OnLost
 from raycons.client.claims.claim_session import ClaimHandle, ClaimSession, ignore
@@ -429,6 +430,7 @@ async def _finish_and_take(
 
 def failure_outcome(error: BaseException | str | None) -> ItemDisposition:
     """The end of an item whose attempt has failed with this error."""
+    error = decisive(error) if isinstance(error, BaseException) else error
     if isinstance(error, errors.RetryAfter):
         return ItemDisposition(
             Disposition.DECLINED, after_us=round(min(error.seconds * 1e6, MAX_US))

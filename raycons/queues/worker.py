@@ -15,13 +15,18 @@ from __future__ import annotations
 
 import asyncio
 import copy
-import inspect
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
+from functools import partial
 from typing import Any, Generic, TypeVar, cast
 
 from raycons import errors
+from raycons.calling.caller import AtMostExceeded, Caller, TooManyHungCalls
+from raycons.calling.deadlines import Deadline
+from raycons.calling.failures import decisive
+from raycons.calling.lists import halves, results_of, singles
+from raycons.calling.results import UNFINISHED
 from raycons.client.claims.acquiring import REPLY_TIMEOUT_S
 from raycons.client.shell import AsyncClient
 from raycons.formatting import brief
@@ -31,7 +36,6 @@ from raycons.machines.kv.queues.messages import ItemState
 from raycons.numeric import whole_number
 from raycons.queues import listings
 from raycons.queues.builder import QueueOperationBuilder, checked_count, checked_timeout, error_text
-from raycons.queues.calls import AtMostExceeded, Calls, TooManyHungCalls
 from raycons.queues.claims import DECLINED, DONE, ItemDisposition
 from raycons.queues.items import (
     AsyncItem,
@@ -51,7 +55,7 @@ V = TypeVar("V")
 
 # Items pass as bytes, so that errors of the codec are distinct from those of the cluster.
 Items = Sequence[AsyncItem[bytes]]
-Call = Callable[[Any], Awaitable[Any]]
+Call = Callable[[Any, Deadline | None], Awaitable[Any]]
 
 _log = logging.getLogger(__name__)
 
@@ -65,6 +69,7 @@ class QueueWorker(Generic[V]):
     def __init__(
         self,
         builder: QueueOperationBuilder[V],
+        function: Any,
         timeout: float | None,
         concurrency: Any,
         batch_size: Any,
@@ -75,6 +80,7 @@ class QueueWorker(Generic[V]):
                 f"concurrency is {brief(concurrency)}; give the number of calls at a time, from 1"
                 f" to {MAX_CONCURRENCY}"
             )
+        self.caller = Caller(function, "a queue's worker")
         self.done = 0
         self.builder = builder
         self.is_batched = batch_size is not None
@@ -93,29 +99,29 @@ class QueueWorker(Generic[V]):
         self._waiting = _CancellableWait()
         self._tasks: list[asyncio.Task[BaseException | None]] = []
 
-    async def run(self, client: AsyncClient, function: Callable[[Any], Any]) -> int:
+    async def run(self, client: AsyncClient) -> int:
         """See `AsyncQueue.work`."""
-        sigterm, calls = SigtermStop(self.stop, self.abort), Calls(function, self.builder.at_most_s)
-        first = self.slots[0]
+        sigterm, caller, first = SigtermStop(self.stop, self.abort), self.caller, self.slots[0]
 
-        async def call_here(argument: Any) -> Any:
-            result = sigterm.call(function, argument)
-            if not inspect.isawaitable(result):
-                return result
-            return await first.abortable.run(calls.within_limit(result))
+        async def call_here(argument: Any, deadline: Deadline | None) -> Any:
+            returned = sigterm.call(partial(caller.call, deadline=deadline), argument)
+            if not isinstance(returned, UNFINISHED):
+                return returned
+            return await first.abortable.run(caller.finish(returned, deadline))
 
+        caller.prepare(on_this_loop=True)
         try:
             sigterm.listen()
             if len(self.slots) == 1:
                 await first.run(client, call_here)
             else:
-                await self.run_slots(client, calls.on_this_loop)
+                await self.run_slots(client, caller.on_this_loop)
         except BaseException as error:
             await self.leave(error)
             if not isinstance(error, Aborted):
                 raise
         finally:
-            calls.close()
+            caller.close()
             sigterm.close()
         return self.done
 
@@ -209,22 +215,27 @@ class WorkerSlot(Generic[V]):
         """The loop, on an event loop."""
         while await self.advance(client):
             try:
-                self._returned(await call(self._argument))
+                self._returned(await call(self._argument, self._deadline()))
             except Exception as error:  # noqa: BLE001 - the queue keeps it
                 self._outcome = error
 
     async def run_as_task(self, client: AsyncClient, call: Call) -> BaseException | None:
         """`run`; returns its exception, because some would end the event loop."""
         try:
-            await self.run(client, lambda argument: self.abortable.run(call(argument)))
+            await self.run(client, lambda *given: self.abortable.run(call(*given)))
         except BaseException as error:  # noqa: BLE001 - the worker raises it
             return error
         return None
 
-    def call(self, function: Callable[[Any], Any]) -> None:
+    def call(self, sigterm: SigtermStop) -> None:
         """The other step than `advance`, for a thread that waits for each."""
+        caller, deadline = self._worker.caller, self._deadline()
+
+        def call(argument: Any) -> Any:
+            return caller.wait(caller.call(argument, deadline), deadline)
+
         try:
-            self._returned(function(self._argument))
+            self._returned(sigterm.call(call, self._argument))
         except Exception as error:  # noqa: BLE001 - the queue keeps it
             self._outcome = error
 
@@ -251,11 +262,18 @@ class WorkerSlot(Generic[V]):
             self.batches.pop()
             error = None
 
+    def _deadline(self) -> Deadline | None:
+        at_most_s = self._worker.builder.at_most_s
+        return Deadline(at_most_s) if at_most_s else None
+
     def _returned(self, result: Any) -> None:
         count = len(self.batches[-1])
-        self._is_mismatch = True
-        self._outcome = _results(result, count) if self._worker.is_batched else [result]
-        self._is_mismatch = False
+        if result is None or not self._worker.is_batched:
+            self._outcome = [result] * count
+        else:
+            self._is_mismatch = True
+            self._outcome = results_of(result, count)
+            self._is_mismatch = False
 
     async def _decode(self, client: AsyncClient) -> bool:
         """Make the argument of the next call; items that the codec cannot decode return."""
@@ -286,7 +304,7 @@ class WorkerSlot(Generic[V]):
 
     async def _fail(self, error: Exception) -> None:
         items, is_mismatch, self._is_mismatch = self.batches[-1], self._is_mismatch, False
-        if isinstance(error, errors.RetryAfter):
+        if isinstance(decisive(error), errors.RetryAfter):
             await _give_back(items, failure_outcome(error))
             self.batches.pop()
         elif isinstance(error, AtMostExceeded):
@@ -300,11 +318,8 @@ class WorkerSlot(Generic[V]):
         elif len(items) == 1:
             await self._fail_alone(items[0], error)
             self.batches.pop()
-        elif is_mismatch:  # a result of a fixed length would fit some half by chance
-            self.batches[-1:] = [[item] for item in reversed(items)]
         else:
-            half = len(items) // 2
-            self.batches[-1:] = items[half:], items[:half]
+            self.batches[-1:] = singles(items) if is_mismatch else halves(items)
 
     async def _fail_alone(self, item: AsyncItem[bytes], error: Exception) -> None:
         self._report(item, error)
@@ -370,27 +385,6 @@ class WorkerSlot(Generic[V]):
 async def _give_back(items: Items, end: ItemDisposition) -> None:
     with suppress(errors.LockLost, errors.OutcomeUnknown):  # they have returned, or will
         await finish(items, end, (), REPLY_TIMEOUT_S)
-
-
-def _results(returned: Any, count: int) -> list[Any]:
-    """A result for each item of a batch; raises GiveUp, since the work may be done."""
-    if returned is None:
-        return [None] * count
-    is_sequence = isinstance(returned, Sequence) or getattr(returned, "ndim", 0) > 0
-    # A loop over a table of pandas yields the names of its columns.
-    # A tuple is mostly `labels, scores`, which would pass for the results of two items.
-    if not is_sequence or isinstance(returned, str | bytes | tuple) or hasattr(returned, "columns"):
-        problem = f"a {type(returned).__name__}"
-    elif len(returned) != count:
-        problem = f"{len(returned)} results for {count} items"
-    elif hasattr(returned, "untyped_storage"):  # the pickle of a row would contain the whole tensor
-        return [row.clone() for row in returned]
-    else:
-        return [*returned]
-    raise errors.GiveUp(
-        f"the function returned {problem}; with batch_size, return a list or an array with a result"
-        " for each item, or None"
-    )
 
 
 class _CancellableWait:

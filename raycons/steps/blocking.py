@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, ParamSpec, TypeVar, overload
 
+from raycons.calling.results import finished_alone
 from raycons.client.blocking import BlockingClient
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.retrying import retry_until_served
@@ -46,22 +47,30 @@ class Once(NotPicklable):
         self._outer = outer
         self._options = options
 
+    @overload
+    def __call__(
+        self, name: str, step: Callable[P, Awaitable[T]], /, *arguments: P.args, **named: P.kwargs
+    ) -> T: ...
+    @overload
     def __call__(
         self, name: str, step: Callable[P, T], /, *arguments: P.args, **named: P.kwargs
-    ) -> T:
-        """The result of `step(*arguments, **named)`.
+    ) -> T: ...
+    def __call__(
+        self, name: str, step: Callable[..., Any], /, *arguments: Any, **named: Any
+    ) -> Any:
+        """The result of `step(*arguments, **named)`, which may be a coroutine function.
 
         If a step has run under this name, this returns its result instead. A step that raises has
         no result, and runs again the next time. Raises BadArgument if the result is from another
         function.
         """
         function = unwrap_task(step)
-        finished: list[T] = []  # the result, until it is stored
+        finished: list[Any] = []  # the result, until it is stored
         outer = (*self._outer, *running_steps())
         while True:
             found = self._find(name, function, finished)
             if found is not None:
-                return found.value()  # type: ignore[no-any-return]
+                return found.value()
             if any(run.name == name for run in outer):
                 self._client.run(lambda client: check_not_own_result(client, name, outer))
             if waiting := actor.get():
@@ -76,7 +85,7 @@ class Once(NotPicklable):
                     try:
                         if not finished:
                             with inside_steps(*self._outer, run):
-                                finished.append(function(*arguments, **named))
+                                finished.append(finished_alone(function(*arguments, **named)))
                     except LOST as error:  # of a lock that the step itself held
                         failed = error
                         raise

@@ -11,13 +11,14 @@ the result is stored, the next one runs the step again, so effects outside rayco
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
 
+from raycons.calling.kinds import check_function, is_callable_class, is_ray_task, without_remote
+from raycons.calling.results import awaited
 from raycons.client.names import check_quoted, quoted
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.retrying import retry_until_served
@@ -193,9 +194,7 @@ class AsyncOnce(NotPicklable):
                     try:
                         if not finished:
                             with inside_steps(*self._outer, run):
-                                answer = step(*arguments, **named)
-                                answer = await answer if inspect.isawaitable(answer) else answer
-                            finished.append(answer)
+                                finished.append(await awaited(step(*arguments, **named)))
                     except LOST as error:  # of a lock that the step itself held
                         failed = error
                         raise
@@ -234,8 +233,10 @@ def step_lock(name: str) -> Any:
 
 
 def unwrap_task(step: Any) -> Callable[..., Any]:
-    """The plain function, if `step` is a Ray task."""
-    function = getattr(step, "_function", step)
-    if callable(function):
-        return function  # type: ignore[no-any-return]
-    raise BadArgument(f"a step is a function, not {step!r}: once(name, function, *arguments)")
+    """The plain function, if `step` is a Ray task; raises BadArgument for what cannot be a step."""
+    function, _ = without_remote(step)
+    if not callable(function) or (function is not step and not is_ray_task(step)):
+        raise BadArgument(f"a step is a function, not {step!r}: once(name, function, *arguments)")
+    if not is_callable_class(function):  # whose result is the instance, as of any class
+        check_function(function, "a step")
+    return function  # type: ignore[no-any-return]
