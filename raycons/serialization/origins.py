@@ -48,7 +48,8 @@ def origin_of(code: Any) -> CodeOrigin:
 
 def module_of(code: Any) -> str:
     """The module of a function or class."""
-    return MAIN if code.__module__ in _MAINS else str(code.__module__)
+    module = getattr(code, "__module__", None)  # the methods of builtin types have none
+    return MAIN if module in _MAINS else str(module)
 
 
 def file_of(code: Any) -> str:

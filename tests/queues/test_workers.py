@@ -241,7 +241,7 @@ def test_a_batch_that_raises_is_halved_until_the_bad_item_is_alone(program: Prog
 @pytest.mark.parametrize(
     ("returned", "problem"),
     [
-        ([], "0 results for 1 items"),
+        ([], "0 for 1"),
         ("a", "a str"),
         ({0: 1}, "a dict"),
         (7, "a int"),
@@ -255,7 +255,7 @@ def test_a_batch_needs_a_result_for_each_item(
     queue.put_all(range(2))
     assert queue.work(lambda _: returned, batch_size=2, timeout=0) == 0
     assert program.left() == [("aside", 1)] * 2, "the work is not repeated in each attempt"
-    assert [f"returned {problem};" in each.error for each in queue.failed()] == [True, True]
+    assert [f"returned {problem}" in each.error for each in queue.failed()] == [True, True]
 
 
 def test_a_result_of_a_fixed_length_fits_no_half_of_a_batch(program: Program) -> None:
@@ -418,7 +418,7 @@ async def test_an_item_that_hangs_costs_the_others_of_its_list_no_attempt(
 def test_a_plain_function_that_hangs_is_left_behind_in_its_thread(
     program: Program, monkeypatch: pytest.MonkeyPatch, max_hung: int
 ) -> None:
-    monkeypatch.setattr("raycons.queues.calls.MAX_HUNG", max_hung)
+    monkeypatch.setattr("raycons.calling.caller.MAX_HUNG", max_hung)
     queue, ended = program.queue(attempts=1, at_most=0.3), threading.Event()
     queue.put_all([*[True] * 4, False])
     work = partial(queue.work, lambda hangs: hangs and ended.wait(PATIENCE_S), concurrency=2)

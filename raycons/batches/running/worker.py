@@ -36,6 +36,7 @@ from raycons.batches.storage.outcomes import encode_failure
 from raycons.batches.storage.records import BatchRecords, inlined_value
 from raycons.calling.kinds import instance_of, is_callable_class
 from raycons.calling.loops import SharedEventLoop
+from raycons.calling.script import Script
 from raycons.calling.stacks import timeout_error
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
@@ -65,6 +66,7 @@ class _LoadedFunction(NamedTuple):
     function: UserFunction
     fence: CodeVersionFence
     references: list[Any]  # of Ray, which the function holds
+    script: Script | None = None
 
 
 class BatchWorker:
@@ -91,6 +93,8 @@ class BatchWorker:
         """Run units until all of `run` have a result, or its time is over."""
         loaded = self._poison_stand_in(run.given_up) if run.given_up else self._load()
         _check_references(loaded.references)
+        if loaded.script is not None:
+            loaded.script.install()
         monitor, executors, inputs = self._wait(partial(self._begin, run, loaded))
         # To load the input may be what kills the workers.
         input_at = (lambda _: None) if run.given_up else partial(self._input, inputs)
@@ -123,10 +127,15 @@ class BatchWorker:
         try:
             references = _references_of(data)  # first: another Ray reuses the ids of objects
             code = load_function(data)
+            script = Script(code, partial(load_function, data))
+            script.install()
             function = _instance_of(code, self._loop) if is_callable_class(code) else code
             retry_on = load_retry_on(data)
             return _LoadedFunction(
-                UserFunction(function, takes_lists(data), retry_on, _is_fatal), fence, references
+                UserFunction(function, takes_lists(data), retry_on, _is_fatal),
+                fence,
+                references,
+                script,
             )
         except PythonMismatch as error:
             raise CannotRun(f"{error}: call map again") from error

@@ -6,6 +6,7 @@ import pickle
 import traceback
 from typing import Any
 
+from raycons.calling.failures import causes
 from raycons.errors import UnitFailed
 from raycons.serialization.pickles import dumps, loads
 
@@ -71,7 +72,11 @@ def _type_and_message(error: BaseException) -> str:
 
     >>> _type_and_message(SystemExit(2)), _type_and_message(KeyboardInterrupt())
     ('SystemExit: 2', 'KeyboardInterrupt')
+    >>> _type_and_message(ExceptionGroup("unhandled errors in a TaskGroup", [KeyError(1)] * 2))
+    'KeyError: 1'
     """
+    if isinstance(error, BaseExceptionGroup):  # its own message names no cause
+        return "; ".join(dict.fromkeys(map(_type_and_message, causes(error))))
     name = type(error).__name__
     try:
         message = str(error)
