@@ -24,6 +24,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from raycons.lab.bench.suite.bare_hosts import JOB_CONFIG_VARIABLE
 from tests.cli.console import Console
 from tests.cli.sandbox import Runner, Sandbox
 from tests.deploy import commands as command_lines
@@ -117,6 +118,7 @@ def share_ray(sandbox: Sandbox) -> None:
     sandbox.json("up", "--name", "keeper", "--replicas", "1", "--storage", "memory")
     record = json.loads((sandbox.root / "data" / "local-ray.json").read_bytes())
     sandbox.environment["RAY_ADDRESS"] = record["address"]
+    sandbox.environment[JOB_CONFIG_VARIABLE] = "{}"  # only a job's benches follow the address
     sandbox.environment["RAY_AUTH_MODE"] = "token"  # as `raycons up` asks
 
 

@@ -84,13 +84,6 @@ def configure_ray() -> None:
     os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
 
 
-def ignore_archive() -> None:
-    """Before a command starts temporary clusters: they must not use the archive of the user's."""
-    from raycons.archive.settings import VARIABLE
-
-    os.environ.pop(VARIABLE, None)
-
-
 @contextlib.contextmanager
 def connected(name: str | None) -> Iterator[Cluster]:
     """The running cluster `name`; without a name, `default`, or else the only one that runs.

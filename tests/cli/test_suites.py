@@ -11,13 +11,11 @@ from tests.cli.sandbox import Sandbox
 
 def test_a_suite_that_cannot_begin_says_what_to_do(sandbox: Sandbox) -> None:
     out = sandbox.root / "out"
-    sandbox.environment["RAY_ADDRESS"] = "127.0.0.1:1"
-    lonely = sandbox.run("bench", "suite", "--out", str(out))
+    lonely = sandbox.run("bench", "--ray", "127.0.0.1:1", "suite", "--out", str(out))
     assert lonely.returncode == 1
     assert b"raycons: no Ray answers at RAY_ADDRESS=127.0.0.1:1" in lonely.stderr
     assert not out.exists()
 
-    del sandbox.environment["RAY_ADDRESS"]
     begin_suite(ResultStore(out), plan_of("quick"), describe_environment())
     other = sandbox.run("bench", "suite", "--profile", "full", "--out", str(out))
     assert other.returncode == 2

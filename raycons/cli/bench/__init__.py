@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-
 import click
 
 from raycons.cli.bench.archive import archive
@@ -20,21 +18,20 @@ from raycons.cli.bench.programs import actor, parallel_map, queue
 from raycons.cli.bench.starts import start
 from raycons.cli.bench.suite import suite
 from raycons.cli.bench.transactions import transactions
-from raycons.cli.session import configure_ray, ignore_archive
+from raycons.cli.session import configure_ray
+from raycons.cli.tools.isolation import isolated_command, ray_option
 
 
 @click.group()
-@click.pass_context
-def bench(context: click.Context) -> None:
+@ray_option
+def bench() -> None:
     """Measure throughput, latency and failover.
 
-    Each bench starts a Ray and a cluster of its own and removes them. With RAY_ADDRESS set, as in a
-    Ray job, it only creates the cluster. With --name it uses a running cluster. `elections` needs
+    Each bench starts a Ray and a cluster of its own and removes them. With --ray, or in a Ray
+    job, it only creates the cluster. With --name it uses a running cluster. `elections` needs
     neither Ray nor a cluster.
     """
-    context.obj = "RAY_ADDRESS" in os.environ  # whether the user chose a Ray
     configure_ray()
-    ignore_archive()
 
 
 for command in (
@@ -58,6 +55,8 @@ for command in (
     compare,
     elections,
     suite,
-    submit,
 ):
+    assert command.callback is not None
+    command.callback = isolated_command(command.callback)
     bench.add_command(command)
+bench.add_command(submit)  # it starts nothing on this host

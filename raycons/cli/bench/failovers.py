@@ -12,6 +12,7 @@ from rich.table import Table
 from raycons.cli.bench.options import BenchTarget, cluster_options
 from raycons.cli.bench.running import on_cluster, progress
 from raycons.cli.output import Format, emit, fields, format_option
+from raycons.cli.tools.isolation import has_chosen_ray
 from raycons.errors import BadArgument
 from raycons.lab.bench.options import FAULTS
 
@@ -64,10 +65,10 @@ def failover(
     async def measure(cluster: AsyncCluster) -> FailoverReport:
         return await failover_report(cluster, fault=fault, count=trials, progress=done)
 
-    if fault == "node" and (place.name is not None or click.get_current_context().obj):
+    if fault == "node" and (place.name is not None or has_chosen_ray()):
         raise BadArgument(
-            "--fault node kills only nodes of a Ray that it has started itself: leave out --name, "
-            "and unset RAY_ADDRESS"
+            "--fault node kills only nodes of a Ray that it has started itself: leave out --name "
+            "and --ray, and run it outside a Ray job"
         )
     with progress(f"{fault} the serving member", trials) as done:
         if fault == "node":

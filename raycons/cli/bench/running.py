@@ -6,11 +6,11 @@ import contextlib
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar
 
-import click
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 from raycons.cli.bench.options import BenchTarget
 from raycons.cli.output import note, stderr
+from raycons.cli.tools.isolation import has_chosen_ray
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
@@ -37,16 +37,12 @@ def on_cluster(place: BenchTarget, measure: Callable[[AsyncCluster], Awaitable[T
 
 
 def run(main: Callable[[], Coroutine[Any, Any, T]], name: str | None) -> T:
-    """Run `main` on uvloop: in the Ray of the cluster `name`, in RAY_ADDRESS, or in a new one.
-
-    RAY_ADDRESS is also set in a Ray job, so a bench that was submitted to a Ray cluster measures
-    that cluster.
-    """
+    """Run `main` on uvloop: in the Ray of the cluster `name`, the chosen Ray, or a new one."""
     import uvloop
 
     from raycons.lab.bench.harness.arena import join_ray_and_await_nodes, private_ray
 
-    if name is None and not click.get_current_context().obj:
+    if name is None and not has_chosen_ray():
         with private_ray():
             return uvloop.run(main())
     if name is None:
@@ -64,7 +60,7 @@ def run_missing_rounds(plan: Plan, records: ResultStore) -> None:
     from raycons.lab.bench.suite.runner import begin_suite, missing_rounds, run_rounds
 
     count = 1
-    if click.get_current_context().obj:
+    if has_chosen_ray():
         join_or_start_ray()
         count = host_count()
     begin_suite(records, plan, describe_environment(count))

@@ -14,8 +14,9 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
 from raycons.cli.output import Format, Text, check_directory, emit, format_option, stderr
-from raycons.cli.session import configure_ray, ignore_archive, roles_option
+from raycons.cli.session import configure_ray, roles_option
 from raycons.cli.tools import chaos_losses
+from raycons.cli.tools.isolation import chosen_address, has_chosen_ray, isolated_command, ray_option
 from raycons.cli.tools.proofs import proof_table
 from raycons.config import PROTOCOLS, WITH_A_LOG
 from raycons.errors import BadArgument
@@ -65,6 +66,7 @@ SVG = ".svg"
     help="Send the load through etcd's protocol, and kill its gateways, too.",
 )
 @click.option("--name", help="Use this running cluster instead of a temporary one.")
+@ray_option
 @click.option("--replicas", default=3, show_default=True)
 @click.option(
     "--nodes",
@@ -95,6 +97,7 @@ SVG = ".svg"
     help="Write a picture of the run to this file, .svg.",
 )
 @format_option
+@isolated_command
 def chaos(
     minutes: float,
     kinds: str | None,
@@ -118,14 +121,13 @@ def chaos(
 
     Afterwards prove that it lost nothing, and that all answers were linearizable.
 
-    Without --name it starts a Ray and a cluster of its own and removes them. With RAY_ADDRESS set,
-    as in a Ray job, it only creates the cluster. In a cluster given by --name, all faults end with
+    Without --name it starts a Ray and a cluster of its own and removes them. With --ray, or in
+    a Ray job, it only creates the cluster. In a cluster given by --name, all faults end with
     the run. Its members are killed and paused only if they run on this host, and disconnected
     only if it was started with --fault-injection. Exit code 1 if a proof fails.
     """
-    ignore_archive()
     others = {"name": name, "nodes": nodes, "hosts": hosts, "picture": picture, "etcd": etcd}
-    others["ray-failures"] = failing
+    others |= {"ray-failures": failing, "ray": chosen_address()}
     settings = {"replicas": replicas, "protocol": protocol, "transport": transport, "roles": roles}
     if losses or chaos_losses.FAULT in (kinds or "").split(","):
         chaos_losses.check_options(kinds, protocol, others)
@@ -148,7 +150,7 @@ def chaos(
         raise BadArgument(f"{picture.name}: the name of the picture ends in {SVG}")
     if picture is not None:
         check_directory(picture)
-    chosen_ray = name is not None or "RAY_ADDRESS" in os.environ
+    chosen_ray = name is not None or has_chosen_ray()
     if chosen_ray and failing:
         raise BadArgument("--ray-failures works only in a Ray that is started for the run")
     if chosen_ray and nodes is not None:

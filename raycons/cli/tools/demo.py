@@ -13,7 +13,8 @@ from rich.text import Text
 
 from raycons.cli.dashboard import port_option, serve_demo
 from raycons.cli.output import Format, emit, format_option, note, stderr
-from raycons.cli.session import configure_ray, ignore_archive
+from raycons.cli.session import configure_ray
+from raycons.cli.tools.isolation import isolated_command
 from raycons.cli.tools.proofs import proof_table
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 )
 @port_option
 @format_option
+@isolated_command
 def demo(page: Path, dashboard: bool, port: int | None, form: Format) -> int:
     """Kill leaders under load, and check the result.
 
@@ -53,7 +55,6 @@ def demo(page: Path, dashboard: bool, port: int | None, form: Format) -> int:
     import uvloop
 
     configure_ray()
-    ignore_archive()
     from raycons.lab.bench.demo.run import STEPS, run_demo
     from raycons.lab.bench.harness.arena import private_ray
     from raycons.lab.bench.harness.scratch import scratch_directory

@@ -34,7 +34,7 @@ def bench(
     """Runs `raycons bench` in this process, with short warm-ups; returns its report."""
     import ray
 
-    monkeypatch.setenv("RAY_ADDRESS", ray.get_runtime_context().gcs_address)
+    address = ray.get_runtime_context().gcs_address
     for module, constant in (
         (runs, "WARM_UP_S"),
         (reading, "WARM_UP_S"),
@@ -45,7 +45,7 @@ def bench(
         monkeypatch.setattr(module, constant, 0.1)
 
     def run(*arguments: str) -> Any:
-        code = main.run(["bench", *arguments, "--format=json"])
+        code = main.run(["bench", "--ray", address, *arguments, "--format=json"])
         output = capsys.readouterr()
         assert code == 0, output.err
         return json.loads(output.out)

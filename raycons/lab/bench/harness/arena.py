@@ -110,7 +110,7 @@ async def throwaway_cluster(
             with warnings.catch_warnings():
                 warnings.simplefilter("ignore", UserWarning)  # its advice is for permanent clusters
                 cluster = await aio.start(
-                    name, path=root, etcd=etcd, **msgspec.structs.asdict(shape)
+                    name, path=root, etcd=etcd, archive=False, **msgspec.structs.asdict(shape)
                 )
             async with cluster:
                 await warn_of_slow_disks(cluster)

@@ -30,5 +30,5 @@ async def require_single_host() -> None:
         raise NotMeasurable(
             f"this Ray has {count} hosts, and raycons spreads its members over them, while the"
             " systems to compare with run on one: the ratio would show the network; compare on "
-            "one host, without RAY_ADDRESS and --name"
+            "one host, without --ray and --name"
         )

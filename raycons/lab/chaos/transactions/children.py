@@ -14,6 +14,7 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
+from raycons.cluster.runtime.isolation import isolated_environment
 from raycons.errors import ClusterError
 from raycons.system.processes import session
 
@@ -104,8 +105,7 @@ class ChildProcess:
 
 def private_environment(root: Path) -> dict[str, str]:
     """For programs that must find no other Ray or cluster of this host, and write to `root`."""
-    environment = {name: value for name, value in os.environ.items() if name != "RAY_ADDRESS"}
-    return environment | {"RAY_TMPDIR": str(root), "RAYCONS_HOME": str(root / "data")}
+    return isolated_environment(root / "data") | {"RAY_TMPDIR": str(root)}
 
 
 def parent_connection() -> Connection:

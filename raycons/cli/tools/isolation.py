@@ -1,0 +1,89 @@
+"""Keeps benches, demos and chaos runs away from the user's Ray, data and archive."""
+
+from __future__ import annotations
+
+import functools
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import ParamSpec, TypeVar
+
+import click
+
+from raycons.cli.output import note
+from raycons.dashboard.access import TOKEN_VARIABLE
+from raycons.lab.bench.suite.bare_hosts import JOB_CONFIG_VARIABLE
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+ADDRESS = "RAY_ADDRESS"
+_CHOSEN = f"{__name__}.ray"  # a key in the context of a command
+
+
+def _remember(context: click.Context, option: click.Parameter, address: str | None) -> None:
+    context.meta[_CHOSEN] = address
+
+
+ray_option = click.option(
+    "--ray",
+    metavar="ADDRESS",
+    callback=_remember,
+    expose_value=False,
+    help="Create the temporary cluster in this running Ray, such as auto or HOST:6379.",
+)
+
+
+def chosen_address() -> str | None:
+    """The value of `--ray`."""
+    address: str | None = click.get_current_context().meta.get(_CHOSEN)
+    return address
+
+
+def has_chosen_ray() -> bool:
+    """In an isolated command: whether the user has named a Ray, or submitted the command to one."""
+    return ADDRESS in os.environ
+
+
+def isolated_command(command: Callable[P, T]) -> Callable[P, T]:
+    """Run a command without the variables that name the user's places.
+
+    With `--name`, the command needs them to find that cluster, and only the archive is hidden.
+    """
+
+    @functools.wraps(command)
+    def run(*arguments: P.args, **options: P.kwargs) -> T:
+        is_named = click.get_current_context().params.get("name") is not None
+        with _without_archive() if is_named else _without_places():
+            if address := chosen_address():
+                os.environ[ADDRESS] = address
+            return command(*arguments, **options)
+
+    return run
+
+
+@contextmanager
+def _without_archive() -> Iterator[None]:
+    from raycons.archive.settings import VARIABLE
+
+    hidden = {VARIABLE: os.environ.pop(VARIABLE)} if VARIABLE in os.environ else {}
+    try:
+        yield
+    finally:
+        os.environ.update(hidden)
+
+
+@contextmanager
+def _without_places() -> Iterator[None]:
+    from raycons.cluster.runtime.isolation import isolated
+    from raycons.lab.bench.harness.scratch import scratch_directory
+
+    names = [TOKEN_VARIABLE]
+    if JOB_CONFIG_VARIABLE in os.environ:  # the user has named this Ray to `ray job submit`
+        names.append(ADDRESS)
+    elif ADDRESS in os.environ and click.get_current_context().meta.get(_CHOSEN, "") is None:
+        note(f"{ADDRESS} is ignored; to use that Ray, name it: --ray {os.environ[ADDRESS]}")
+    kept = {name: os.environ[name] for name in names if name in os.environ}
+    with scratch_directory("home") as home, isolated(home):
+        os.environ.update(kept)
+        yield
