@@ -140,8 +140,6 @@ class Caller:
 
         def job() -> None:
             if pending.set_running_or_notify_cancel():
-                if deadline is not None:
-                    deadline.runner = threading.get_ident()
                 try:
                     outcome = Outcome(self._call(argument, deadline))
                 except BaseException as error:  # noqa: BLE001 - `unpacked` raises it
@@ -164,6 +162,8 @@ class Caller:
         self._jobs.put(None)  # for the next thread
 
     def _call(self, argument: Any, deadline: Deadline | None) -> Any:
+        if deadline is not None:
+            deadline.runner = threading.get_ident()
         token = current_deadline.set(deadline or current_deadline.get())
         try:
             return collected(self._function(argument))

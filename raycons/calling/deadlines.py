@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
@@ -31,6 +31,7 @@ class Deadline:
         self.grace_until = 0.0  # others have held the call up, so it may be overdue until then
         self.has_cancelled = False  # whether `within` has cancelled the call
         self.children = Children()
+        self.on_first_stop: Callable[[], object] | None = None  # for others that time the call
         self._lock = threading.Lock()
         self._ends_at = time.monotonic() + limit_s
         self._waits = 0  # that stop the clock
@@ -58,7 +59,10 @@ class Deadline:
             if not self._waits:
                 self._stopped_at = time.monotonic()
             self._waits += 1
+            notify, self.on_first_stop = self.on_first_stop, None
         try:
+            if notify is not None:
+                notify()
             yield
         finally:
             with self._lock:

@@ -12,6 +12,7 @@ from raycons.machines.kv.formats import AnyResults
 from raycons.machines.kv.queues import table
 from raycons.machines.kv.queues.messages import (
     Disposition,
+    ExtendClaims,
     FinishItems,
     ItemState,
     RejectItems,
@@ -69,6 +70,22 @@ def test_the_pause_of_a_queue_without_items_survives_a_restart() -> None:
     assert work.do(Take(work.worker, 1, JOBS)) == ClaimState(0, True)
     assert work.do(SetPaused(JOBS, False), version=5).ended
     assert work.ask(GetClaimState(work.worker, 1)).item.value == b"a"
+
+
+def test_an_extended_claim_ends_later_also_after_a_restart() -> None:
+    work = Work()
+    limited, unlimited = work.put(b"a"), work.put(b"b")
+    work.do(Take(work.worker, 1, JOBS, True, 2 * SECOND_US))
+    work.do(Take(work.worker, 2, JOBS))
+    claims = tuple((work.worker, number) for number in (1, 2, 3))
+    assert isinstance(work.do(ExtendClaims(claims, -1), version=6), Failed)
+    assert work.do(ExtendClaims(claims, 5 * SECOND_US), version=6).ended
+    assert not work.do(ExtendClaims(claims, SECOND_US), version=6).ended, "it never shortens"
+    work.restart()
+    work.pass_time(4 * SECOND_US)
+    assert work.stage(limited) is ItemState.TAKEN
+    work.pass_time(2 * SECOND_US)
+    assert (work.stage(limited), work.stage(unlimited)) == (ItemState.FREE, ItemState.TAKEN)
 
 
 def test_an_error_that_is_no_text_is_refused() -> None:

@@ -31,6 +31,7 @@ from raycons.machines.kv.queues.messages import (
     Enqueue,
     Enqueued,
     EnqueueOptions,
+    ExtendClaims,
     FinishItems,
     FireTimers,
     ItemState,
@@ -88,6 +89,7 @@ class Programs:
         rare.append(RejectItems(owner, (old,), Disposition.FAILED))
         rare.append(Postpone(owner, (old,), Disposition.DECLINED, after_us=pick([-1, 9])))
         rare.append(SetPaused(NAME, pick([True, False, False])))
+        rare.append(ExtendClaims(((owner, old), (owner, old + 1)), pick([-1, 9, 60])))
         old_ones = [Release(owner, old), PushDeduplicated(NAME, b"c", key)]
         others = [
             TakeAnother(owner, number, NAME, old),

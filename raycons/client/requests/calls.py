@@ -42,6 +42,7 @@ from raycons.machines.kv.etcd.messages import (
 from raycons.machines.kv.format3 import PushDeduplicated, TakeAnother
 from raycons.machines.kv.queues.messages import (
     Enqueue,
+    ExtendClaims,
     FinishItems,
     GetItemState,
     ListItems,
@@ -187,7 +188,7 @@ def operation_bytes(operation: Any) -> int:
             RetryOrDiscard() | Tick() | SetSchedule() | Unschedule() | GetItemState() | ListItems()
         ):
             return len(_encode(operation))
-        case ResumeSchedule() | StartSchedule() | SetPaused():
+        case ResumeSchedule() | StartSchedule() | SetPaused() | ExtendClaims():
             return len(_encode(operation))
         case Claim(_, _, name) | Take(_, _, name) | TakeAnother(_, _, name):
             return len(name) + 3 * _OVERHEAD_BYTES

@@ -35,6 +35,7 @@ from raycons.machines.kv.queues.messages import (
     MAX_US,
     ClaimedMany,
     Disposition,
+    ExtendClaims,
     FinishItems,
     ItemsFinished,
     Postpone,
@@ -221,6 +222,15 @@ class ClaimOperations:
             )
             return Failed(FailureCode.CAPACITY, capacity or 0, message)
         return None
+
+    def extend(self, asked: ExtendClaims, time_us: int) -> Revoked | Failed:
+        """Give claims more time; those that have ended, or have no limit, stay as they are."""
+        if len(asked.claims) > MAX_ITEMS:
+            return too_many_failure()
+        if not 0 <= asked.left_us <= MAX_US:
+            return invalid_failure(f"a claim is extended by 0 to {MAX_US} microseconds")
+        changes = [self._claims.extend(id, time_us + asked.left_us) for id in asked.claims]
+        return Revoked(self._versions.revision, any(changes))
 
     # --- ending -----------------------------------------------------------------------------------
 

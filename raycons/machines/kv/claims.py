@@ -179,6 +179,15 @@ class ClaimTable:
             held.most_deliveries = most_deliveries
             self._save(id, held)
 
+    def extend(self, id: ClaimId, ends_us: int) -> bool:
+        """Move the end of a granted claim with a time limit; returns False unless it is later."""
+        if self._limited.get(id, ends_us) >= ends_us:
+            return False
+        held = self._claims[id]
+        held.at_most_us, self._limited[id] = ends_us - held.since_us, ends_us
+        self._save(id, held)
+        return True
+
     def share_call(self, id: ClaimId) -> None:
         """The program will work on the item of this claim in one call with others."""
         self._claims[id].sharing = Sharing.CALL

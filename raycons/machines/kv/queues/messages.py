@@ -143,6 +143,16 @@ class SetPaused(_Wire, tag=88, frozen=True):
     paused: bool
 
 
+class ExtendClaims(_Wire, tag=90, frozen=True):
+    """Let these granted claims exceed their time limits no sooner than `left_us` from now.
+
+    The answer is `Revoked`, with whether that is a change.
+    """
+
+    claims: tuple[tuple[int, int], ...]  # each one's lease and number
+    left_us: int
+
+
 class RetryOrDiscard(_Wire, tag=74, frozen=True):
     """As `Settle`, for the items with these ids. It also deletes free and delayed ones."""
 
@@ -243,6 +253,7 @@ QueueOperation = (
     | RejectItems
     | Postpone
     | SetPaused
+    | ExtendClaims
     | FireTimers
     | QueueTransaction
     | ScheduleOperation
@@ -255,6 +266,7 @@ def ids_needed(operation: object) -> int:
         case (
             Enqueue(_, items)
             | FinishItems(_, items)
+            | ExtendClaims(items)
             | RetryOrDiscard(_, items)
             | Tick(_, _, _, items)
         ):

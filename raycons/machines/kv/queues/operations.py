@@ -1,4 +1,4 @@
-"""Carries out the operations on queues that formats 4 and 5 added."""
+"""Carries out the operations on queues that formats 4 to 6 added."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ from raycons.machines.kv.queues.messages import (
     ClaimedMany,
     Enqueue,
     Enqueued,
+    ExtendClaims,
     FinishItems,
     FireTimers,
     ItemsFinished,
@@ -75,6 +76,8 @@ class QueueOperations:
                 return self._claiming.take_many(operation, id, time_us)
             case Enqueue() | FinishItems() | RetryOrDiscard():
                 return self._validate(operation) or self._apply_step(operation, id, time_us)
+            case ExtendClaims():
+                return self._claiming.extend(operation, time_us)
             case FireTimers():
                 return self._producers.fire_timers(time_us)
             case SetPaused():
