@@ -13,7 +13,8 @@ import pytest
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 
 ROOT = Path(__file__).parent.parent
-RELEASES = ("514b2f56", "c3eabead")  # commits, with formats 2 and 4 of commands; the newest last
+# Commits, with formats 2, 4 and 5 of commands: two of 0.1.0, and 0.2.0.
+RELEASES = ("514b2f56", "c3eabead", "2cf2629a")
 
 
 def check_out(commit: str, folder: Path, part: str = "raycons") -> Path:

@@ -133,12 +133,10 @@ class Runs:
         return printed
 
 
-*OLDER, NEWEST = releases.RELEASES
+OLDEST, *NEWER = releases.RELEASES
 
 
-@pytest.mark.parametrize(
-    "commit", [*(pytest.param(commit, marks=pytest.mark.long) for commit in OLDER), NEWEST]
-)
+@pytest.mark.parametrize("commit", [pytest.param(OLDEST, marks=pytest.mark.long), *NEWER])
 @pytest.mark.timeout(900)
 def test_programs_of_both_releases_work_during_an_upgrade_and_find_their_data(
     sandbox: Sandbox, commit: str

@@ -31,16 +31,24 @@ from typing import Any, Protocol
 from tests.compatibility.annotations import fields, is_ours, name_of, namespace
 
 MODULES = ("raycons", "raycons.aio", "raycons.errors", "raycons.trace", "raycons.verify")
-DOCUMENTS = ("README.md", "cluster.yaml", "docs/*.md", "examples/*", "notebooks/*", "deploy/**/*")
+DOCUMENTS = (
+    *("README.md", "docs/*.md", "docs/guides/*", "docs/reference/*"),
+    *("cluster.yaml", "examples/*", "notebooks/*", "deploy/**/*"),
+)
 # Handles have attributes of these types for the package's own use.
 INTERNAL = (
+    "raycons.batches.results:Results",
+    "raycons.client.claims.claim_session:ClaimHandle",
     "raycons.client.holding:Claimed",
+    "raycons.client.not_picklable:HandleOrigin",
     "raycons.client.not_picklable:Origin",
     "raycons.client.presence:Holder",
     "raycons.client.shell:AsyncClient",
     "raycons.client.together:ItemStep",
     "raycons.cluster.fleet:Charter",
     "raycons.cluster.passport:Passport",
+    "raycons.kv.fencing:HeldClaim",
+    "raycons.kv.queue_steps:QueueTxnStep",
 )
 # No document named these, and only raycons had a use for them.
 DROPPED = (
@@ -68,7 +76,8 @@ def offered() -> Iterator[str]:
     """The names in the exports, the reference and the documents of the release."""
     modules: dict[str, Any] = dict.fromkeys(MODULES)
     if Path("docs/reference.py").exists():
-        modules |= runpy.run_path("docs/reference.py")["MODULES"]
+        listed = runpy.run_path("docs/reference.py")["MODULES"]
+        modules |= listed if isinstance(listed, dict) else dict.fromkeys(listed)
     for module, names in modules.items():
         yield from (f"{module}:{name}" for name in names or _exports(module))
     for path in sorted(path for pattern in DOCUMENTS for path in Path().glob(pattern)):

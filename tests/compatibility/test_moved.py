@@ -63,8 +63,9 @@ def test_each_former_path_gives_the_present_object() -> None:
             assert resolve_name(f"raycons.{former}") is present, former
 
 
-def test_each_module_of_the_newest_release_is_present_or_in_the_table(tmp_path: Path) -> None:
-    package = releases.check_out(releases.RELEASES[-1], tmp_path / "release") / "raycons"
+def test_each_module_of_c3eabea_is_present_or_in_the_table(tmp_path: Path) -> None:
+    """The inner modules of later releases are not promised."""
+    package = releases.check_out("c3eabead", tmp_path / "release") / "raycons"
     missing = []
     for file in package.rglob("*.py"):
         former = ".".join(file.relative_to(package).with_suffix("").parts)
