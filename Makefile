@@ -7,8 +7,8 @@ NEWEST := .venv-newest-ray
 OLDEST := .venv-lower-bounds
 INSTALL := -m pip install --quiet --disable-pip-version-check
 PINNED := $(BIN)/python $(INSTALL) -c constraints.txt --no-build-isolation -e
-# The tests start PostgreSQL, etcd, etcdctl and MinIO, and the long ones Kubernetes' API server. A host
-# that lacks one gets that of conda-forge: $(call conda,FOLDER,PACKAGE).
+# `make test-rest` starts PostgreSQL, etcd, etcdctl and MinIO, and the long tests Kubernetes' API
+# server. A host that lacks one gets that of conda-forge: $(call conda,FOLDER,PACKAGE).
 POSTGRES := $(VENV)/postgres
 ETCD := $(VENV)/etcd
 MINIO := $(VENV)/minio
@@ -17,8 +17,10 @@ CHROMIUM := $(VENV)/chromium
 export PATH := $(PATH):$(CURDIR)/$(CHROMIUM)/bin:$(CURDIR)/$(POSTGRES)/bin:$(CURDIR)/$(ETCD)/bin:$(CURDIR)/$(MINIO)/bin:$(CURDIR)/$(KUBERNETES)/bin
 conda = { $(PINNED) '.[dev-conda]' && $(BIN)/python tools/conda_forge.py $(1) $(2) || \
 	{ rm -rf $(1); false; }; }
-# Two at a time; what may not run beside what is in tests/lanes.py, and what runs alone is marked.
-PYTEST := $(BIN)/pytest -n 2
+# A worker for each core (tests/scheduling.py). The markers are explained in tests/kinds.py.
+PYTEST := $(BIN)/pytest -n auto
+NEEDS_LINUX = test "$$(uname)" = Linux || \
+	{ echo "The tests need Linux; make check and make demo do not" >&2; exit 1; }
 
 # Ray has packages for these. The first such Python on the path is taken; `make setup PYTHON=...`
 # overrides.
@@ -35,14 +37,16 @@ unexport RAY_ADDRESS RAYCONS_ARCHIVE
 export RAY_USAGE_STATS_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: figures help setup demo test test-full newest-ray lower-bounds kubernetes benchmark notebooks docs
-.PHONY: pictures check format clean
+.PHONY: figures help setup demo test test-rest test-all test-full newest-ray lower-bounds kubernetes
+.PHONY: benchmark notebooks docs dist pictures check format clean
+# Each target uses all cores, and several install into the same environment.
+.NOTPARALLEL:
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 setup: $(STAMP) ## make .venv with the pinned versions, and get PostgreSQL, etcd, MinIO and Chromium if this host lacks them
-	@$(BIN)/python -c 'from raycons.lab.bench.postgres import find_binaries; find_binaries()' 2>/dev/null || \
+	@$(BIN)/python -c 'from raycons.lab.bench.databases.postgres import find_binaries; find_binaries()' 2>/dev/null || \
 	$(call conda,$(POSTGRES),postgresql) || \
 	echo "Some tests will fail without PostgreSQL: apt-get install postgresql" >&2
 	@{ command -v etcd && command -v etcdctl; } >/dev/null || $(call conda,$(ETCD),etcd) || \
@@ -73,9 +77,15 @@ check: $(STAMP) ## linters, types and import layers
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-test: check setup ## check, and the tests; needs Linux; about 25 minutes on two cores
-	@test "$$(uname)" = Linux || { echo "The tests need Linux; make check and make demo do not" >&2; exit 1; }
-	$(PYTEST)
+test: check ## check, the quick tests, and a scenario for each promise; needs Linux; about 6 minutes on two cores
+	@$(NEEDS_LINUX)
+	$(PYTEST) -m 'quick and not long'
+
+test-rest: setup ## the other tests but the long ones, or those of one KIND: pure, own_processes, shared_ray
+	@$(NEEDS_LINUX)
+	$(PYTEST) -m 'not quick and not long$(if $(KIND), and $(KIND))'
+
+test-all: test test-rest ## both; about 25 minutes on two cores
 
 # The long campaigns begin with another seed each time, unless it is named.
 test-full: FIRST_SEED := $(shell date +%s)
@@ -112,7 +122,7 @@ lower-bounds: setup ## each feature once, with the oldest dependencies that pypr
 	@$(OLDEST)/bin/python $(INSTALL) -c constraints.txt pip setuptools
 	@$(OLDEST)/bin/python $(INSTALL) -c $(OLDEST)/constraints.txt --no-build-isolation \
 	-e '.[archive,dashboard,data,metrics,notebooks,peers,postgres,dev-pytest]'
-	$(OLDEST)/bin/pytest -n 2 -m '' $(FEATURES)
+	$(OLDEST)/bin/pytest -n auto -m '' $(FEATURES)
 
 kubernetes: $(STAMP) ## install kube-apiserver for the long tests, unless this host has it
 	@command -v kube-apiserver >/dev/null || $(call conda,$(KUBERNETES),kubernetes-server=1.34) || \
@@ -133,10 +143,17 @@ pictures: setup ## make the pictures of the README anew: the dashboard, and a ch
 
 docs: $(STAMP) ## the manual and the API reference as one site with search, in build/docs
 	@$(PINNED) '.[dev-docs]'
-	@rm -rf build/docs
+	@rm -rf build/docs build/pages
 	@$(BIN)/python docs/reference.py build/docs/api
-	@$(BIN)/sphinx-build --quiet --fail-on-warning --fresh-env --doctree-dir build/doctrees docs build/docs
+	@cp -R docs build/pages && cp CHANGELOG.md CONTRIBUTING.md SECURITY.md build/pages
+	@$(BIN)/sphinx-build --quiet --fail-on-warning --fresh-env --doctree-dir build/doctrees \
+	--conf-dir docs build/pages build/docs
 	@echo "Open build/docs/index.html"
+
+dist: $(STAMP) ## a source archive, and a wheel that is built from it, in dist
+	@$(PINNED) '.[dev-dist]'
+	@rm -rf dist
+	$(BIN)/python -m build --no-isolation
 
 format: $(STAMP) ## rewrite the code in the one format
 	$(BIN)/ruff format .
