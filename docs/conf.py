@@ -54,6 +54,10 @@ def api_index(folder: Path) -> Iterator[str]:
 
 def extend(app: Sphinx, page: str, source: list[str]) -> None:
     """Add to a page what only the site has."""
+    # The pages from the top of the repository lie beside `index.md` here.
+    if page.isupper():
+        source[0] = source[0].replace("](docs/", "](")
+    source[0] = re.sub(r"\.\./(?=[A-Z]+\.md)", "", source[0])
     if page == "index":
         source[0] = "\n\n".join([source[0], *navigation(source[0])])
     elif (

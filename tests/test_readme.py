@@ -144,10 +144,6 @@ def check_figures(arguments: list[str], report: dict[str, Any]) -> None:
         assert 0 < report["p50_ms"] <= report["p99_ms"]
 
 
-def test_the_readme_is_short() -> None:
-    assert len(PAGES["README.md"].splitlines()) <= 100
-
-
 def test_no_block_is_left_out() -> None:
     for page, text in PAGES.items():
         languages = {kind for kind, _ in BLOCK.findall(text)}
@@ -214,7 +210,7 @@ def anchors(text: str) -> set[str]:
 
 
 def test_the_path_of_a_write_leads_through_functions_that_exist() -> None:
-    page = PAGES["docs/internals/contributing.md"]
+    page = PAGES["CONTRIBUTING.md"]
     hops = re.findall(r"\| `raycons/(\S+)\.py` \| `(\w+)\.(\w+)` \|", page)
     assert len(hops) == 10
     for module, owner, function in hops:

@@ -7,7 +7,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PAGES = ("README.md", *sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/**/*.md")))
+AT_THE_TOP = ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
+PAGES = (*AT_THE_TOP, *sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/**/*.md")))
 # The guides whose commands need several hosts, or a cluster that runs.
 OPERATIONS = tuple(
     f"docs/guides/{name}.md"

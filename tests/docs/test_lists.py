@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import importlib
+import posixpath
 import re
 import tomllib
 from collections.abc import Iterator
@@ -30,7 +31,7 @@ PROJECT = tomllib.loads(read("pyproject.toml"))
 MODULES = [path.as_posix() for top in ("raycons", "tests") for path in (ROOT / top).rglob("*.py")]
 GUIDES = [page for page in PAGES if page.startswith("docs/guides/")]
 BUGS = "docs/internals/planted-bugs.md"
-CONTRIBUTING = "docs/internals/contributing.md"
+CONTRIBUTING = "CONTRIBUTING.md"
 CONTENTS = "docs/index.md"
 FORMATS = "docs/internals/formats.md"
 COMMAND_LINE = "docs/reference/command-line.md"
@@ -64,8 +65,17 @@ def test_the_readme_links_to_every_guide() -> None:
 
 
 def test_the_contents_list_every_page() -> None:
-    listed = [f"docs/{link.rpartition('(')[2][:-1]}" for link, _ in rows(read(CONTENTS), "page")]
+    links = [link.rpartition("(")[2][:-1] for link, _ in rows(read(CONTENTS), "page")]
+    listed = [posixpath.normpath(f"docs/{link}") for link in links]
     compare(f"the tables in {CONTENTS}", listed, set(PAGES) - {"README.md", CONTENTS})
+
+
+def test_the_version_is_the_same_everywhere() -> None:
+    version = raycons.__version__
+    assert PROJECT["project"]["version"] == version
+    assert re.findall(r"^## (.*)", read("CHANGELOG.md"), re.MULTILINE)[0] == version
+    images = "".join(path.read_text() for path in (ROOT / "deploy" / "kuberay").iterdir())
+    compare("the images in deploy/kuberay", re.findall(r"raycons:([\d.]+)", images), [version])
 
 
 def test_the_exceptions_are_listed() -> None:
@@ -154,7 +164,7 @@ def test_the_faults_of_the_failover_bench_are_listed() -> None:
 def test_the_layers_are_listed_in_their_order() -> None:
     contracts = PROJECT["tool"]["importlinter"]["contracts"]
     [layers] = [each["layers"] for each in contracts if each["type"] == "layers"]
-    depth = {name: at for at, layer in enumerate(layers) for name in re.findall(r"\w+", layer)}
+    depth = {name: at for at, layer in enumerate(layers) for name in re.findall(r"[\w.]+", layer)}
     listed = [name for row in rows(read(CONTRIBUTING), "layer") for name in quoted(row[1])]
     compare(f"'The layers' in {CONTRIBUTING}", listed, depth)
     assert listed == sorted(listed, key=depth.get), f"reorder 'The layers' in {CONTRIBUTING}"

@@ -1,4 +1,4 @@
-"""The files and names in the recipes of docs/internals/contributing.md exist.
+"""The files and names in the recipes of CONTRIBUTING.md exist.
 
 A recipe writes "`name` in `file`" for what the file defines, also "`one` and `other` in `file`".
 """
@@ -12,7 +12,7 @@ import pytest
 
 from .pages import ROOT, prose, quoted, read, section
 
-PAGE = "docs/internals/contributing.md"
+PAGE = "CONTRIBUTING.md"
 RECIPES = dict(
     recipe.split("\n", 1) for recipe in section(PAGE, "Recipes").split("\n### ")[1:]
 )  # by heading
