@@ -1,43 +1,121 @@
-"""The content of a source distribution."""
+"""The source archive and the wheel, built as `make dist` builds them: one from the other."""
 
 from __future__ import annotations
 
+import os
+import re
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tarfile
+import venv
+import zipfile
+from collections.abc import Iterable
+from importlib.metadata import Distribution, distribution
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
 
-ROOT = Path(__file__).parent.parent
-BESIDE_THE_PACKAGE = {
-    "LICENSE",
-    "MANIFEST.in",
-    "README.md",
-    "constraints.txt",
-    "pyproject.toml",
-    "pytest_raycons.py",
-}
+import raycons
+from tests.cli.sandbox import TIMEOUT_S, Sandbox
+from tests.docs.pages import ROOT, read
+
+FOR_AN_IMAGE = re.findall(r"^!(.*)", read(".dockerignore"), re.MULTILINE)
+BESIDE = {*FOR_AN_IMAGE, "CHANGELOG.md", "MANIFEST.in"} - {"raycons"}
 MADE = {"PKG-INFO", "setup.cfg", "raycons.egg-info"}  # by setuptools
 
 
-def test_a_source_distribution_holds_the_package_and_how_to_install_it(tmp_path: Path) -> None:
-    pytest.importorskip("setuptools")
-    source = tmp_path / "source"
-    shutil.copytree(ROOT / "raycons", source / "raycons", ignore=shutil.ignore_patterns("*.pyc"))
-    for name in BESIDE_THE_PACKAGE:
-        shutil.copy(ROOT / name, source)
-    (source / "tests").mkdir()
-    (source / "tests" / "test_stray.py").touch()
-    build = f"from setuptools.build_meta import build_sdist; build_sdist({str(tmp_path)!r})"
-    subprocess.run([sys.executable, "-c", build], cwd=source, check=True, capture_output=True)
-    [archive] = tmp_path.glob("*.tar.gz")
-    with tarfile.open(archive) as distribution:
-        names = [name.partition("/")[2] for name in distribution.getnames()]
-    assert {name.partition("/")[0] for name in names} - {""} == {
-        "raycons",
-        *BESIDE_THE_PACKAGE,
-        *MADE,
+def build(kind: str, source: Path, folder: Path) -> Path:
+    program = f"from setuptools import build_meta; build_meta.build_{kind}({str(folder)!r})"
+    subprocess.run([sys.executable, "-c", program], cwd=source, check=True, timeout=TIMEOUT_S)
+    [built] = folder.iterdir()
+    return built
+
+
+@pytest.fixture(scope="module")
+def source(processes: None, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The source archive, unpacked."""
+    clone, unpacked = tmp_path_factory.mktemp("clone"), tmp_path_factory.mktemp("unpacked")
+    shutil.copytree(ROOT / "raycons", clone / "raycons", ignore=shutil.ignore_patterns("*.pyc"))
+    for name in BESIDE:
+        shutil.copy(ROOT / name, clone)
+    (clone / "tests").mkdir()
+    (clone / "tests" / "test_stray.py").touch()
+    archive = build("sdist", clone, tmp_path_factory.mktemp("sdist"))
+    with tarfile.open(archive) as files:
+        files.extractall(unpacked, filter="data")
+    return unpacked / f"raycons-{raycons.__version__}"
+
+
+@pytest.fixture(scope="module")
+def wheel(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    copy = shutil.copytree(source, tmp_path_factory.mktemp("building") / "source")
+    return build("wheel", copy, tmp_path_factory.mktemp("wheel"))
+
+
+def test_a_source_distribution_holds_the_package_and_how_to_install_it(source: Path) -> None:
+    assert {path.name for path in source.iterdir()} == {"raycons", *BESIDE, *MADE}
+
+
+def test_the_wheel_has_every_file_of_the_package(wheel: Path) -> None:
+    package = {
+        path.relative_to(ROOT).as_posix()
+        for path in (ROOT / "raycons").rglob("*")
+        if path.is_file() and "__pycache__" not in path.parts
     }
-    assert {"raycons/py.typed", "raycons/runtime-env.yaml"} <= set(names)
+    with zipfile.ZipFile(wheel) as files:
+        packed = {name for name in files.namelist() if ".dist-info/" not in name}
+    assert packed == {*package, "pytest_raycons.py"}
+
+
+def required(lines: Iterable[str] | None, found: dict[str, Distribution]) -> None:
+    """Add the installed distributions that these requirements need, without extras."""
+    for requirement in map(Requirement, lines or ()):
+        applies = not requirement.marker or requirement.marker.evaluate({"extra": ""})
+        if applies and requirement.name not in found:
+            found[requirement.name] = distribution(requirement.name)
+            required(found[requirement.name].requires, found)
+
+
+def install(wheel: Path, environment: Path) -> None:
+    """Into a new environment. What the wheel requires is linked from ours, to need no network."""
+    venv.create(environment, symlinks=True)
+    pip = [sys.executable, "-m", "pip", "--python", environment / "bin" / "python"]
+    alone = ["--no-deps", "--no-index", "--no-compile"]
+    subprocess.run([*pip, "install", *alone, wheel], check=True, timeout=TIMEOUT_S)
+    packages = Path(sysconfig.get_path("purelib", vars={"base": environment}))
+    [installed] = Distribution.discover(path=[str(packages)])
+    dependencies: dict[str, Distribution] = {}
+    required(installed.requires, dependencies)
+    tops = {
+        file.parts[0]: each.locate_file(file.parts[0])
+        for each in dependencies.values()
+        for file in each.files or ()
+        if file.parts[0] not in ("..", "__pycache__")
+    }
+    for name, path in tops.items():
+        (packages / name).symlink_to(str(path))
+
+
+@pytest.mark.quick
+def test_the_first_program_runs_with_the_wheel_alone(wheel: Path, sandbox: Sandbox) -> None:
+    environment = sandbox.root / "environment"
+    install(wheel, environment)
+    variables = sandbox.environment | {"PATH": os.defpath, "PYTHONPATH": ""}
+
+    def run(program: str, *arguments: str) -> str:
+        command = [environment / "bin" / program, *arguments]
+        return subprocess.check_output(
+            command, cwd=sandbox.root, env=variables, text=True, timeout=2 * TIMEOUT_S
+        )
+
+    assert run("python", "-c", "import raycons; print(raycons.__file__)").startswith(
+        str(environment)
+    )
+    assert raycons.__version__ in run("raycons", "--version")
+    first = re.findall(r"```python\n(.*?)```", read("README.md"), re.DOTALL)[0]
+    (sandbox.root / "first.py").write_text(first)
+    printed = run("python", "first.py").splitlines()
+    assert [int(line) for line in printed if line.isdecimal()] == [n * n for n in range(10)]
