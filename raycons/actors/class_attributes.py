@@ -58,7 +58,7 @@ class ClassAttributes:
         self._seen: dict[str, _AttributeSnapshot] = {}  # by the name of the field
         self._constants: dict[str, tuple[type, str, int]] = {}  # with their lengths
         self._ignored: set[str] = set()
-        self._dropped: list[str] = []  # that are still in `_events_of`
+        self._dropped: list[str] = []  # that are still in `_seen`
         self._find_new()
         for name, seen in list(self._seen.items()):
             self._note_initial(name, seen.cls, seen.attribute)

@@ -1,6 +1,6 @@
 """Reads the results of a batch while it runs, in the order of its inputs or as they come.
 
-    reading = InOrder(records, spec)
+    reader = OrderedReader(records, spec)
     while results := await reader.next(): ...
 
 A reader holds the results of a few records at a time. A call of `next` that was cancelled can be

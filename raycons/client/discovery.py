@@ -21,7 +21,7 @@ class Discovery:
 
     Args:
         rediscover: the search; None: this client has none.
-        core: decides when to search again (`searching`).
+        core: decides when to search again (`discovery_schedule`).
         transport: knows why a member cannot be reached.
         begin_turn: called before an event for the core.
         close: closes the client, because its cluster is gone for good.

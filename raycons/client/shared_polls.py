@@ -3,7 +3,7 @@
 A thousand up-to-date watches of one key ask the same question. Answers are immutable.
 
 A question stays open even if all its callers have stopped waiting, until the leader answers, which
-takes at most `FAULT_DURATION_S`. So a watch that is polled with a short timeout finds its last
+takes at most `LONG_POLL_S`. So a watch that is polled with a short timeout finds its last
 question again.
 """
 

@@ -56,7 +56,7 @@ class Postgres(Participant):
         return RecoveryConnection(self._conninfo, self.identity or "", self._password)
 
     async def prepare(self, name: str) -> None:
-        """Only a `Part` has work to prepare."""
+        """Only `PreparedWrites` has work to prepare."""
         raise NotImplementedError
 
     async def commit(self, name: str) -> None:

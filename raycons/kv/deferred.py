@@ -21,7 +21,7 @@ from raycons.member.clock import boottime
 
 LONG = 1000  # steps of a transaction
 
-_IDLE_ANSWERS = 4  # in sequence without another deletion, each after `FAULT_DURATION_S`
+_IDLE_ANSWERS = 4  # in sequence without another deletion, each after `LONG_POLL_S`
 _MIN_TIMEOUT_S = 0.001  # of a timeout
 
 

@@ -6,7 +6,7 @@
     client --Inspect--> member     status, digest                 --Inspected-->
     client --Holds-->  members     what it holds while it is connected
     replica --Submit--> leader     for a client (separate roles)  --Placed | Refused-->
-    member --Cramped--> members    the sender's disk is nearly full: see `room`
+    member --Cramped--> members    the sender's disk is nearly full: see `disk_space`
     member --Leader--> clients     after a connection, and after each change of the leader
     member --ArchiveNews--> clients   the cluster has an archive, or has lost it: see `archiving`
 
@@ -36,11 +36,11 @@ class ReadLevel(enum.IntEnum):
     STALE = 1  # it is the member's current state, and the answer contains its maximum age
 
 
-AWAITED = 2  # in place of a level: the leader answers once there is news (`watches`)
+AWAITED = 2  # in place of a level: the leader answers once there is news (`pending_polls`)
 LONG_POLL_S = 30.0  # the longest that such a question waits for news
 # In place of a level, for session reads: the result includes `revision`, and everything that was
-# acknowledged more than `max_lag_s` ago (`bounded`). Members that do not know this level answer as
-# if it were LINEARIZABLE.
+# acknowledged more than `max_lag_s` ago (`bounded_reads`). Members that do not know this level
+# answer as if it were LINEARIZABLE.
 BOUNDED = 3
 COPIED = 4  # in place of a level: a client's copy of the whole state begins (`streams`)
 LOGGED = 5  # in place of a level: the answer has entries of the log (`ReadLog`)
@@ -56,7 +56,8 @@ class Submit(_Message, frozen=True):
     request: int
     machine: int
     payload: bytes
-    # The places of the command's transactions that may store small records on full disks (`room`).
+    # The places of the command's transactions that may store small records on full disks
+    # (`disk_space`).
     freeing: tuple[int, ...] = ()
 
 
@@ -293,7 +294,9 @@ class BackupChunk(msgspec.Struct, frozen=True):
     """A piece of a copy of the member's state."""
 
     copy: int
-    records: bytes = b""  # as in `member.state_view`; empty: the copy is gone, begin another one
+    records: bytes = (
+        b""  # as in `member.storage.state_view`; empty: the copy is gone, begin another one
+    )
     final: bool = False
     # The last entry that the state includes, its replicated time, and the group's version.
     index: int = 0

@@ -1,9 +1,9 @@
 """The free space of a store's disk, and a reserve for when there is none.
 
 A full disk cannot be freed without space: deletions go to the log, and tables are rewritten without
-the deleted data. So members refuse data while some space is left (`member.room`). Another program
-may take that space. Each store therefore reserves part of the disk with a file, which it releases
-when almost nothing is left, and creates again when there is space.
+the deleted data. So members refuse data while some space is left (`member.disk_space`). Another
+program may take that space. Each store therefore reserves part of the disk with a file, which it
+releases when almost nothing is left, and creates again when there is space.
 """
 
 from __future__ import annotations

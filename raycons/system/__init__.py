@@ -7,8 +7,9 @@
     sockets     keepalive, and the process at the other end
     notices     data that a process shows to its user's other processes while it lives
 
-Some shortcuts exist only on Linux, and are left out elsewhere: io_uring (`member.kernel_syncer`),
-and abstract sockets (`transport.local`, `transport.liveness`). `chaos.namespaces` needs Linux.
+Some shortcuts exist only on Linux, and are left out elsewhere: io_uring
+(`member.storage.kernel_syncer`), and abstract sockets (`transport.local`, `transport.liveness`).
+`lab.chaos.namespaces` needs Linux.
 """
 
 import sys

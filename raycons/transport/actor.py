@@ -176,7 +176,7 @@ class ActorMemberTransport:
         """A client waits in this call for its answers."""
         return await self.clients.collect(token, greeting)
 
-    # --- LineOwner --------------------------------------------------------------------------------
+    # --- ChannelOwner -----------------------------------------------------------------------------
 
     def verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         """Why the actor that answered for `id` is not the expected member; None: it is."""
@@ -340,7 +340,7 @@ class ActorClientTransport:
         """Why the last attempt to reach a member failed; None: it did not fail."""
         return self._reasons.get(member)
 
-    # --- LineOwner --------------------------------------------------------------------------------
+    # --- ChannelOwner -----------------------------------------------------------------------------
 
     def verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         """Why the actor that answered for `id` is not the expected member; None: it is."""

@@ -88,7 +88,7 @@ def check(
 
 
 def _find_violating_window(ops: Sequence[Operation], trial: WindowSearch) -> Window | None:
-    """Operations among `ops` that no order explains, or None; raises OutOfTime."""
+    """Operations among `ops` that no order explains, or None; raises SearchTimeout."""
     if trial.late():
         raise SearchTimeout
     model = trial.model

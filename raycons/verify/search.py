@@ -134,7 +134,7 @@ class LinearizationSearch:
             patience: return None after this many points without progress; the next call continues.
 
         Raises:
-            OutOfTime: the deadline has passed.
+            SearchTimeout: the deadline has passed.
         """
         last = len(self.order.by_return)
         frames, seen = self._frames, self._seen

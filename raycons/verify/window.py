@@ -117,7 +117,7 @@ def shrink(window: Window, trial: WindowSearch) -> Window:
     """The window with as many operations as possible loosened or left out.
 
     Reads come first, because they have no effect. A loosened write must be shown if its value is
-    read. A trial that takes too long counts as failed; raises OutOfTime.
+    read. A trial that takes too long counts as failed; raises SearchTimeout.
     """
     already = [place for place, op in enumerate(window.ops) if op.unknown]
     window = _drop_or_loosen(window, already, trial.model)

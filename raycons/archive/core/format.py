@@ -95,7 +95,7 @@ class Segment(Dated, frozen=True, kw_only=True):
 
 
 class Part(_Object, frozen=True, kw_only=True):
-    """Some of a state, as msgpack lists of (table, key, value): see `member.state_view`."""
+    """Some of a state, as msgpack lists of (table, key, value): see `member.storage.state_view`."""
 
     pieces: tuple[bytes, ...]
 

@@ -357,7 +357,7 @@ class ReadBatch(Call):
         """`level`: ReadLevel, or BOUNDED."""
         super().__init__(operations, settings)
         self._machine = settings.machine
-        self.doubts = 0  # writes with an unknown outcome that had ended before (`read_router.Seen`)
+        self.doubts = 0  # writes with an unknown outcome that had ended before (`ReadWatermark`)
         self.level = level
         self.member = None if level == ReadLevel.LINEARIZABLE else 0
         if self.member == 0 and all(pending.operation.end is None for pending in operations):

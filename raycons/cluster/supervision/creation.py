@@ -95,7 +95,7 @@ def _check_markers_written(untold: Mapping[str, str], homes: Sequence[HostReport
     """Raise ClusterError if a founder's host could record the cluster, but did not.
 
     Otherwise, if a later start found only that host, and its member had never begun, nothing would
-    show that the cluster exists (`unfinished`).
+    show that the cluster exists (`interrupted_start`).
     """
     for host in homes:
         if host.remembers and host.node in untold:

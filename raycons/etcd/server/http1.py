@@ -20,7 +20,7 @@ _PHRASES = {status.value: status.phrase for status in http.HTTPStatus}
 
 
 class Http1:
-    """A `HttpSession`, and the `HttpExchange` of its current request."""
+    """An `HttpSession`, and the `HttpExchange` of its current request."""
 
     def __init__(
         self, opener: ExchangeOpener, limits: ServerLimits, peer: Peer, wake: Callable[[], object]

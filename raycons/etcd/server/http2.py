@@ -60,7 +60,7 @@ _unpack = FRAME_HEADER.unpack_from
 
 
 class Http2:
-    """A `HttpSession` that starts after the client's 24 bytes of preface."""
+    """An `HttpSession` that starts after the client's 24 bytes of preface."""
 
     wants_input = True  # flow control slows the client down
 

@@ -1,6 +1,6 @@
 """The results of a benchmark suite, as one web page and a summary in Markdown.
 
-`reading`, `archive` and `writing` use files; the rest is pure: records in, text out.
+`loading`, `archive` and `writing` use files; the rest is pure: records in, text out.
 """
 
 from raycons.lab.report.writing import Report, write

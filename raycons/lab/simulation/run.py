@@ -1,6 +1,6 @@
 """One seed of a group with a log: its members, clients, faults and invariants.
 
-Besides the checks that all protocols share (`life`), all members must have equal states in the end.
+Besides the checks that all protocols share (`phases`), all members must end with equal states.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from raycons.lab.simulation.nemesis.buggify import Buggifier
 from raycons.lab.simulation.nemesis.faults import Nemesis
 from raycons.lab.simulation.nemesis.impostors import ImpostorInjector
 from raycons.lab.simulation.nemesis.log_reconfiguration import LogReconfigurer, RoleReconfigurer
-from raycons.lab.simulation.phases import RECOVERY_S, PhasedRun, SeedResult
+from raycons.lab.simulation.phases import RECOVERY_S, PhasedRun
 from raycons.lab.simulation.processes.clients import KvClient, WorkloadClient
 from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.processes.members import VirtualMember
@@ -381,8 +381,3 @@ def _is_voter(member: VirtualMember | VirtualProxy, voters: int) -> bool:
 
 def _ignore_event(name: str, fields: dict[str, Any]) -> None:
     """Coverage counts members only, not impostors."""
-
-
-def run_seed(seed: int, seconds: float, protocol: str = "raft") -> SeedResult:
-    """Simulate one seed: `seconds` with faults, then the recovery."""
-    return LogRun(seed, protocol=protocol).execute(seconds)

@@ -2,7 +2,6 @@
 
 report           the status of a replica
 metrics          its metrics
-footprint        the memory and processor time of its process
 logs             its log file
 trace_recorder   its messages and changes of role
 message_text     describes a message in a few words

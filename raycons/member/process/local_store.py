@@ -58,7 +58,7 @@ class LocalStore:
         self.nonce = 0
         self.opening = Incarnation(0, 0)
         self.host = ""
-        self.gateways = ""  # see `raycons.etcd.member_process.gateway_config`; members only keep it
+        self.gateways = ""  # see `etcd.hosting.gateway_config`; members only keep it
         self.link: Link | None = None  # to the cluster's archive
         self._notice: int | None = None  # the open file, for a store in memory
 

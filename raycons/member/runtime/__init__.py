@@ -6,5 +6,4 @@ rediscovery      finds the members' addresses
 portable         actor classes that other releases can call
 local_endpoints  shows a member to programs on its host
 raylet           ends a member with its Ray node
-processes        other processes on this host
 """

@@ -99,8 +99,9 @@ class SnapshotInstaller:
     """Writes a received state to a new generation, which is not in use yet.
 
     Creating an installer deletes the remains of an earlier attempt. The state becomes valid with a
-    synced batch whose header names the generation. After a crash before that, `sweep` deletes it.
-    `write` takes the records in place of the store's own method.
+    synced batch whose header names the generation. After a crash before that,
+    `delete_other_generations` deletes it. `write` takes the records in place of the store's own
+    method.
     """
 
     def __init__(

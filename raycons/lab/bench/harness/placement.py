@@ -24,7 +24,7 @@ def host_count() -> int:
 
 
 async def require_single_host() -> None:
-    """Raise NotHere if Ray has several hosts, because a cluster would be spread over them."""
+    """Raise NotMeasurable if Ray has several hosts, because a cluster would be spread over them."""
     count = await asyncio.to_thread(host_count)
     if count > 1:
         raise NotMeasurable(

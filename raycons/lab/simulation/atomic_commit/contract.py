@@ -2,7 +2,7 @@
 
 A role is the state of one actor, as an immutable value. Its methods return what the actor does: its
 next state, and the messages that it sends once that state is on disk. None means that nothing
-changes. The scope (`scope.py`) decides in which order all this happens, and what fails.
+changes. The scope (`state_space`) decides in which order all this happens, and what fails.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The rare events that a campaign of registers should reach; see `simulation.rare`."""
+"""The rare events that a campaign of registers should reach; see `simulation.rare_events`."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ from raycons.lab.simulation.checks.quorums import draw_shape
 from raycons.lab.simulation.environment.network import EndpointId, Network
 from raycons.lab.simulation.nemesis.faults import Nemesis
 from raycons.lab.simulation.nemesis.impostors import ImpostorInjector
-from raycons.lab.simulation.phases import RECOVERY_S, PhasedRun, SeedResult
+from raycons.lab.simulation.phases import RECOVERY_S, PhasedRun
 from raycons.lab.simulation.processes.clients import KvClient
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import Violation, World
@@ -171,11 +171,6 @@ class RegisterRun(PhasedRun):
         counts["erased"] = self.invariants.erased
         counts["messages"] = self.network.delivered
         return dict(counts)
-
-
-def run_register_seed(seed: int, seconds: float) -> SeedResult:
-    """Simulate one seed: `seconds` with faults, then the recovery."""
-    return RegisterRun(seed).execute(seconds)
 
 
 def _ignore_event(name: str, fields: dict[str, Any]) -> None:

@@ -1,7 +1,8 @@
 """A copy of what one MultiPaxos replica has written to disk, to check its messages against.
 
-Like `mirror`, but for slots: it follows the replica's `PersistAccepted` and `InstallSnapshot`
-effects, knows which of them the disk has synced, and reports what becomes durable.
+Like `raft_disk_mirror`, but for slots: it follows the replica's `PersistAccepted` and
+`InstallSnapshot` effects, knows which of them the disk has synced, and reports what becomes
+durable.
 """
 
 from __future__ import annotations

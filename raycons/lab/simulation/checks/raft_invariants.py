@@ -1,8 +1,8 @@
 """Invariants that Raft must keep at every step; each check looks only at what the step changed.
 
-Some names are from the Raft paper's figure 3. There are more invariants in `local_checker` (what
-replicas conclude from messages), `images` (the content of disks), `states` (the replicated state)
-and `torn` (what is left of a log after a power failure):
+Some names are from the Raft paper's figure 3. There are more invariants in `raft_local_state` (what
+replicas conclude from messages), `crash_consistency` (the content of disks), `replica_states` (the
+replicated state) and `torn_writes` (what is left of a log after a power failure):
 
     election-safety          one leader a term, elected by a quorum of durable votes
     vote-once                a replica votes once in a term, and answers when the vote is on disk

@@ -17,7 +17,7 @@ from raycons.machines.kv.coordination import Change, ChangesDone, ChangesPart, G
 if TYPE_CHECKING:
     from raycons.lab.simulation.coordination.lock_clients import LockClient
 
-RETRY_S = 0.1  # as in `client.watch`
+RETRY_S = 0.1  # as in `kv.watch`
 ALL_KEYS: tuple[bytes, bytes | None] = (b"", b"")
 KEY_RANGES = [(b"k", b"l"), (b"k0", None), (b"g", b"h"), ALL_KEYS, ALL_KEYS, ALL_KEYS]
 

@@ -3,7 +3,7 @@
 Written data is visible at once, as in RocksDB: it is in the operating system's memory. A crash of
 the host leaves a prefix of the batches: at least those that a finished sync covered, at most all.
 The store's contract promises exactly that. Sometimes the shipped write-ahead log decides which
-prefix, by reading back a log with a torn end (`torn`).
+prefix, by reading back a log with a torn end (`torn_writes`).
 
 The disk also fails: a write or sync ends with an I/O error (`fail_after`), the disk is full
 (`full`), a record is damaged (`corrupt_record`), or a crash loses what a finished sync covered

@@ -1,7 +1,7 @@
 """Clients on virtual time: the shipped client core, and callers that use it.
 
 A client connects only to members whose addresses it knows: from a search, at its start or later
-(see `lookup`), or from other members.
+(see `discovery`), or from other members.
 
 Every write carries a value that no other operation writes (its token), so that its effect can be
 found and counted. What an append adds stays in the key's value, so every read shows whether an

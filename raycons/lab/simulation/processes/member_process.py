@@ -36,7 +36,7 @@ EventCounter = Callable[[str, dict[str, Any]], None]
 
 
 class MemberProcess:
-    """A replica's process, which may be down, and its disk, which stays. Implements `Ports`.
+    """A replica's process, which may be down, and its disk, which stays. Implements `EnginePorts`.
 
     `id` is the replica's id, `address` the process's place in the network. Only impostors have an
     address that differs from the id.

@@ -39,7 +39,7 @@ from raycons.transport.contract import ClientId
 
 FREQUENT_MESSAGES = frozenset(
     (Apply, Persist, PersistAccepted, Send)
-)  # effects that only `Invariants` checks
+)  # effects that only `ProtocolInvariants` checks
 
 
 class VirtualMember(MemberProcess):

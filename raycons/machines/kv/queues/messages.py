@@ -154,7 +154,7 @@ class ExtendClaims(_Wire, tag=90, frozen=True):
 
 
 class RetryOrDiscard(_Wire, tag=74, frozen=True):
-    """As `Settle`, for the items with these ids. It also deletes free and delayed ones."""
+    """As `RetryOrDiscardAll`, for the items with these ids; also deletes free and delayed ones."""
 
     name: bytes
     item_ids: tuple[int, ...]

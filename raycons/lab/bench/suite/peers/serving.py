@@ -67,7 +67,7 @@ class PeerRunner:
     async def measure(self, planned: PeerCase, number: int) -> Measurement:
         """Measure round `number` of a case.
 
-        Raises NotInstalled if this host lacks the peer, and NotHere if raycons also runs on
+        Raises NotInstalled if this host lacks the peer, and NotMeasurable if raycons also runs on
         others. Raises ClusterError, with the last output of the peer's processes, if the peer does
         not start or answer, or crashes.
         """
