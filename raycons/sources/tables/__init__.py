@@ -10,4 +10,10 @@ formats    the format and the compression of a file; which files are tables
 shards     the plan, the cut of a file, and what a reader yields
 reading    makes the plan, and reads a shard of any format
 parquet    ranges of rows of a Parquet file
+columns    which columns are read, and the types of those in text files
+text       decompresses and decodes a file, and cuts it into lines
+records    ranges of records of a text file; finds the bad ones
+dialects   the syntax of CSV: delimiters, quotes and the header
+csv        the records, types and rows of CSV
+jsonl      the same for JSON Lines
 """

@@ -37,8 +37,8 @@ def require_pyarrow() -> None:
 
 
 def is_compressed(file: File) -> bool:
-    """Whether its name says that the file is compressed as a whole."""
-    return file.name.lower().rpartition(".")[2] in _COMPRESSIONS
+    """Whether its name says that the file is compressed as a whole; Parquet never is."""
+    return file.name.lower().rpartition(".")[2] in _COMPRESSIONS and format_of(file) != "parquet"
 
 
 def format_of(file: File) -> Format | None:
@@ -50,7 +50,7 @@ def format_of(file: File) -> Format | None:
     _, *suffixes = file.name.lower().split(".")
     if not suffixes:
         return "parquet"
-    if is_compressed(file):
+    if suffixes[-1] in _COMPRESSIONS:
         suffixes.pop()
     return _FORMATS.get(suffixes[-1]) if suffixes else None
 

@@ -10,6 +10,7 @@ from typing import IO
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from raycons.sources.tables.columns import columns_to_read
 from raycons.sources.tables.shards import Location, Rows, Shard
 
 _PIECE_BYTES = 8 << 20
@@ -20,12 +21,12 @@ _BUFFER_BYTES = 256 << 10  # for each column; without it, pyarrow loads a whole 
 def read(
     stream: IO[bytes], shard: Shard, columns: Sequence[str] | None, start: int
 ) -> Iterator[Rows]:
-    """The rows from position `start` on, with those of the `columns` that the file has."""
+    """The rows from position `start` on, without the partitions."""
     file = _open(stream)
     starts = _group_starts(file)
     begin, end = (_boundary(starts, shard.number + step, shard.total) for step in (0, 1))
     if columns is not None:
-        columns = [name for name in columns if name in file.schema_arrow.names]
+        columns = columns_to_read(shard.file, file.schema_arrow.names, columns)
     wanted = begin + start
     for group, (at, group_end) in enumerate(itertools.pairwise(starts)):
         if max(at, wanted) >= min(group_end, end):

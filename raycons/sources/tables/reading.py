@@ -3,14 +3,22 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
-from typing import IO
+import logging
+import lzma
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from typing import IO, Any
 
 import pyarrow as pa
+from msgspec.structs import replace
 
-from raycons.errors import FileDamaged
+from raycons.errors import FileChanged, FileDamaged
 from raycons.sources.file import File
-from raycons.sources.tables import parquet
+from raycons.sources.tables import csv, jsonl, parquet, records
+from raycons.sources.tables.columns import decode_types, encode_types, given_types
+from raycons.sources.tables.csv import CsvFile
+from raycons.sources.tables.formats import format_of
+from raycons.sources.tables.jsonl import JsonLinesFile
 from raycons.sources.tables.shards import (
     TARGET_SHARDS,
     BadRow,
@@ -20,11 +28,56 @@ from raycons.sources.tables.shards import (
     Shard,
     shard_bytes_for,
 )
+from raycons.sources.tables.text import Malformed, Text
+
+logger = logging.getLogger(__name__)
+
+SAMPLE_FILES = 32
+SAMPLE_BYTES = 32 << 20  # of all these files together
+
+# The errors of the stream itself are none of these.
+_DAMAGE = (pa.ArrowException, OSError, EOFError, UnicodeError, zlib.error, lzma.LZMAError)
 
 
-def plan_reading(inputs: Sequence[File], shards: int = TARGET_SHARDS) -> ReadPlan:
-    """The plan for a job that begins with these files, and should have so many shards or more."""
-    return ReadPlan(shard_bytes_for(inputs, shards), max_small_shards=shards)
+def plan_reading(
+    inputs: Sequence[File],
+    shards: int = TARGET_SHARDS,
+    column_types: Mapping[str, Any] | None = None,
+) -> ReadPlan:
+    """The plan for a job that begins with these files, and should have so many shards or more.
+
+    It reads a sample of the text files for their types. Raises BadArgument and FileUnreachable.
+    """
+    of_csv, of_json = csv.Inference(), jsonl.Inference()
+    texts = [each for each in inputs if each.size and format_of(each) != "parquet"]
+    chosen = texts[:: -(-len(texts) // SAMPLE_FILES) or 1]
+    for file in chosen:
+        # Such a file fails later, and alone.
+        with contextlib.suppress(FileChanged, FileDamaged), _opened(file) as stream:
+            match _open_text(file, stream):
+                case CsvFile() as table:
+                    of_csv.add(table, SAMPLE_BYTES // len(chosen))
+                case JsonLinesFile() as lines:
+                    of_json.add(lines, SAMPLE_BYTES // len(chosen))
+    for note in (*of_csv.notes, *of_json.notes):
+        logger.warning("%s", note)
+    plan = ReadPlan(
+        shard_bytes_for(inputs, shards),
+        max_small_shards=shards,
+        csv_types=encode_types(of_csv.types),
+        json_types=encode_types(of_json.types),
+    )
+    return with_column_types(plan, column_types)
+
+
+def with_column_types(plan: ReadPlan, column_types: Mapping[str, Any] | None) -> ReadPlan:
+    """The plan with the user's types for columns of text files. Shards and positions stay."""
+    given = given_types({} if column_types is None else column_types)
+    return replace(
+        plan,
+        csv_types=encode_types(decode_types(plan.csv_types) | given),
+        json_types=encode_types(decode_types(plan.json_types) | given),
+    )
 
 
 def read_shard(
@@ -32,14 +85,14 @@ def read_shard(
 ) -> Iterator[Rows | BadRow]:
     """The rows of a shard from position `start` on, in order and in pieces of a few megabytes.
 
-    Raises FileChanged, FileDamaged and FileUnreachable, possibly after some rows.
+    In JSON Lines, a piece may have keys that the plan's sample and other pieces lack. Raises
+    FileChanged, FileDamaged and FileUnreachable, possibly after some rows.
     """
-    file = shard.file
-    if not file.size:
-        return
-    with _opened(file) as stream:
-        for piece in parquet.read(stream, shard, columns, start):
-            yield Rows(piece.first, _with_columns(piece.table, file, columns))
+    with _opened(shard.file) as stream:
+        for piece in _pieces(stream, shard, plan, columns, start):
+            if isinstance(piece, Rows):
+                piece = Rows(piece.first, _with_partitions(piece.table, shard.file, columns))
+            yield piece
 
 
 def locate(shard: Shard, plan: ReadPlan, positions: Sequence[int]) -> list[Location]:
@@ -47,14 +100,37 @@ def locate(shard: Shard, plan: ReadPlan, positions: Sequence[int]) -> list[Locat
 
     It may read the file up to the shard's end, so ask once for all. Raises as `read_shard` does.
     """
+    if not positions:
+        return []
     with _opened(shard.file) as stream:
-        return parquet.locate(stream, shard, positions)
+        if format_of(shard.file) == "parquet":
+            return parquet.locate(stream, shard, positions)
+        syntax = _open_text(shard.file, stream)
+        assert syntax is not None, "a blank file has no rows"
+        return records.locate(syntax, shard, positions)
 
 
 def count_rows(file: File) -> int | None:
     """The rows of a Parquet file, by its footer; None for other formats. Raises as `read_shard`."""
+    if format_of(file) != "parquet":
+        return None
     with _opened(file) as stream:
-        return parquet.count_rows(stream)
+        return parquet.count_rows(stream) if file.size else 0
+
+
+def _pieces(
+    stream: IO[bytes], shard: Shard, plan: ReadPlan, columns: Sequence[str] | None, start: int
+) -> Iterator[Rows | BadRow]:
+    file = shard.file
+    if format_of(file) == "parquet":
+        yield from parquet.read(stream, shard, columns, start) if file.size else ()
+    elif syntax := _open_text(file, stream):
+        types = decode_types(plan.csv_types if isinstance(syntax, CsvFile) else plan.json_types)
+        yield from records.read(syntax, syntax.parser(types, columns), shard, start)
+
+
+def _open_text(file: File, stream: IO[bytes]) -> CsvFile | JsonLinesFile | None:
+    return (CsvFile if format_of(file) == "csv" else JsonLinesFile).open(file, Text(stream))
 
 
 @contextlib.contextmanager
@@ -64,18 +140,16 @@ def _opened(file: File) -> Iterator[IO[bytes]]:
             yield stream
         except MemoryError:
             raise
-        except (pa.ArrowException, OSError) as error:  # the stream's own errors are neither
-            raise FileDamaged(f"{file} is damaged: {error}") from error
+        except Malformed as error:
+            raise FileDamaged(f"{file}: {error}") from None
+        except _DAMAGE as error:
+            raise FileDamaged(f"{file} is damaged: {str(error).strip()}") from error
 
 
-def _with_columns(table: pa.Table, file: File, columns: Sequence[str] | None) -> pa.Table:
-    """Add the partitions, and keep the `columns` in their order."""
+def _with_partitions(table: pa.Table, file: File, columns: Sequence[str] | None) -> pa.Table:
+    """Add the partitions, and put the `columns` in their order."""
     rows = table.num_rows
     for name, value in file.partitions.items():
         if name not in table.column_names:
             table = table.append_column(name, pa.repeat(pa.scalar(value, pa.string()), rows))
-    if columns is None:
-        return table
-    if missing := [name for name in columns if name not in table.column_names]:
-        raise FileDamaged(f"{file} has no column {missing[0]!r}")
-    return table.select(columns)
+    return table if columns is None else table.select(columns)

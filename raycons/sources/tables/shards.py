@@ -37,7 +37,8 @@ class ReadPlan(msgspec.Struct, frozen=True):
     shard_bytes: int  # of a file, for each of its shards
     max_shard_bytes: int = MAX_SHARD_BYTES
     max_small_shards: int = TARGET_SHARDS  # a large file that is added to a small job gets no more
-    text_schema: bytes = b""  # Arrow's form of the types of the columns in CSV and JSON Lines
+    csv_types: bytes = b""  # of the columns, as a schema of Arrow
+    json_types: bytes = b""
 
     def cut(self, file: File) -> list[Shard]:
         """The shards of a file; at least one.

@@ -1,0 +1,209 @@
+"""The records of a file of JSON Lines, their types and their rows."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.json as arrow_json
+
+from raycons.sources.file import File
+from raycons.sources.tables import records
+from raycons.sources.tables.columns import Types, as_text, columns_to_read, misfit
+from raycons.sources.tables.text import CHUNK_BYTES, Block, Malformed, Text, decoded, line_blocks
+
+_EXPECTED = "expected one JSON object in each line"
+_CONVERSION_ERRORS = (pa.ArrowException, OverflowError, TypeError, UnicodeError)
+# Python writes NaN for what pandas is missing, and JSON has no such value.
+_DECODER = json.JSONDecoder(parse_constant=lambda name: None if name == "NaN" else float(name))
+
+
+class JsonLinesFile:
+    """A `records.Syntax`."""
+
+    first_line = 1
+
+    def __init__(self, file: File, text: Text) -> None:
+        self.file = file
+        self.text = text
+        self.start = text.start
+
+    @classmethod
+    def open(cls, file: File, text: Text) -> JsonLinesFile | None:
+        """None if the file is blank; raises Malformed if it is something else as a whole."""
+        head = text.head.lstrip()
+        if head.rstrip() in (b"", b"[]") and len(text.head) < CHUNK_BYTES // 4:
+            return None
+        line = text.head.count(b"\n", 0, len(text.head) - len(head)) + 1
+        first, *others = [each.strip() for each in head.split(b"\n", 100)]
+        if first in (b"[", b"{") or first.startswith(b"[{"):
+            found, selector = (
+                ("one of several lines", ".") if first == b"{" else ("an array", ".[]")
+            )
+            raise Malformed(
+                f"line {line}: {_EXPECTED}, and found {found}: convert it with jq -c '{selector}'"
+            )
+        if not any(each.startswith(b"{") for each in (first, *others)):
+            raise Malformed(f"line {line}: {_EXPECTED}, and found {first[:40]!r}")
+        return cls(file, text)
+
+    def blocks(self, offset: int) -> Iterator[Block]:
+        """See Syntax. From one byte earlier, so that the rest of a line begins before `offset`."""
+        begin = max(self.start, offset - 1)
+        return line_blocks(self.text.chunks(begin), begin)
+
+    def split(self, block: Block) -> list[bytes]:
+        """See Syntax."""
+        return block.data.split(b"\n")[:-1]
+
+    def is_row(self, record: bytes) -> bool:
+        """See Syntax."""
+        return bool(record.strip())
+
+    def parser(self, types: Types, columns: Sequence[str] | None) -> JsonParser:
+        """The parser for these columns. Those without a type get it from the file's first rows."""
+        if not types or not types.keys() >= set(columns or ()):
+            inference = Inference()
+            inference.add(self, CHUNK_BYTES)
+            types = inference.types | types
+        names = columns_to_read(self.file, list(types), columns)
+        return JsonParser({name: types[name] for name in names}, takes_others=columns is None)
+
+
+class JsonParser:
+    """A `records.Parser`. Keys that the sample lacked, or had only with null, are not lost."""
+
+    def __init__(self, types: Types, *, takes_others: bool) -> None:
+        self._types = types
+        self._takes_others = takes_others
+        self._known = {name: each for name, each in types.items() if not _has_null(each.type)}
+        self._infers = takes_others or len(self._known) < len(types) or not types
+
+    def parse(self, records: Sequence[bytes]) -> pa.Table:
+        """See Parser."""
+        if not all(record.startswith(b"{") for record in records):
+            raise Malformed(_EXPECTED)
+        data = b"\n".join(records)
+        try:
+            schema = pa.schema(each.remove_metadata() for each in self._known.values())
+            table = self._read(data, schema)
+            if table.schema != schema:
+                # pyarrow makes dates of some strings, and only in some blocks.
+                wanted = _without_dates(pa.struct(table.schema), pa.struct(schema))
+                if wanted != pa.struct(table.schema):
+                    table = self._read(data, pa.schema(wanted))
+            table.validate(full=True)
+        except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
+            cause = self._misfit(records[0]) if len(records) == 1 else None
+            raise Malformed(cause or str(error)) from None
+        if table.num_rows != len(records):
+            raise Malformed(_EXPECTED)
+        for name, field in self._types.items():
+            if name not in table.column_names:
+                table = table.append_column(name, pa.nulls(table.num_rows, field.type))
+        others = [name for name in table.column_names if name not in self._types]
+        return table.select([*self._types, *(others if self._takes_others else ())])
+
+    def normalize(self, record: bytes) -> bytes:
+        """See Parser. A column of text takes any value, as its JSON."""
+        row = _load(record)
+        if not self._takes_others:
+            row = {name: row[name] for name in self._types if name in row}
+        for name, field in self._known.items():
+            value = row.get(name)
+            if pa.types.is_string(field.type) and not isinstance(value, str | None):
+                row[name] = json.dumps(value, ensure_ascii=False)
+            elif pa.types.is_integer(field.type) and type(value) is float and value.is_integer():
+                row[name] = int(value)
+        try:
+            return json.dumps(row, allow_nan=False).encode()
+        except ValueError:
+            raise Malformed("invalid JSON: a number is infinite") from None
+
+    def _read(self, data: bytes, schema: pa.Schema) -> pa.Table:
+        reading = arrow_json.ReadOptions(use_threads=False, block_size=len(data) + 1)
+        others = "infer" if self._infers else "ignore"
+        parsing = arrow_json.ParseOptions(schema, unexpected_field_behavior=others)
+        return arrow_json.read_json(pa.BufferReader(data), reading, parsing)
+
+    def _misfit(self, record: bytes) -> str | None:
+        for name, value in _load(record).items():
+            if name in self._known:
+                try:
+                    self._read(json.dumps({name: value}).encode(), pa.schema([self._known[name]]))
+                except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+                    return misfit(self._known[name], value)
+        return None
+
+
+class Inference:
+    """Finds, for each key, a type that holds all values of a sample; text if they differ."""
+
+    def __init__(self) -> None:
+        self.types: Types = {}
+        self.notes: list[str] = []  # about what the user may not expect
+        self._mixed: set[str] = set()
+
+    def add(self, file: JsonLinesFile, size_bytes: int) -> None:
+        """Add so many first bytes of a file to the sample."""
+        for some in records.sample(file, size_bytes):
+            values: defaultdict[str, list[Any]] = defaultdict(list)
+            for record in some:
+                with contextlib.suppress(Malformed):
+                    for name, value in _load(record).items():
+                        values[name].append(value)
+            for name, found in values.items():
+                with contextlib.suppress(UnicodeError):  # half a surrogate in a key: a bad row
+                    self._widen(file.file, name, found)
+
+    def _widen(self, file: File, name: str, values: Sequence[Any]) -> None:
+        field = _common_field(name, self.types.get(name), values)
+        if field is None and name not in self._mixed:
+            self._mixed.add(name)
+            self.notes.append(as_text(file, name, "its values have different types"))
+        self.types[name] = pa.field(name, pa.string()) if field is None else field
+
+
+def _common_field(name: str, before: pa.Field | None, values: Sequence[Any]) -> pa.Field | None:
+    if {bool} < set(map(type, values)) - {type(None)}:  # pyarrow would count true as 1
+        return None
+    try:
+        fields = [pa.field(name, pa.array(values).type), *([] if before is None else [before])]
+        schemas = [pa.schema([field]) for field in reversed(fields)]
+        return pa.unify_schemas(schemas, promote_options="permissive").field(0)
+    except _CONVERSION_ERRORS:
+        return None
+
+
+def _load(record: bytes) -> dict[str, Any]:
+    try:
+        row = _DECODER.decode(decoded(record).removeprefix("\ufeff"))  # see `cat a b`
+    except json.JSONDecodeError as error:
+        cause = error.msg.removesuffix(" at")
+        raise Malformed(f"invalid JSON at character {error.pos + 1}: {cause}") from None
+    except (RecursionError, ValueError) as error:
+        raise Malformed(f"invalid JSON: {error}") from None
+    if not isinstance(row, dict):
+        raise Malformed(_EXPECTED)
+    return row
+
+
+def _has_null(kind: pa.DataType) -> bool:
+    inner = (kind.field(at).type for at in range(kind.num_fields))
+    return pa.types.is_null(kind) or any(map(_has_null, inner))
+
+
+def _without_dates(kind: pa.DataType, known: pa.DataType | None) -> pa.DataType:
+    """The type with strings for the timestamps that the `known` type does not have."""
+    if kind == known:
+        return kind
+    if pa.types.is_list(kind):
+        return pa.list_(_without_dates(kind.value_type, getattr(known, "value_type", None)))
+    if pa.types.is_struct(kind):
+        inner = {} if known is None else {each.name: each.type for each in known}
+        return pa.struct((f.name, _without_dates(f.type, inner.get(f.name))) for f in kind)
+    return pa.string() if pa.types.is_timestamp(kind) else kind
