@@ -5,6 +5,7 @@ Each function does the same as in `raycons.aio`, on the background loop of the p
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 from collections.abc import Callable, Coroutine
@@ -127,6 +128,8 @@ class Cluster(Coordination, Limiters):
 
     def close(self) -> None:
         """Release the handle; the cluster continues. Operations in progress end with an error."""
+        if self._cluster.is_shared:
+            return
         self._client.count_pages()
         with contextlib.suppress(Closed):  # the interpreter is exiting
             background().run(self._cluster.close())
@@ -148,6 +151,12 @@ class Cluster(Coordination, Limiters):
         traceback: TracebackType | None,
     ) -> None:
         self.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await asyncio.to_thread(self.close)
 
     def _repr_html_(self) -> str | None:
         """Its members for a notebook, which shows the `repr` if the cluster does not answer."""

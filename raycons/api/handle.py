@@ -52,6 +52,7 @@ class AsyncCluster(AsyncMonitoring, AsyncMembership, AsyncCoordination, AsyncLim
     """
 
     owns_client = True  # no other handle uses it
+    is_shared = False  # by all units of a worker, so that none of them closes it
 
     def __init__(self, cluster_spec: ClusterSpec, client: AsyncClient | None) -> None:
         """`client`: None if a subclass creates it later."""
@@ -125,6 +126,13 @@ class AsyncCluster(AsyncMonitoring, AsyncMembership, AsyncCoordination, AsyncLim
         """See `raycons.client.not_picklable.HandleOrigin`."""
         name: HandleUnpickler = "unpickle_ticket" if blocking else "unpickle_async_ticket"
         return unpickler_for(name), (self.cluster_ref(), queue, id, codec)
+
+    def reduce_lock(
+        self, name: str, claim: tuple[Any, ...], on_lost: object, *, blocking: bool
+    ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+        """See `raycons.client.not_picklable.HandleOrigin`."""
+        unpickler = unpickler_for("unpickle_lock" if blocking else "unpickle_async_lock")
+        return unpickler, (self.cluster_ref(), name, claim, on_lost)
 
     remade_kv = reduce_kv
     """@private The former name."""

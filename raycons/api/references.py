@@ -22,6 +22,8 @@ HandleUnpickler = Literal[
     "unpickle_cluster",
     "unpickle_kv",
     "unpickle_queue",
+    "unpickle_lock",
+    "unpickle_async_lock",
     "unpickle_ticket",
     "unpickle_async_ticket",
 ]

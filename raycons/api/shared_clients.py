@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Coroutine, Mapping
+from collections.abc import AsyncGenerator, Coroutine, Mapping
 from typing import Any
 
 from raycons.api.references import ClusterReference
@@ -42,6 +42,10 @@ class PooledClient:
             cluster=cluster_ref.cluster_spec.uuid,
             home=local_host(),
         )
+        # At its end, `asyncio.run` closes the generators that have begun. Loops have no other hook.
+        self._until_loop_ends = _closing(self.client)
+        with contextlib.suppress(StopIteration):
+            self._until_loop_ends.asend(None).send(None)
 
     def matches(self, cluster_ref: ClusterReference) -> bool:
         """Whether a handle with this cluster reference can use it on the running loop.
@@ -78,11 +82,14 @@ class PooledClient:
             self._ending = self._loop.call_later(KEEP_S, self._end)
             _pool.append(self)
         else:
-            self._begin(self.client.close())
+            self._begin(self._close())
 
     def _end(self) -> None:
         _pool.remove(self)
-        self._begin(self.client.close())
+        self._begin(self._close())
+
+    async def _close(self) -> None:
+        await self._until_loop_ends.aclose()
 
     def _begin(self, work: Coroutine[Any, Any, None]) -> None:
         task = self._loop.create_task(work)
@@ -107,6 +114,13 @@ class PooledClient:
                 "was stopped or destroyed since the handle was sent; after "
                 f"raycons.start({name!r}), raycons.connect({name!r}) gives a new one"
             ) from error
+
+
+async def _closing(client: AsyncClient) -> AsyncGenerator[None, None]:
+    try:
+        yield
+    finally:
+        await client.close()
 
 
 _pool: list[PooledClient] = []

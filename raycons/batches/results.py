@@ -17,6 +17,7 @@ from raycons.batches.reading import ResultReader
 from raycons.batches.storage.outcomes import decode_failure, decode_result, unreadable_result
 from raycons.batches.storage.records import BatchRecords, inline_value, inlined_value
 from raycons.batches.waiting import Waiter
+from raycons.client import long_waits
 from raycons.errors import BatchDeleted, Overloaded, Unavailable, Unreachable
 
 R = TypeVar("R")
@@ -151,7 +152,8 @@ async def time_limit(
         async with asyncio.timeout(timeout_s and since + timeout_s - time.monotonic()) as limit:
             if waiter is not None:
                 await waiter.begin()
-            yield
+            with long_waits.awaiting():
+                yield
     except asyncio.CancelledError:
         if waiter is not None:
             waiter.interrupted()

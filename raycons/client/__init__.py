@@ -15,6 +15,7 @@ paging             the size of a page in listings
 blocking           the client for blocking code
 background         its event loop
 direct             its connection on which a thread sends by itself
+long_waits         reports calls that wait to a batch's worker, which frees its CPU
 interrupts         what a thread acquires although it can be interrupted
 forwarding         blocking methods that only call their asyncio twins
 notebooks          how a handle for asyncio shows itself there

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import concurrent.futures
 import contextlib
 import os
 import sys
@@ -19,6 +20,7 @@ from typing import Any, Generic, TypeVar
 
 import uvloop
 
+from raycons.client import long_waits
 from raycons.errors import Closed
 
 T = TypeVar("T")
@@ -40,6 +42,8 @@ class ThreadWaiter(Generic[T]):
 
     def wait(self) -> None:
         """Wait until the task has ended."""
+        if (handler := long_waits.handler) is not None:
+            handler.block(self._gate)
         self._gate.acquire()
 
     def finished(self, task: asyncio.Task[T]) -> None:
@@ -69,6 +73,29 @@ class BlockingCall(ThreadWaiter[T]):
         self.coroutine = coroutine
         self.task: asyncio.Task[T] | None = None
         self.abandoned = False  # before the loop has made the task
+
+
+class AwaitedCall(BlockingCall[T]):
+    """The same for a coroutine on another event loop, which runs on meanwhile."""
+
+    __slots__ = ("_ended",)
+
+    def __init__(self, coroutine: Coroutine[Any, Any, T]) -> None:
+        super().__init__(coroutine)
+        self._ended: concurrent.futures.Future[None] = concurrent.futures.Future()
+        self._ended.set_running_or_notify_cancel()  # a cancellation only ends the wait
+
+    async def run(self, background: BackgroundLoop) -> T:
+        """Start the call, and wait for it. If this is cancelled, the call goes on."""
+        background.start(self)
+        with long_waits.awaiting():
+            await asyncio.wrap_future(self._ended)
+        return self.outcome()
+
+    def finished(self, task: asyncio.Task[T]) -> None:
+        """See ThreadWaiter."""
+        super().finished(task)
+        self._ended.set_result(None)
 
 
 class BackgroundLoop:

@@ -8,6 +8,7 @@ Inside a coroutine these calls would block the coroutine's loop: use `raycons.ai
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import sys
@@ -17,7 +18,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any, TypeVar
 
-from raycons.client.background import BackgroundLoop, background
+from raycons.client.background import AwaitedCall, BackgroundLoop, background
 from raycons.client.interrupts import Acquisition, PreparedRelease, ReleaseCallback
 from raycons.client.not_picklable import HandleOrigin, NotPicklable
 from raycons.client.requests.follower_reads import StalenessBound
@@ -159,6 +160,13 @@ class BlockingClient(NotPicklable):
         """Like `run`, but an interrupt only ends the wait: the call goes on."""
         client, loop = self._connected()
         return loop.run_detachable(call(client))
+
+    async def run_awaited(self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
+        """Like `run_detachable`, for a coroutine on any event loop."""
+        client, loop = self._connected()
+        if asyncio.get_running_loop() is loop.loop:
+            return await call(client)
+        return await AwaitedCall(call(client)).run(loop)
 
     def run_uninterruptible(self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
         """Like `run`, but an interrupt is raised only after the call has ended."""

@@ -18,7 +18,7 @@ from functools import partial
 from opcode import opmap
 from typing import Any, Generic, TypeVar
 
-from raycons.client.background import BackgroundLoop, BlockingCall, ThreadWaiter
+from raycons.client.background import AwaitedCall, BackgroundLoop, BlockingCall, ThreadWaiter
 from raycons.errors import NotHeld, RayconsError
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -61,6 +61,11 @@ class Acquisition(Generic[T]):
         self._background.start(self._call)
         self._call.wait()
         return self._call.outcome()
+
+    async def run_awaited(self) -> T:
+        """As `run`, for a coroutine on another loop, whose interrupt is a cancellation."""
+        self._call = call = AwaitedCall(self._call.coroutine)
+        return await call.run(self._background)
 
     def _undo(self) -> None:
         """Cancel the call, or give back its result; runs on the loop."""

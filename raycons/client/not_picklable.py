@@ -1,7 +1,8 @@
 """Which handles can be pickled.
 
-Locks, transactions and the like cannot: they belong to the process that made them. A cluster's
-handle, its key-value store, queues and tickets are made anew in the other process (`api.passing`).
+Leases, transactions and the like cannot: they belong to the process that made them. A cluster's
+handle, its key-value store, locks, queues and tickets are made anew in the other process
+(`api.passing`). A lock arrives there without being held.
 """
 
 from __future__ import annotations
@@ -39,6 +40,11 @@ class HandleOrigin(Protocol):
         self, queue: str, id: int, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """The same for the ticket of an item."""
+
+    def reduce_lock(
+        self, name: str, claim: tuple[Any, ...], on_lost: object, *, blocking: bool
+    ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+        """The same for a lock of any kind, with the fields of its `ClaimRequest`."""
 
 
 class NotPicklable:

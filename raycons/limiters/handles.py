@@ -58,6 +58,12 @@ class _Limiter:
         )
         return PermitRequest(n, blocking, seconds)
 
+    def __exit__(self, *exception: object) -> None:
+        """Nothing is released: a permit counts until its window has passed."""
+
+    async def __aexit__(self, *exception: object) -> None:
+        """See `__exit__`."""
+
     def __repr__(self) -> str:
         rule, *bursts = self._terms.rules
         burst = f", burst={self._burst}" if bursts else ""
@@ -68,7 +74,8 @@ class _Limiter:
 class AsyncLimiter(_Limiter):
     """A rate limit that programs share; made by `cluster.limiter(name, limit, per=seconds)`.
 
-    Entering its `async with` block takes one permit. It can be passed to tasks and actors.
+    Entering its `async with` block takes one permit. It can be passed to tasks, actors and units,
+    where `with` works, too.
     """
 
     def __init__(self, cluster: AsyncLimiters, terms: RateLimitSpec) -> None:
@@ -116,22 +123,23 @@ class AsyncLimiter(_Limiter):
         self._cluster.check_open()
         if not request.permits:
             return True
-        return await PermitPools.of(self._cluster.client).take_on_loop(self._terms, request)
+        return await self._cluster._pools().take_awaited(self._terms, request)
 
     async def __aenter__(self) -> Self:
         await self.take()
         return self
 
-    async def __aexit__(self, *exception: object) -> None:
-        """Nothing is released: a permit counts until its window has passed."""
+    def __enter__(self) -> Self:
+        self._cluster._process_pools().take(self._terms, _ONE)
+        return self
 
 
 @inherit_docstrings(AsyncLimiter)
 class Limiter(_Limiter):
     """A rate limit that programs share; made by `cluster.limiter(name, limit, per=seconds)`.
 
-    Entering its `with` block takes one permit. Threads can share it, and it can be passed to tasks
-    and actors.
+    Entering its `with` block takes one permit; coroutines use `async with`. Threads can share it,
+    and it can be passed to tasks, actors and units.
     """
 
     def __init__(self, cluster: Limiters, terms: RateLimitSpec) -> None:
@@ -167,8 +175,9 @@ class Limiter(_Limiter):
         self._cluster._process_pools().take(self._terms, _ONE)
         return self
 
-    def __exit__(self, *exception: object) -> None:
-        """Nothing is released: a permit counts until its window has passed."""
+    async def __aenter__(self) -> Self:
+        await self._cluster._process_pools().take_awaited(self._terms, _ONE)
+        return self
 
 
 class _Reservation(NotPicklable):
@@ -182,12 +191,8 @@ class _Reservation(NotPicklable):
         """The estimate, or its last correction."""
         return self._permits
 
-    async def _correct(self, client: AsyncClient, n: int, timeout: float | None) -> None:
-        limits, n, timeout = (
-            PermitPools.of(client),
-            check_whole_number("n", n),
-            timeout_seconds(timeout),
-        )
+    async def _correct(self, limits: PermitPools, n: int, timeout: float | None) -> None:
+        n, timeout = check_whole_number("n", n), timeout_seconds(timeout)
         if n > MAX_PERMITS:
             raise BadArgument(f"n is {n}; give at most {MAX_PERMITS:,} permits")
         added, removed = max(0, n - self._permits), max(0, self._permits - n)
@@ -231,7 +236,7 @@ class AsyncReservation(_Reservation):
         (None: the handle's default), and Unsupported while a member runs an earlier release.
         """
         self._cluster.check_open()
-        await self._correct(self._cluster.client, n, timeout)
+        await self._correct(self._cluster._pools(), n, timeout)
 
 
 @inherit_docstrings(AsyncReservation)
@@ -248,8 +253,8 @@ class Reservation(_Reservation):
         self._cluster = cluster
 
     def correct(self, n: int, *, timeout: float | None = None) -> None:
-        self._cluster._check_open()
-        self._cluster._client.run(lambda client: self._correct(client, n, timeout))
+        limits = self._cluster._process_pools()
+        self._cluster._client.run(lambda _: self._correct(limits, n, timeout))
 
 
 class AsyncLimiters:
@@ -275,6 +280,17 @@ class AsyncLimiters:
         """
         self.check_open()
         return AsyncLimiter(self, rate_limit_spec(name, limit, per, burst))
+
+    def _pools(self) -> PermitPools:
+        """The permits for a coroutine."""
+        return PermitPools.of(self.client)
+
+    def _process_pools(self) -> PermitPools:
+        """The permits for a call that blocks."""
+        raise BadArgument(
+            "a plain `with` would block the event loop on which this limiter gets its permits: "
+            "use `async with`"
+        )
 
 
 @inherit_docstrings(AsyncLimiters)

@@ -24,7 +24,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raycons import errors
 from raycons.backoff import doubled
-from raycons.client.background import background
+from raycons.calling.deadlines import clock_stopped
+from raycons.client.background import AwaitedCall, background
 from raycons.client.timers import ResettableTimer
 from raycons.exit_hooks import before_ray_ends, is_ending
 from raycons.limiters.permit_pool import (
@@ -49,6 +50,9 @@ if TYPE_CHECKING:
 # The timeout of the cluster's answer, if the caller does not wait for permits.
 REPLY_TIMEOUT_S = 10.0
 RETURN_TIMEOUT_S = 0.5  # how long a client that closes tries to give its permits back
+
+# Set in a process that may be killed. Each request asks it whether to borrow ahead of the calls.
+may_keep_stock: Callable[[], bool] | None = None
 
 
 class RateLimitSpec(NamedTuple):
@@ -139,25 +143,27 @@ class PermitPools:
                 left_s = deadline - boottime()
                 if left_s <= 0:
                     return _timed_out(request)
-                with contextlib.suppress(queue.Empty):
+                with contextlib.suppress(queue.Empty), clock_stopped():
                     woken.get(timeout=min(left_s, threading.TIMEOUT_MAX))
             return taken
         finally:
             leave()
 
-    async def take_on_loop(self, terms: RateLimitSpec, request: PermitRequest) -> bool:
-        """As `take`, in a task of the client's loop."""
+    async def take_awaited(self, terms: RateLimitSpec, request: PermitRequest) -> bool:
+        """As `take`, in a task of any event loop."""
         taken = self._try_take(terms, request)
         if taken is not None:
             return taken
-        woken = asyncio.Event()
-        call = PermitWaiter(request.permits, boottime(), request.waits, woken.set)
+        woken, loop = asyncio.Event(), asyncio.get_running_loop()
+        wake = woken.set if loop is self._loop else partial(_set_on, loop, woken)
+        call = PermitWaiter(request.permits, boottime(), request.waits, wake)
         limit = asyncio.timeout(None if request.wait_s == math.inf else request.wait_s)
         try:
             account = self._enqueue(terms, call)
             async with limit:
                 while (taken := self._claim(account, call, request.receipt)) is None:
-                    await woken.wait()
+                    with clock_stopped():
+                        await woken.wait()
                     woken.clear()
             return taken
         except TimeoutError:
@@ -172,6 +178,9 @@ class PermitPools:
         self, terms: RateLimitSpec, receipt: PermitReceipt, permits: int, timeout: float | None
     ) -> None:
         """Add permits to those of a call, or remove some; raises the same as any write."""
+        if asyncio.get_running_loop() is not self._loop:
+            await AwaitedCall(self.correct(terms, receipt, permits, timeout)).run(background())
+            return
         asked = CorrectUsage(*terms, permits, receipt.borrower, receipt.used, receipt.lent_us)
         timeout = left_s = self._client.settings.timeout_s if timeout is None else timeout
         deadline, pause_s = boottime() + timeout, POSTPONED_S
@@ -272,7 +281,7 @@ class PermitPools:
                 return
             self._watch_loop()
             if pool.due_at(now) <= now:
-                asked = pool.next_borrow(now)
+                asked = pool.next_borrow(now, has_stock=may_keep_stock is None or may_keep_stock())
             for call in pool.ready_waiters(now):
                 call.wake()
             next_at = min(pool.due_at(now), pool.unused_at)
@@ -376,6 +385,11 @@ class PermitPools:
             await client.close()
 
 
+def _set_on(loop: asyncio.AbstractEventLoop, event: asyncio.Event) -> None:
+    with contextlib.suppress(RuntimeError):  # the loop is closed
+        loop.call_soon_threadsafe(event.set)
+
+
 def _send(client: AsyncClient, asked: BorrowPermits) -> asyncio.Future[Any]:
     try:
         done: asyncio.Future[Any] = client.begin(asked).done
@@ -398,6 +412,8 @@ _all: weakref.WeakSet[PermitPools] = weakref.WeakSet()
 
 
 def _forget_after_fork() -> None:
+    global may_keep_stock
+    may_keep_stock = None
     for each in _all:
         each.inherited = True
     _all.clear()

@@ -228,14 +228,17 @@ class PermitPool:
             return math.inf
         return max(self._used_at + IDLE_S, self._lacking[1])
 
-    def next_borrow(self, now: float) -> BorrowPermits:
-        """The next operation. Pass its outcome to `answered`, or make a later one."""
+    def next_borrow(self, now: float, *, has_stock: bool = True) -> BorrowPermits:
+        """The next operation. Pass its outcome to `answered`, or make a later one.
+
+        Without `has_stock`, it keeps and borrows permits only for the calls that wait.
+        """
         self._demand *= math.exp((self._drawn_at - now) / _MEMORY_S)
         self._demand += self._used - self._reported
         served = self.ready_waiters(now)
         calls = self._first_waiters(len(served))
         kept = sum(call.permits for call in served)
-        spare = self._target_size(now)
+        spare = self._target_size(now) if has_stock else 0
         if not calls and not self._crowded:
             unused = min(self._available(now) - kept, spare)
             kept, spare = kept + unused, spare - unused

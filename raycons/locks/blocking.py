@@ -17,13 +17,16 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Generic, NamedTuple, Self, TypeVar
 
+from msgspec.structs import astuple
+
 from raycons import errors
 from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.claims.acquiring import OnLost
 from raycons.client.claims.claim_request import ClaimRequest
+from raycons.client.claims.claim_session import ClaimHandle
 from raycons.client.forwarding import forward
 from raycons.client.interrupts import Acquisition, PreparedRelease, starts_uninterrupted
-from raycons.client.not_picklable import NotPicklable
+from raycons.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
 from raycons.client.shell import AsyncClient
 from raycons.kv.fencing import HeldClaim
 from raycons.locks.blocked_loops import note_acquired, note_released, warn_if_blocking_loop
@@ -67,6 +70,10 @@ class _LeaseBacked(NotPicklable, Generic[M]):
     def _wait_detachable(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
         """Like `_wait`, for calls that go on if the thread is interrupted."""
         return self._client.run_detachable(partial(self._call, call))
+
+    async def awaited(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
+        """@private Like `_wait_detachable`, for a coroutine on any event loop."""
+        return await self._client.run_awaited(partial(self._call, call))
 
     def _acquisition(
         self,
@@ -129,6 +136,9 @@ class Lock(_LeaseBacked[AsyncLock]):
     It behaves like `threading.Lock`, except that it can be lost. Then `lost` is set, `on_lost` is
     called with the reason in its own thread, and leaving the `with` block raises LockLost, unless
     the block raised another exception.
+
+    Coroutines use it with `async with`. It can be passed to tasks, actors and units, and arrives
+    there without being held.
     """
 
     _kind: type[AsyncLock] = AsyncLock
@@ -146,6 +156,15 @@ class Lock(_LeaseBacked[AsyncLock]):
         self._wants = wants
         self._entered = _EnteredBlocks()
 
+    def __reduce__(self) -> tuple[Any, ...]:  # type: ignore[override]  # unlike a lease
+        return self.reduce(self._on_lost, blocking=True)
+
+    def reduce(self, on_lost: OnLost | None, *, blocking: bool) -> tuple[Any, ...]:
+        """@private What makes a lock with the same name and options in another process."""
+        if (origin := self._client.origin) is None:
+            raise not_picklable_error(self, BY_NAME)
+        return origin.reduce_lock(self.name, astuple(self._wants), on_lost, blocking=blocking)
+
     @property
     def token(self) -> int:
         """The fencing token: higher than that of every earlier holder.
@@ -160,17 +179,15 @@ class Lock(_LeaseBacked[AsyncLock]):
         return self._async_handle().claim
 
     async def resume(self) -> None:
-        """See AsyncLock; for writes that depend on the lock, which run on the client's loop."""
-        await self._async_handle().resume()
+        """See AsyncLock; for writes that depend on the lock, on any event loop."""
+        self._async_handle()
+        await self.awaited(lambda lock: lock.resume())
 
     def acquire(self, blocking: bool = True, timeout: float | None = None) -> bool:
         seconds = None if timeout is None or timeout == -1 else timeout  # -1: as in `threading`
         if blocking and seconds != 0:
             warn_if_blocking_loop(self.name, self._wants)
-        acquisition = self._acquisition(
-            lambda lock: lock.claim_one(blocking, seconds),
-            lambda lock, holder: None if holder is None else lock.give_up(holder),
-        )
+        acquisition = self._claiming(blocking, seconds)
         try:
             acquired = acquisition.run() is not None
             if acquired:
@@ -179,6 +196,21 @@ class Lock(_LeaseBacked[AsyncLock]):
         except BaseException:
             acquisition.undo()
             raise
+
+    async def acquire_awaited(self, blocking: bool, timeout_s: float | None) -> bool:
+        """@private As `acquire`, for a coroutine on any event loop."""
+        acquisition = self._claiming(blocking, timeout_s)
+        try:
+            return await acquisition.run_awaited() is not None
+        except BaseException:
+            acquisition.undo()
+            raise
+
+    def _claiming(self, blocking: bool, timeout_s: float | None) -> Acquisition[ClaimHandle | None]:
+        return self._acquisition(
+            lambda lock: lock.claim_one(blocking, timeout_s),
+            lambda lock, holder: None if holder is None else lock.give_up(holder),
+        )
 
     def release(self, *, timeout: float | None = None) -> None:
         self._async_handle()
@@ -222,6 +254,28 @@ class Lock(_LeaseBacked[AsyncLock]):
         note_released(self._wants)
         self._async_handle()
         block.leaving.wait()
+
+    async def __aenter__(self) -> Self:
+        task = asyncio.current_task()
+        entry = self._acquisition(lambda lock: lock.enter(task), lambda lock, _: lock.leave(task))
+        try:
+            await entry.run_awaited()
+        except BaseException:
+            entry.undo()
+            raise
+        note_acquired(self._wants)
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        at: TracebackType | None,
+    ) -> None:
+        task = asyncio.current_task()
+        note_released(self._wants)
+        self._async_handle()
+        await self.awaited(lambda lock: lock.leave(task, error))
 
     def _async_handle(self) -> AsyncLock:
         inner = self._local_handle

@@ -17,7 +17,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Self, cast
+
+from msgspec.structs import astuple
 
 from raycons import errors
 from raycons.client.claims import acquiring
@@ -26,7 +28,7 @@ from raycons.client.claims.claim_request import ClaimRequest
 from raycons.client.claims.claim_session import ClaimHandle, ClaimSession
 from raycons.client.claims.leases import RETRY_S, is_transient
 from raycons.client.names import name_bytes
-from raycons.client.not_picklable import NotPicklable
+from raycons.client.not_picklable import BY_NAME, HandleOrigin, not_picklable_error
 from raycons.client.requests import outcome
 from raycons.errors import BadArgument
 from raycons.kv.builder import timeout_seconds
@@ -38,12 +40,14 @@ from raycons.numeric import real_number, whole_number
 EVERYTHING = 2**31  # the units that a writer takes of a read-write lock; a reader takes 1
 
 
-class AsyncLock(NotPicklable, LoopBound):
+class AsyncLock(LoopBound):
     """Held by one program at a time; made by `cluster.lock(name)`.
 
     It is not reentrant. Unlike a `threading.Lock`, it can be lost. Then `lost` is set, `on_lost` is
     called with the reason, and leaving the `async with` block raises LockLost, unless the block
     raised another exception.
+
+    It can be passed to tasks, actors and units, and arrives there without being held.
     """
 
     holder: object = None  # the handle, which would close the client if nothing referred to it
@@ -69,6 +73,12 @@ class AsyncLock(NotPicklable, LoopBound):
         self._last_lost: ClaimHandle | None = None
         self._ending: asyncio.Future[Any] | None = None  # a release whose caller did not wait
         self._resuming = asyncio.Lock()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        if self.holder is None:
+            raise not_picklable_error(self, BY_NAME)
+        origin = cast(HandleOrigin, self.holder)
+        return origin.reduce_lock(self.name, astuple(self._wanted), self._on_lost, blocking=False)
 
     @property
     def token(self) -> int:

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from raycons import errors
+from raycons.client import long_waits
 from raycons.client.claims.leases import RETRY_S, is_transient
 from raycons.client.not_picklable import BY_NAME, HandleOrigin, not_picklable_error
 from raycons.client.shell import QUESTION_S, AsyncClient
@@ -79,7 +80,8 @@ class AsyncTicket(BaseTicket):
         timeout = checked_timeout(timeout)
         try:
             async with asyncio.timeout(timeout or None) as limit:
-                tracked = await (self._track(None) if timeout == 0 else self._end())
+                with long_waits.awaiting():
+                    tracked = await (self._track(None) if timeout == 0 else self._end())
         except TimeoutError:
             if not limit.expired():
                 raise

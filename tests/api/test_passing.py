@@ -198,7 +198,7 @@ def test_a_client_that_another_thread_adds_meanwhile_is_kept(
 
 def test_an_object_that_cannot_be_pickled_says_why(cluster: Cluster) -> None:
     kv = cluster.kv()
-    for handle in (cluster.lock("mine"), kv.txn()):
+    for handle in (cluster.lease(), kv.txn()):
         with pytest.raises(raycons.BadArgument, match=r"raycons\.connect\(name\)"):
             pickle.dumps(handle)
 

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any
 
 from raycons import errors
+from raycons.client import long_waits
 from raycons.client.claims.claim_session import ClaimHandle, ClaimSession, ignore
 from raycons.client.requests import outcome
 
@@ -32,7 +33,8 @@ async def acquire(
     claim_session.claim(holder)
     try:
         async with asyncio.timeout(timeout if holder.waits else timeout or REPLY_TIMEOUT_S):
-            result = await granted
+            with long_waits.awaiting():
+                result = await granted
     except TimeoutError:
         claim_session.release(holder, ignore)
         if holder.waits or timeout:
