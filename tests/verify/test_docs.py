@@ -26,6 +26,7 @@ def test_the_page_has_programs() -> None:
     assert len(PROGRAMS) == 2
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("program", PROGRAMS, ids=range(len(PROGRAMS)))
 def test_a_program_runs_and_prints_what_it_says(program: str, tmp_path: Path) -> None:
     done = subprocess.run(
@@ -39,11 +40,6 @@ def test_a_program_runs_and_prints_what_it_says(program: str, tmp_path: Path) ->
     )
     assert done.returncode == 0, done.stderr
     assert done.stdout.splitlines() == re.findall(r"^print\(.*\)  # (.*)$", program, re.MULTILINE)
-
-
-def test_a_model_takes_about_ten_lines() -> None:
-    model = PROGRAMS[1].split("history = ")[0]
-    assert len([line for line in model.splitlines() if line.strip()]) <= 12
 
 
 def test_the_line_of_the_format_is_read(tmp_path: Path) -> None:

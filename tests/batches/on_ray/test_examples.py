@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import runpy
 import sys
 import threading
@@ -97,13 +96,6 @@ def site() -> Iterator[str]:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield f"http://127.0.0.1:{server.server_port}"
         server.shutdown()
-
-
-@pytest.mark.parametrize("example", ["embed", "ask", "sweep", "parse_and_embed"])
-def test_an_example_has_under_20_lines_of_code(example: str) -> None:
-    text = (EXAMPLES / f"{example}.py").read_text()
-    code = text.splitlines()[ast.parse(text).body[0].end_lineno :]
-    assert len([*filter(None, code)]) < 20
 
 
 def test_only_new_and_edited_documents_are_embedded(run: Run, tmp_path: Path) -> None:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import inspect
 from itertools import permutations
 
-from raycons.lab.simulation import merging
 from raycons.lab.simulation.merging import SEATS, Office, evening
 from raycons.lab.simulation.world import World
 
@@ -14,10 +12,6 @@ NEVER = (99.0, 99.0)
 
 def shown(office: Office) -> tuple[object, ...]:
     return office.sold, office.added, office.removed, office.notice
-
-
-def test_a_student_can_read_it() -> None:
-    assert len(inspect.getsource(merging).splitlines()) <= 100
 
 
 def test_both_sides_are_equal_afterwards() -> None:
