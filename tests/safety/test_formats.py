@@ -16,6 +16,7 @@ from raycons.consensus.contract import EntryKind
 from raycons.consensus.messages import TimeoutNow
 from raycons.consensus.raft import messages as raft
 from raycons.kv.handle import AsyncKv
+from raycons.machines.contract import VERSION
 from raycons.member.codec import MemberCodec
 from raycons.member.protocol import LeaderHint, Submit
 from raycons.store.contract import Space
@@ -285,7 +286,10 @@ def test_entries_carry_kind_machine_and_version(tmp_path: Path) -> None:
                 msgspec.msgpack.decode(value)
                 for _, value in store.scan(Space.LOG, bytes(4), b"\0\0\0\1")
             ]
+            # At any moment, the leader may add one that raises the format of commands.
+            stored = [entry for entry in stored if entry[2] != EntryKind.CONFIGURATION]
             assert {entry[2] for entry in stored} == {EntryKind.NOOP, EntryKind.COMMAND}
-            assert {(entry[3], entry[4]) for entry in stored} == {(0, 1)}  # machine, version
+            assert min((entry[3], entry[4]) for entry in stored) == (0, 1)  # machine, version
+            assert all(entry[3] == 0 and 1 <= entry[4] <= VERSION for entry in stored)
 
     run_async(story)
