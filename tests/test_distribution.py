@@ -55,6 +55,7 @@ def wheel(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return build("wheel", copy, tmp_path_factory.mktemp("wheel"))
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_source_distribution_holds_the_package_and_how_to_install_it(source: Path) -> None:
     assert {path.name for path in source.iterdir()} == {"raycons", *BESIDE, *MADE}
 

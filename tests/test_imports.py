@@ -7,6 +7,7 @@ import subprocess
 import sys
 
 import grimp
+import pytest
 
 PROGRAM = """
 import sys
@@ -17,6 +18,7 @@ raycons.aio.start, raycons.verify.check, raycons.charts.__all__, raycons.trace.r
 """
 
 
+@pytest.mark.usefixtures("processes")
 def test_the_public_modules_need_no_import_of_their_own() -> None:
     subprocess.run([sys.executable, "-c", PROGRAM], check=True, timeout=120)
 
@@ -27,6 +29,7 @@ def loaded_by(*statements: str) -> set[str]:
     return set(printed.splitlines()[-1].split())
 
 
+@pytest.mark.usefixtures("processes")
 def test_clients_load_no_engine() -> None:
     """It takes as long to import as all the rest of theirs."""
     loaded = loaded_by("from raycons import *", "from raycons.aio import *")
@@ -34,6 +37,7 @@ def test_clients_load_no_engine() -> None:
     assert not loaded & {"raycons.member.process.lifecycle", "raycons.member.shell"}
 
 
+@pytest.mark.usefixtures("processes")
 def test_only_the_process_of_a_gateway_loads_the_gateway() -> None:
     loaded = loaded_by(
         "import raycons.aio, raycons.actors.handles, raycons.lab.chaos.run",

@@ -22,7 +22,7 @@ from tests.waiting import eventually
 
 
 @pytest.fixture(scope="module")
-def shared() -> Iterator[Sandbox]:
+def shared(processes: None) -> Iterator[Sandbox]:
     """For the tests that leave Ray alive."""
     with contextlib.closing(Sandbox()) as sandbox:
         sandbox.json("up", "--name", "prod")

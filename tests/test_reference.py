@@ -7,11 +7,14 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import raycons
 
 SCRIPT = Path(__file__).parent.parent / "docs" / "reference.py"
 
 
+@pytest.mark.usefixtures("processes")
 def test_the_reference_is_built(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, str(SCRIPT), str(tmp_path)], capture_output=True, text=True, check=False

@@ -274,6 +274,7 @@ def live(seeds: range) -> None:
         assert world.highest >= len(world.totals)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first_seed", range(0, 100, 25))
 def test_every_call_counts_once_whatever_is_lost(first_seed: int) -> None:
     live(range(first_seed, first_seed + 25))

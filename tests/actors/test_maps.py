@@ -184,6 +184,7 @@ TestLikeADict = LikeADict.TestCase
 TestLikeADict.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
 
 
+@pytest.mark.slow
 @given(keys)
 def test_keys_come_back(key: Any) -> None:
     assert decode_key(encode_key(key)) == key

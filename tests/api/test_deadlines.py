@@ -212,6 +212,7 @@ FORKED: dict[str, Callable[[Cluster], Any]] = {
 }
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("call", FORKED.values(), ids=FORKED)
 def test_a_call_that_needs_ray_fails_at_once_in_a_forked_child(
     call: Callable[[Cluster], Any], monkeypatch: pytest.MonkeyPatch
@@ -224,6 +225,7 @@ def test_a_call_that_needs_ray_fails_at_once_in_a_forked_child(
         assert cluster.kv().put("a", b"1") == 1  # the parent goes on
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_forked_child_may_close_its_parents_handle(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ray, "is_initialized", lambda: True)
     members = fakes.Cluster()

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 PROGRAM = """
 import pickle, sys
 from raycons.client.background import background
@@ -29,6 +31,7 @@ sys.modules["encodings"].handles = own, arrived
 """
 
 
+@pytest.mark.usefixtures("processes")
 def test_the_last_handles_of_a_process_end_in_silence() -> None:
     ended = subprocess.run(
         [sys.executable, "-c", PROGRAM],

@@ -115,6 +115,7 @@ next(generator)
 """
 
 
+@pytest.mark.usefixtures("processes")
 def test_closing_a_handle_while_the_interpreter_ends_does_not_wait() -> None:
     program = [sys.executable, "-c", AT_EXIT]
     ended = subprocess.run(

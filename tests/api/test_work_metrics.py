@@ -78,6 +78,7 @@ def test_a_batch_whose_program_died_while_it_read_the_inputs_is_blocked() -> Non
     assert (metrics.BLOCKED, "lazy", True) in samples([], batches)
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.skipif(not shutil.which("promtool"), reason="no promtool; it comes with Prometheus")
 def test_prometheus_accepts_the_rules() -> None:
     rules = read("deploy/prometheus-rules.yaml")

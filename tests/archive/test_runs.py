@@ -55,6 +55,7 @@ class Sites:
         return "\n".join(self.world.event_log())
 
 
+@pytest.mark.slow
 def test_a_campaign_breaks_nothing() -> None:
     campaign = simulate("archive", seeds=8)
     assert campaign.violations == []

@@ -18,12 +18,15 @@ from tests.archive.minio import MinIO
 
 
 @pytest.fixture(params=["folder", "s3"])
-def url(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
+def url(
+    processes: None, request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> str:
     if request.param == "folder":
         return str(tmp_path / "ml")
     return str(request.getfixturevalue("minio").use(monkeypatch))
 
 
+@pytest.mark.usefixtures("processes")
 def test_objects_are_written_listed_read_and_deleted(url: str) -> None:
     async def use() -> None:
         bucket, beside = open_bucket(url), open_bucket(f"{url}2")

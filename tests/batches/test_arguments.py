@@ -102,6 +102,7 @@ def test_concurrency_and_the_options_of_ray_must_agree() -> None:
     assert pickle.loads(spec.options) == {"num_cpus": 1, "num_gpus": 1}
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_worker_of_the_release_cannot_load_a_function_whose_options_it_would_ignore(
     tmp_path: Path,
 ) -> None:

@@ -203,6 +203,7 @@ def test_a_value_can_contain_itself() -> None:
     assert is_same(left, right)
 
 
+@pytest.mark.usefixtures("processes")
 def test_two_runs_of_a_program_have_the_same_inputs() -> None:
     program = (
         "import pickle, sys; sys.stdout.buffer.write(pickle.dumps([{'a', 'b', 'c', 'd', 'e'}]))"

@@ -306,6 +306,7 @@ def test_an_installed_package_counts_only_by_the_function_that_is_called(
     assert installed(1, 1) == installed(1, 2) != installed(2, 1)
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_program_with_modules_is_the_same_in_another_process_and_folder(tmp_path: Path) -> None:
     first = fingerprints(tmp_path / "a", 1, {})
     assert fingerprints(tmp_path / "b", 2, {'"unused"': '"edited"'}) == first

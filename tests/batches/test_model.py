@@ -69,6 +69,7 @@ def test_each_unit_runs_once(batch: Batch) -> None:
         assert world.executions == dict.fromkeys(range(batch.done, batch.total), 1)
 
 
+@pytest.mark.slow
 @each_batch
 def test_a_worker_dies_at_any_step(batch: Batch) -> None:
     def kill(world: World) -> None:
@@ -85,6 +86,7 @@ def test_a_worker_dies_at_any_step(batch: Batch) -> None:
             assert world.executions.total() - len(world.executions) <= MAX_RUN_S / UNIT_S + 1
 
 
+@pytest.mark.slow
 @each_batch
 @pytest.mark.parametrize("orphans", [pytest.param(False, marks=pytest.mark.long), True])
 def test_the_coordinator_dies_at_any_step(batch: Batch, orphans: bool) -> None:
@@ -109,6 +111,7 @@ def test_two_coordinators_at_once(batch: Batch) -> None:
         World(batch, seed, coordinators=2).finish()
 
 
+@pytest.mark.slow
 @each_shape
 def test_anything_dies_again_and_again(batch: Batch) -> None:
     batch = batch._replace(attempts=2, raising={PAGE - 3, PAGE + 5}, deadly={PAGE + 1})
@@ -257,6 +260,7 @@ def test_the_model_finds_a_planted_bug(bug: str) -> None:
             test()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_programs_change_a_batch_while_processes_die(seed: int) -> None:
     check_seed(seed)

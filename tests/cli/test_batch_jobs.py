@@ -54,7 +54,7 @@ with raycons.connect("prod") as cluster:
 
 
 @pytest.fixture(scope="module")
-def running() -> Iterator[Sandbox]:
+def running(processes: None) -> Iterator[Sandbox]:
     """A cluster whose coordinator another program has started."""
     sandbox = Sandbox()
     try:

@@ -44,7 +44,7 @@ TOTAL = f"{UNITS * (UNITS - 1)}\n"
 
 
 @pytest.fixture(scope="module")
-def running() -> Iterator[Sandbox]:
+def running(processes: None) -> Iterator[Sandbox]:
     sandbox = Sandbox()
     try:
         sandbox.json("up", "--name", "prod", "--replicas", "1")

@@ -28,7 +28,7 @@ UP = ("--storage=memory", f"--port-range={PORTS[0]}-{PORTS[-1]}", "--repair-grac
 
 
 @pytest.fixture(scope="module")
-def running() -> Iterator[Sandbox]:
+def running(processes: None) -> Iterator[Sandbox]:
     """A sandbox with a cluster that `raycons up` made."""
     sandbox = Sandbox()
     try:

@@ -44,7 +44,7 @@ def test_wrong_usage_is_refused_without_a_ray(
 
 
 @pytest.fixture
-def sandbox() -> Iterator[Sandbox]:
+def sandbox(processes: None) -> Iterator[Sandbox]:
     with contextlib.closing(Sandbox()) as sandbox:
         yield sandbox
 

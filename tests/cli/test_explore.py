@@ -81,6 +81,7 @@ def test_a_protocol_that_blocks(capsys: pytest.CaptureFixture[str]) -> None:
     assert both["blocked"] == ["p1", "p2"]
 
 
+@pytest.mark.slow
 def test_charts_for_people(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     for ending in ("html", "svg", "txt"):
         assert main.run([*COMMIT, "3pc", "--chart", str(tmp_path / f"why.{ending}")]) == 1

@@ -146,6 +146,7 @@ def test_what_cannot_begin_says_what_to_do(submit: Submit, head: Head, tmp_path:
     assert "out is not empty: name a new directory" in error
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_job_receives_the_revision_of_its_code(submit: Submit, head: Head) -> None:
     head.job = {"status": "FAILED"}
     code, error = submit("--address", head.address)

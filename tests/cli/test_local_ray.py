@@ -21,7 +21,7 @@ from tests.cli.sandbox import TIMEOUT_S, Sandbox
 
 
 @pytest.fixture
-def empty() -> Iterator[Sandbox]:
+def empty(processes: None) -> Iterator[Sandbox]:
     """A sandbox without a Ray."""
     sandbox = Sandbox()
     try:
@@ -47,6 +47,7 @@ def test_a_head_has_our_environment_unless_the_user_says_otherwise(
     assert "RAY_ADDRESS" not in environment
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize(
     ("arguments", "says"),
     [

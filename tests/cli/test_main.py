@@ -204,6 +204,7 @@ def test_every_command_gives_json() -> None:
         assert [tuple(choice.choices) for choice in choices] == [("table", "json")], command.name
 
 
+@pytest.mark.usefixtures("processes")
 def test_help_does_not_load_ray() -> None:
     code = (
         "import sys; from raycons.cli.main import run\n"

@@ -14,6 +14,7 @@ HARDLY = ["--campaigns", "1", "--seeds", "1", "--seconds", "0.001"]
 BEGIN, END = "<!-- mutants of identity: begin -->", "<!-- mutants of identity: end -->"
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_mutant_is_reported_with_its_seeds_its_check_and_its_replay(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
@@ -36,6 +37,7 @@ def test_a_replay_is_of_one_mutant(capsys: pytest.CaptureFixture[str]) -> None:
     assert "name it" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_the_table_of_a_duty_is_written_between_its_markers(tmp_path: Path) -> None:
     page = tmp_path / "page.md"
     page.write_text(f"before\n{BEGIN}\nold\n{END}\nafter\n")

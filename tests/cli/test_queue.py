@@ -26,7 +26,7 @@ RELEASED = releases.RELEASES[0]  # a commit whose commands have format 2
 
 
 @pytest.fixture
-def sandbox() -> Iterator[Sandbox]:
+def sandbox(processes: None) -> Iterator[Sandbox]:
     sandbox = Sandbox()
     yield sandbox
     sandbox.close()

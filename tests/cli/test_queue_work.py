@@ -37,6 +37,7 @@ def run(program: Program, script: str, codec: str = "cloudpickle", timeout: Any 
     return run_worker(program.queue("bytes", attempts=1), codec, ["sh", "-c", script], timeout)
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_wrong_codec_leaves_all_items_and_a_bad_item_fails_alone(program: Program) -> None:
     program.queue("bytes").put(b"no pickle")
     program.queue().put_all(range(2))
@@ -47,6 +48,7 @@ def test_a_wrong_codec_leaves_all_items_and_a_bad_item_fails_alone(program: Prog
     assert program.left() == [("aside", 1)]
 
 
+@pytest.mark.usefixtures("processes")
 def test_items_that_have_failed_say_nothing_about_the_codec(program: Program) -> None:
     raw = program.queue("bytes", attempts=1)
     raw.put_all([b"no pickle"] * MAX_SAMPLED)
@@ -57,6 +59,7 @@ def test_items_that_have_failed_say_nothing_about_the_codec(program: Program) ->
     assert ticket.state() == "done"
 
 
+@pytest.mark.usefixtures("processes")
 def test_sigterm_lets_the_command_finish_its_item(program: Program) -> None:
     ticket, _ = program.queue().put(1), program.queue().put(2)
     assert run(program, "kill $PPID; sleep 0.2; echo finished", timeout=None) == 0
@@ -68,6 +71,7 @@ def test_sigterm_ends_the_wait_for_an_item(program: Program) -> None:
     assert run(program, "true", timeout=None) == 0
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize(
     ("script", "code"),
     [
@@ -108,6 +112,7 @@ def test_an_item_is_finished_after_the_last_process_of_its_command(program: Prog
     assert processes.has_ended(int(ticket.result()))
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_long_result_and_a_long_error_begin_with_a_whole_character(program: Program) -> None:
     good, _ = program.queue().put("good"), program.queue().put("bad")
     euros = f"yes € | head -n {RESULT_BYTES} | tr -d '\\n'"
@@ -116,6 +121,7 @@ def test_a_long_result_and_a_long_error_begin_with_a_whole_character(program: Pr
     assert program.queue().aside()[0].error.startswith("exit code 1: €")
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, subprocess restores the signals")
 @pytest.mark.parametrize("number", [signal.SIGPIPE, signal.SIGXFSZ])
 def test_a_command_inherits_no_signal_that_python_ignores(number: int) -> None:

@@ -127,7 +127,7 @@ def wait(condition: Callable[[], bool], timeout_s: float) -> None:
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[BareCluster]:
+def cluster(processes: None) -> Iterator[BareCluster]:
     cluster = BareCluster()
     try:
         cluster.start()

@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 # Ray's library takes its time to end after Python has; here the C library sleeps instead.
 ENDS_SLOWLY = """
 import ctypes
@@ -18,6 +20,7 @@ libc.__cxa_atexit(libc.sleep, ctypes.c_void_p(1), None)
 """
 
 
+@pytest.mark.usefixtures("processes")
 def test_an_event_after_the_end_of_python_does_not_crash_the_program() -> None:
     done = subprocess.run([sys.executable, "-c", ENDS_SLOWLY], timeout=120, check=False)
     assert done.returncode == 0

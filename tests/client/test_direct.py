@@ -260,6 +260,7 @@ def test_an_answer_counts_that_came_while_the_handler_of_a_signal_ran(
     assert started == []
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_forked_child_leaves_the_connection_to_its_parent(
     stage: Stage, monkeypatch: pytest.MonkeyPatch

@@ -160,6 +160,7 @@ def work_off(local_cluster: LocalCluster) -> None:
         local_cluster.queue().work(function)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:coroutine")  # one that was made, and then interrupted
 @pytest.mark.parametrize(
     "work",

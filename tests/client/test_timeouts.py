@@ -237,6 +237,7 @@ def is_like(outcome: Any, expected: Any) -> bool:
     return bool(outcome == expected)
 
 
+@pytest.mark.slow
 def test_a_call_ends_at_its_timeout(paused: dict[int, Any]) -> None:
     wrong = {
         method.__qualname__: f"{outcome!r} after {took_s:.1f} s"
@@ -254,6 +255,7 @@ def test_the_timeout_of_a_request_is_not_taken_for_that_of_the_call(paused: dict
     assert isinstance(outcome, Unavailable)  # and not "no result after 0 s"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timeout", ["5", -1, math.nan, True])
 def test_a_timeout_that_is_no_time_is_refused(paused: dict[int, Any], timeout: Any) -> None:
     wrong = {

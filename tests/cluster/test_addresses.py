@@ -209,6 +209,7 @@ def test_advice_about_an_ipv6_address_can_be_followed(
             address_to_join()
 
 
+@pytest.mark.usefixtures("processes")
 def test_one_program_joins_rays_with_and_without_tokens() -> None:
     """Whatever this release of Ray does by itself, and whatever the Ray before asked for."""
     program = """
@@ -255,6 +256,7 @@ def test_a_service_that_is_no_head_does_not_decide_about_tokens(
     assert modes == []
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_token_is_made_where_there_is_none(
     modes: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -282,6 +284,7 @@ def mode(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_token_that_cannot_be_written_is_named(modes: list[str], tmp_path: Path) -> None:
     (tmp_path / ".ray").touch()
     with pytest.raises(ClusterError, match=r"cannot make a token in .*auth_token"):

@@ -38,6 +38,7 @@ def test_a_head_that_forgets_is_named_while_there_is_time(
     assert asyncio.run(host_count.head_warnings()) == (host_count.NO_PERSISTENCE_WARNING,) * warned
 
 
+@pytest.mark.usefixtures("ray_session")
 def test_the_status_warns_when_hosts_have_joined_since_the_start(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

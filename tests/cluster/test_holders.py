@@ -76,7 +76,7 @@ def start() -> Iterator[Start]:
 
 
 @pytest.fixture
-def raylet(start: Start, tmp_path: Path) -> subprocess.Popen[bytes]:
+def raylet(processes: None, start: Start, tmp_path: Path) -> subprocess.Popen[bytes]:
     """The raylet of another Ray, started by this process."""
     program = tmp_path / "raylet"
     program.symlink_to(sys.executable)
@@ -118,6 +118,7 @@ def test_a_member_ends_with_its_raylet(
     assert member.wait(10) == 0
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_member_goes_on_where_its_raylet_cannot_be_seen(start: Start) -> None:
     unrelated = start(WAIT)  # has the raylet's number in this container
     member = start(WATCH, raylet=unrelated.pid)
@@ -261,6 +262,7 @@ def test_a_cluster_starts_where_nothing_can_be_locked(
     assert holding_ray_address("prod") == ""
 
 
+@pytest.mark.usefixtures("processes")
 def test_another_process_with_the_holders_pid_is_not_killed(start: Start, store: Path) -> None:
     """In a container, processes have other numbers than outside."""
     stranger = start(WAIT)

@@ -38,6 +38,7 @@ def run_bare(code: str, *places: Path, stdin: bytes = b"") -> str:
     return done.stdout.decode().strip()
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize(
     ("task", "answer"),
     [(shipping.missing_packages_task(), "False"), (shipping.noop_task(), "True")],
@@ -50,6 +51,7 @@ def test_the_probe_of_a_bare_worker_needs_no_raycons(
     assert run_bare(ask, stdin=cloudpickle.dumps(task)) == answer
 
 
+@pytest.mark.usefixtures("processes")
 def test_what_is_sent_is_the_whole_package(tmp_path: Path) -> None:
     content = shipping._zipped()
     assert content == shipping._zipped()  # Ray keeps one of each

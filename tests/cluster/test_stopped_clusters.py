@@ -93,6 +93,7 @@ def test_nothing_is_destroyed_that_only_other_hosts_can_finish(home: Path) -> No
     assert len(list((home / "prod").glob("replica-*"))) == 3
 
 
+@pytest.mark.slow
 def test_what_another_ray_runs_is_listed_so_and_not_destroyed(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

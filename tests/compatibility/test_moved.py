@@ -9,6 +9,7 @@ from pathlib import Path
 from pkgutil import resolve_name
 
 import cloudpickle
+import pytest
 
 from raycons.compatibility.importing import present_path
 from raycons.compatibility.moved import MOVED, PICKLED
@@ -63,6 +64,7 @@ def test_each_former_path_gives_the_present_object() -> None:
             assert resolve_name(f"raycons.{former}") is present, former
 
 
+@pytest.mark.usefixtures("processes")
 def test_each_module_of_c3eabea_is_present_or_in_the_table(tmp_path: Path) -> None:
     """The inner modules of later releases are not promised."""
     package = releases.check_out("c3eabead", tmp_path / "release") / "raycons"
@@ -92,18 +94,22 @@ def test_pickles_name_the_released_paths() -> None:
             )
 
 
+@pytest.mark.usefixtures("processes")
 def test_every_form_of_import_works_in_a_new_process() -> None:
     subprocess.run([sys.executable, "-c", FORMS_OF_IMPORT], check=True, timeout=120)
 
 
+@pytest.mark.usefixtures("processes")
 def test_threads_import_a_former_module_at_the_same_time() -> None:
     subprocess.run([sys.executable, "-c", IN_THREADS], check=True, timeout=120)
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_moved_package_takes_its_modules_along() -> None:
     subprocess.run([sys.executable, "-c", OF_A_PACKAGE], check=True, timeout=120)
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_former_module_runs_as_a_program() -> None:
     former, present = (
         subprocess.check_output([sys.executable, "-m", module, "raft", "0.1", "1"], timeout=120)

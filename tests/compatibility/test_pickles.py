@@ -40,6 +40,7 @@ def test_tasks_and_actors_accept_the_arguments_of_the_release(name: str) -> None
     inspect.signature(function).bind(*range(count))
 
 
+@pytest.mark.usefixtures("processes")
 def test_the_release_loads_the_pickles_of_this_code(tmp_path: Path) -> None:
     release = releases.check_out("c3eabead", tmp_path / "release")
     sent = pickle.dumps(present_pickles())

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from raycons.dashboard import pages
 from tests.browser import Browser, needs_browser
 from tests.dashboard.samples import full, page
@@ -19,6 +21,7 @@ return [...document.querySelectorAll("main *")]
 """
 
 
+@pytest.mark.usefixtures("processes")
 def test_no_view_is_wider_than_its_window_and_the_keyboard_reaches_all(tmp_path: Path) -> None:
     (tmp_path / "style.css").write_text(pages.asset("style.css"))
     with Browser(tmp_path) as browser:

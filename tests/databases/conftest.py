@@ -16,7 +16,7 @@ from tests.databases.bank import Bank
 
 
 @pytest.fixture(scope="package")
-def servers() -> Iterator[tuple[PostgresServer, PostgresServer]]:
+def servers(processes: None) -> Iterator[tuple[PostgresServer, PostgresServer]]:
     """Two servers. They forget nothing when they are killed, only when the machine is."""
     with ExitStack() as stack, ThreadPoolExecutor(2) as threads:
         made = [PostgresServer(fsync="off") for _ in range(2)]

@@ -21,7 +21,7 @@ from raycons.lab.bench.databases.postgres import PostgresServer
 
 
 @pytest.fixture(scope="module")
-def port() -> Iterator[str]:
+def port(processes: None) -> Iterator[str]:
     """The port of a server on this host."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = str(free.getsockname()[1])

@@ -25,7 +25,7 @@ NAME = "raycons:6f0c:0193ee0a1b2c-5e1f9c0a:orders"
 
 
 @pytest.fixture
-def server() -> Iterator[PostgresServer]:
+def server(processes: None) -> Iterator[PostgresServer]:
     """A server that can also run as a standby, and writes only what a commit needs."""
     settings = {"wal_level": "replica", "wal_writer_delay": "10s", "restore_command": "false"}
     with PostgresServer(fsync="off", **settings) as server:

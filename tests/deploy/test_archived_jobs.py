@@ -155,6 +155,7 @@ def test_the_script_for_slurm_queues_itself_again_and_goes_on(sandbox: Sandbox) 
     assert (root / "srun").read_text().startswith("--nodes=2 --ntasks=2 --exclude=n1 ray start")
 
 
+@pytest.mark.usefixtures("processes")
 def test_the_script_for_slurm_is_valid_and_ray_knows_its_options() -> None:
     subprocess.run(["bash", "-n", SLURM], check=True)
     lines = re.findall(r"^ *(ray start .*)$", SLURM.read_text(), re.MULTILINE)

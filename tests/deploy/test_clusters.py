@@ -96,6 +96,7 @@ def test_the_environment_is_of_names_that_are_read() -> None:
     assert [name for name in names if name.removeprefix("RAY_").encode() not in known] == []
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("found", [1, 0, 127], ids=["down", "running", "unknown"])
 def test_rays_database_moves_out_of_a_cluster_s_place_while_ray_is_down(
     tmp_path: Path, found: int

@@ -54,6 +54,7 @@ def test_ray_has_the_same_ports_as_with_its_launcher() -> None:
         assert ports <= set(command_of(f"ray-{role}")[2].split())
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="there is no systemd")
 def test_systemd_accepts_the_units(tmp_path: Path) -> None:
     files = [tmp_path / f"{unit}.service" for unit in UNITS]

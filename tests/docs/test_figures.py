@@ -71,6 +71,7 @@ def test_no_other_page_gives_a_rate(page: str) -> None:
     assert not rates, f"move these figures from {page} to {MEASURING}, and link to them"
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("profile", ["quick", "full"])
 def test_a_suite_is_said_to_take_as_long_as_its_plan(profile: str) -> None:
     said = re.search(rf"--profile {profile}[^`]*` \D*(\d+) minutes", prose(read(MEASURING)))

@@ -265,6 +265,7 @@ def against_etcd(
         return compare(ours, theirs, seed, count)
 
 
+@pytest.mark.usefixtures("processes")
 def test_answers_are_those_of_etcd(fresh: GatewayCluster, connect: Any, tmp_path: Path) -> None:
     seen = against_etcd(fresh, connect, tmp_path, seed=4, count=600)
     assert min(seen["Txn"], seen["Put"], seen["Range"], seen["events"]) > 50

@@ -206,6 +206,7 @@ def said_by_child(call: Callable[[], object]) -> str:
     return said
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_forked_child_connects_anew(client: BlockingClient, cluster: Cluster) -> None:
     kv = Kv(client)
     kv.put("a", b"1")
@@ -239,6 +240,7 @@ def test_a_watch_reports_every_error_of_the_users_codec(
     assert next(watch).value == 7
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_watch_goes_on_in_a_forked_child(client: BlockingClient, cluster: Cluster) -> None:
     cluster.version = COORDINATION
     kv = Kv(client)

@@ -20,6 +20,7 @@ def exceeds(seed: int) -> bool:
     return any(world.most_in_a_window(rule) > rule.limit for rule in rules)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seeds", [range(20), pytest.param(range(20, 600), marks=pytest.mark.long)], ids=["few", "many"]
 )
@@ -85,6 +86,7 @@ BUGS: dict[str, tuple[int, Callable[..., Any], str, str]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_exceeds_the_limit(bug: str) -> None:
     known, *_ = BUGS[bug]

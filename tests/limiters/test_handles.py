@@ -162,6 +162,7 @@ def test_a_limiter_of_another_loop_is_refused(cluster: Cluster) -> None:
         asyncio.run(cluster._cluster.limiter("llm", 5).take())
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_forked_child_does_not_use_the_pool_of_its_parent(cluster: Cluster) -> None:
     limiter = cluster.limiter("llm", 10**6)
     for _ in range(100):

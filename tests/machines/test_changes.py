@@ -7,6 +7,7 @@ from typing import NamedTuple
 from unittest.mock import patch
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -98,6 +99,7 @@ def expected(reference: Reference, question: GetChanges) -> tuple[Change, ...]:
     )
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.lists(operations, min_size=1, max_size=5), min_size=1, max_size=15),
     user_keys | st.just(b""),
@@ -140,6 +142,7 @@ def test_every_change_is_delivered_once_and_in_order(
         assert reply == ChangesDone(reference.revision, expected(reference, question), False)
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.lists(operations | leased, min_size=1, max_size=5), min_size=1, max_size=12),
     user_keys | st.just(b""),

@@ -317,6 +317,7 @@ def random_operation(draw: random.Random, revision: int) -> Any:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_every_revision_keeps_its_leases_through_restarts_slices_and_sweeps(seed: int) -> None:
     limits = KeyValueSettings(

@@ -126,6 +126,7 @@ def check_listings(group: Group) -> None:
         assert group.machine.due_command(group.now_us) is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_restarts_change_no_answer_and_no_record(
     seed: int, monkeypatch: pytest.MonkeyPatch

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -34,6 +35,7 @@ def pairs(machine: KeyValueMachine) -> Any:
     return found.pairs
 
 
+@pytest.mark.slow
 @given(st.lists(operations, max_size=15), st.integers(0, 3))
 @settings(max_examples=200, derandomize=True)
 def test_the_keys_are_the_same_before_and_after_the_rest_is_carried_out(

@@ -203,6 +203,7 @@ STEPS = st.lists(
 Content = tuple[dict[bytes, bytes], dict[bytes, bytes]]
 
 
+@pytest.mark.slow
 @given(STEPS, st.integers(1, 6), st.sampled_from([0, 400, 100_000]))
 @settings(max_examples=500, derandomize=True)
 def test_it_behaves_like_a_dict_and_a_crash_goes_back_to_a_whole_entry(

@@ -61,6 +61,7 @@ def test_what_the_code_imports_is_there(path: Path) -> None:
         pkgutil.resolve_name(name)
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize(
     "path",
     [pytest.param(path, marks=[] if path.stem == PURE else pytest.mark.long) for path in NOTEBOOKS],

@@ -100,6 +100,7 @@ ENDS = """
 """
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize(("where", "by"), [("sync", "kernel"), ("sync", "thread"), ("write", "")])
 def test_a_member_whose_disk_fails_ends_without_acknowledging(
     tmp_path: Path, where: str, by: str

@@ -43,6 +43,7 @@ async def only_one_without_the_news(members: LocalCluster, recordings: Recording
     return others
 
 
+@pytest.mark.slow
 def test_a_stale_read_of_a_member_that_was_cut_off_fails_the_test(tmp_path: Path) -> None:
     recordings = Recordings(tmp_path)
 
@@ -60,6 +61,7 @@ def test_a_stale_read_of_a_member_that_was_cut_off_fails_the_test(tmp_path: Path
     assert "<- impossible" in told
 
 
+@pytest.mark.slow
 def test_a_linearizable_read_waits_for_the_others(tmp_path: Path, recordings: Recordings) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:

@@ -72,6 +72,7 @@ IMPORTED = ("-c", "import sys; from package import jobs; getattr(jobs, sys.argv[
 ALONE = ("-c", "import sys; sys.path[0] = 'package'; import jobs; jobs.check(sys.argv[2])")
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("writer", [AS_SCRIPT, BY_NAME, IMPORTED], ids=["script", "-m", "imported"])
 def test_values_are_equal_in_the_next_run(writer: tuple[str, ...], tmp_path: Path) -> None:
     def run(command: tuple[str, ...], place: Path, what: str) -> None:

@@ -127,6 +127,7 @@ def test_a_second_opening_fails_and_names_the_holder(tmp_path: Path) -> None:
     directory.open(tmp_path, "prod", 1).close()
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_killed_holder_leaves_no_lock(tmp_path: Path) -> None:
     create(tmp_path)
     script = """

@@ -20,6 +20,8 @@ from raycons.store import wal
 from raycons.store.contract import Batch, Space
 from raycons.store.rocks import RocksStore
 
+pytestmark = pytest.mark.usefixtures("processes")
+
 LAST = b"\xff" * 16
 RECORDS = 400
 SYNCED = 350  # the last ones were not

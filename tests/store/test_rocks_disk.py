@@ -91,6 +91,7 @@ def check_it_is_full_for_good(said: str, path: Path) -> None:
     assert all(str(path) in line and "free some" in line for line in lines)
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_file_that_may_not_grow_is_a_full_store(tmp_path: Path) -> None:
     path = tmp_path / "db"
     check_it_is_full_for_good(fill_until_it_fails(path), path)
@@ -99,6 +100,7 @@ def test_a_file_that_may_not_grow_is_a_full_store(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.usefixtures("processes")
 def test_tables_that_cannot_be_written_get_nothing_more(tmp_path: Path) -> None:
     """Though the log has room: writers would soon be stopped, and the event loop with them.
 
@@ -175,6 +177,7 @@ int fsync(int fd) { return slowly("fsync", fd); }
 """
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_slow_sync_leaves_the_writing_thread_ticking(tmp_path: Path) -> None:
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:

@@ -23,6 +23,7 @@ def key(number: int) -> bytes:
     return b"k%08d" % number
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/io").exists(), reason="counts reads as Linux does")
 def test_a_look_up_reads_no_whole_filter(tmp_path: Path) -> None:
     store = RocksStore(tmp_path)

@@ -152,6 +152,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machine
 STEPS = ["append"] * 6 + ["large", "sync", "sync", "sync_deferred", "flush", "trim", "die", "power"]
 
 
+@pytest.mark.slow
 @settings(max_examples=300, suppress_health_check=[HealthCheck.too_slow])
 @given(steps=st.lists(st.sampled_from(STEPS), max_size=80), seed=st.integers(0, 2**32))
 def test_whatever_happens_what_was_synced_is_there_in_order(steps: list[str], seed: int) -> None:
@@ -167,6 +168,7 @@ def test_whatever_happens_what_was_synced_is_there_in_order(steps: list[str], se
         machine.die()
 
 
+@pytest.mark.slow
 @settings(max_examples=300, suppress_health_check=[HealthCheck.too_slow])
 @given(steps=st.lists(st.sampled_from(STEPS[:-2]), max_size=60), seed=st.integers(0, 2**32))
 def test_a_flipped_bit_is_refused_or_harmless(steps: list[str], seed: int) -> None:

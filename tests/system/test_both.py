@@ -57,6 +57,7 @@ def line(process: subprocess.Popen[str]) -> str:
     return process.stdout.readline()
 
 
+@pytest.mark.usefixtures("processes")
 def test_another_process_is_seen_until_it_ends_even_if_it_is_not_reaped(start: Start) -> None:
     program = """
 Path("other").mkdir(); Path("other/lock").touch()
@@ -81,6 +82,7 @@ assert not (processes.name(pid) or processes.ancestors(pid) or processes.is_ours
     assert start(program).wait(60) == 0
 
 
+@pytest.mark.usefixtures("processes")
 def test_files_sockets_and_limits(start: Start) -> None:
     program = """
 import resource
@@ -98,6 +100,7 @@ assert own.resident_bytes() > 1e6 and own.cores() and own.processor() and own.re
     assert start(program).wait(60) == 0
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_notice_lasts_as_long_as_its_process(start: Start, tmp_path: Path) -> None:
     secret = os.urandom(8).hex().encode()
     poster, read = (
@@ -192,6 +195,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
     assert start(program).wait(60) == 0
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_destructor_that_hangs_does_not_keep_a_process(start: Start) -> None:
     program = "import ctypes; libc = ctypes.CDLL(None); libc['__cxa_atexit'](libc.pause, 0, 0)\n"
     assert start(program + "own.DESTRUCTORS_S = 1; own.skip_destructors(); sys.exit(7)").wait(30)

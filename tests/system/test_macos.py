@@ -39,6 +39,7 @@ def python(mac: Mac, program: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.usefixtures("processes")
 def test_the_programs_of_the_readme_run_and_their_log_reaches_the_disk(mac: Mac) -> None:
     done = python(mac, "\n".join(blocks("README.md", "python")))
     assert done.returncode == 0, done.stderr

@@ -34,6 +34,7 @@ def place(browser: Browser) -> float:
     return float(browser.run("return document.querySelector('.raycons-trace').player.place"))
 
 
+@pytest.mark.usefixtures("processes")
 def test_play_pause_and_scrub(tmp_path: Path) -> None:
     html = simulate([(1.0, "crash", "leader")], seed=7)._repr_html_()
     page = tmp_path / "notebook.html"

@@ -64,6 +64,7 @@ def test_a_partitioned_leader_commits_nothing() -> None:
     assert committed(first, 1.6, 2.2) > 0
 
 
+@pytest.mark.slow
 def test_split_votes_can_be_found() -> None:
     """Two survivors whose timers are due at once vote each for itself, unless one goes first."""
 
@@ -158,6 +159,7 @@ def test_a_message_that_crosses_the_edge_of_a_part_is_not_called_lost(failover: 
             assert {event.peer for event in lost} <= {failover.elections[0].leader}
 
 
+@pytest.mark.slow
 def test_a_long_trace_is_thinned_out_where_nothing_happens() -> None:
     trace = simulate([(29.0, "crash", "leader")], replicas=5, seed=2)
     assert re.search(r"\d,\d{3} of \d,\d{3} messages are shown", trace._repr_html_())

@@ -59,6 +59,7 @@ def start_large() -> Iterator[Callable[[], subprocess.Popen[bytes]]]:
         yield start
 
 
+@pytest.mark.usefixtures("processes")
 @on_one_host
 def test_a_killed_process_is_missed_while_it_still_has_its_files(
     play: Callable[[Any], None], start_large: Callable[[], subprocess.Popen[bytes]]

@@ -52,6 +52,7 @@ def start_echo() -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
         process.wait()
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_killed_peer_is_lost_once_and_at_once(
     play: Play, start_echo: Callable[..., subprocess.Popen[bytes]]
 ) -> None:
@@ -74,6 +75,7 @@ def test_a_killed_peer_is_lost_once_and_at_once(
     play(scenario)
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_paused_peer_is_not_lost(
     play: Play, start_echo: Callable[..., subprocess.Popen[bytes]]
 ) -> None:

@@ -17,7 +17,7 @@ Play = Callable[[Callable[[Any], Any]], None]
 
 
 @pytest.fixture(scope="module")
-def ray_tls(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+def ray_tls(processes: None, tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     """Ray's variables, for a certificate that is its own authority."""
     openssl = shutil.which("openssl")
     if openssl is None:

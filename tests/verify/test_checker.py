@@ -60,6 +60,7 @@ def test_one_changed_answer_is_judged_as_by_brute_force(
     assert answer(ops) == (YES if is_linearizable(ops, KeyValue()) else NO)
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(linearizable_histories(most=40))
 def test_what_a_correct_store_did_is_linearizable(ops: list[Operation]) -> None:
@@ -100,6 +101,7 @@ def machine_histories(draw: st.DrawFn) -> tuple[Model, list[Operation]]:
     return model, ops
 
 
+@pytest.mark.slow
 @settings(max_examples=400)
 @given(machine_histories())
 def test_other_machines_are_judged_as_by_brute_force(drawn: tuple[Model, list[Operation]]) -> None:
@@ -239,6 +241,7 @@ def test_the_window_of_a_stale_read_is_three_operations() -> None:
 MOST_STEPS = 500_000  # up to 180,000 are usual; a search that blows up needs many millions
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("keys", "unknown", "size"), [(1, 0.0, 10_000), (10, 0.0, 20_000), (10, 0.02, 10_000)]
 )
@@ -248,6 +251,7 @@ def test_a_long_history_is_decided_in_few_steps(keys: int, unknown: float, size:
     assert steps.count < MOST_STEPS
 
 
+@pytest.mark.slow
 def test_an_error_late_in_a_long_history_is_found_in_few_steps() -> None:
     ops = concurrent_history(1, 10_000, 10, 1)
     reads = [place for place, one in enumerate(ops) if one.op == "get" and one.out is not None]
@@ -272,6 +276,7 @@ def test_appends_of_many_clients_to_one_key_do_not_blow_up() -> None:
     assert len(shown.operations) < 30
 
 
+@pytest.mark.slow
 def test_many_unknown_writes_do_not_blow_up() -> None:
     ops = [op(100 + n, "put", n, None, f"lost{n}") for n in range(3000)]
     ops += [op(1, "put", 4000, 4001, "here")]

@@ -32,6 +32,7 @@ def answer(ops: Sequence[Operation]) -> str:
     return check(ops, timeout=20.0, clock=StepClock()).answer
 
 
+@pytest.mark.slow
 @settings(max_examples=400)
 @given(random_histories())
 def test_a_cut_changes_no_verdict(ops: list[Operation]) -> None:

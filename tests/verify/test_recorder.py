@@ -204,6 +204,7 @@ def test_threads_are_clients(path: Path) -> None:
     assert check(ops).answer == "linearizable"
 
 
+@pytest.mark.slow
 def test_tasks_are_clients_and_their_numbers_are_used_again(path: Path) -> None:
     async def rounds(kv: Any) -> None:
         for number in range(5):

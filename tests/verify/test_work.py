@@ -23,6 +23,7 @@ def test_a_hundred_thousand_operations_are_decided_in_few_steps(keys: int, unkno
     assert (verdict.answer, verdict.operations) == ("linearizable", SIZE)
 
 
+@pytest.mark.slow
 def test_a_step_takes_few_calls_in_a_long_history() -> None:
     history, steps = concurrent_history(1, SIZE // 10, CLIENTS, 1, unknown=0.01), StepClock()
     with counted_calls() as calls:

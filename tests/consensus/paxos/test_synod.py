@@ -199,6 +199,7 @@ def test_no_order_of_events_chooses_two_values() -> None:
     assert (found.states, found.depth) == (313_763, 32)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("scope", "states"),
     [
@@ -236,6 +237,7 @@ def test_a_scope_that_makes_no_sense_is_refused(arguments: Any) -> None:
 SLOW = {"value-of-the-lowest-ballot"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "mistake",
     [

@@ -34,7 +34,7 @@ def served(cluster: Cluster) -> Iterator[Served]:
 
 
 @pytest.fixture(scope="package")
-def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+def browser(processes: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
     with Browser(tmp_path_factory.mktemp("browser")) as browser:
         browser.show_as(1280, "light")
         yield browser

@@ -12,7 +12,7 @@ from tests.etcd.gateway_cluster import GatewayCluster, gateway_cluster
 
 
 @pytest.fixture(scope="package")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[GatewayCluster]:
+def shared(processes: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[GatewayCluster]:
     with gateway_cluster(tmp_path_factory.mktemp("gateway_cluster")) as made:
         made.gateway()
         yield made

@@ -37,6 +37,7 @@ def test_a_peer_without_a_blocking_client_is_refused() -> None:
         [*blocking_cases(["zookeeper"], operations=OPERATIONS, processes=(1,), seconds=1)]
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("name", PEER_CALLERS)
 def test_the_calls_of_a_peer_do_what_they_say(name: str, tmp_path: Path) -> None:
     need(name)

@@ -52,6 +52,7 @@ class Harmless:
     wait_until_healthy = inject = heal = wait_until_ready
 
 
+@pytest.mark.slow
 def test_all_steps_are_done_and_recorded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     members = Cluster()  # which a stop does not end: their data stays
 

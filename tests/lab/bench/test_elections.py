@@ -22,6 +22,8 @@ from raycons.lab.bench.suite.profiles import plan_of
 from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.bench.suite.runner import begin_suite
 
+pytestmark = pytest.mark.usefixtures("processes")
+
 
 @pytest.fixture(autouse=True)
 def _no_ray(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,6 +17,7 @@ from raycons.lab.bench.suite.environment import (
 from raycons.system.own import processor
 
 
+@pytest.mark.usefixtures("processes")
 def test_this_machine_is_described() -> None:
     seen = describe_environment()
     assert seen.cores >= 1
@@ -36,6 +37,7 @@ def test_the_processor_is_named(tmp_path: Path) -> None:
     assert processor(tmp_path / "absent") == platform.machine()
 
 
+@pytest.mark.usefixtures("processes")
 def test_the_revision_is_that_of_the_checkout_that_tracks_the_package(tmp_path: Path) -> None:
     def git(*arguments: str) -> str:
         identity = ("-c", "user.name=a", "-c", "user.email=a@b.c")
@@ -60,6 +62,7 @@ def test_the_revision_is_that_of_the_checkout_that_tracks_the_package(tmp_path: 
     assert len(seen) == 2
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_copy_reports_the_given_revision_and_an_installed_package_its_version(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

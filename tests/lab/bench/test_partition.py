@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import numpy as np
+import pytest
 
 from raycons.lab.bench.availability.partition import (
     SIDES,
@@ -38,6 +39,7 @@ def requests(side: str) -> list[Line]:
     return lines
 
 
+@pytest.mark.usefixtures("processes")
 def test_what_was_measured_is_drawn_by_a_report(tmp_path: Path) -> None:
     cut = Cut(1.0, 5.0, [line for side in SIDES for line in requests(side)])
     report = CapReport(

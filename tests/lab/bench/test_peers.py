@@ -44,6 +44,7 @@ def planned(name: str, operation: str = "write", clients: int = 4) -> PeerCase:
 # --- what is planned ------------------------------------------------------------------------------
 
 
+@pytest.mark.usefixtures("processes")
 def test_each_peer_gets_the_load_that_raycons_gets() -> None:
     cases = list(
         comparison_cases(
@@ -98,6 +99,7 @@ def test_an_absent_peer_is_a_row_that_says_what_to_install(
     assert summary.failed == 0
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_process_that_ends_is_quoted(tmp_path: Path) -> None:
     async def never() -> None:
         return None
@@ -110,6 +112,7 @@ def test_a_process_that_ends_is_quoted(tmp_path: Path) -> None:
     assert told in str(caught.value)
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_peer_that_does_not_serve_in_time_is_quoted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -68,6 +68,7 @@ def run(path: Path, meter: Meter, plan: Plan = PLAN) -> ResultStore:
     return records
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize(("profile", "limit_s"), [("smoke", 15), ("quick", 450), ("full", 5700)])
 def test_a_profile_ends_in_time(profile: str, limit_s: float) -> None:
     plan = plan_of(profile)
@@ -77,6 +78,7 @@ def test_a_profile_ends_in_time(profile: str, limit_s: float) -> None:
     assert all(NAME.fullmatch(name) for name in names)
 
 
+@pytest.mark.usefixtures("processes")
 def test_profiles_are_those_that_the_command_offers() -> None:
     assert [plan_of(profile).profile for profile in PROFILES] == list(PROFILES)
     with pytest.raises(BadArgument, match=r"no profile 'slow'; there are smoke .* and full"):
@@ -108,6 +110,7 @@ def test_rounds_are_taken_in_turns(tmp_path: Path) -> None:
     assert [list(samples[str(number)]) for number in range(3)] == [[turn] for turn in turns]
 
 
+@pytest.mark.usefixtures("processes")
 def test_no_two_cases_are_always_neighbours() -> None:
     plan = plan_of("full")
     rounds = missing_rounds(plan, ResultStore("nowhere"))

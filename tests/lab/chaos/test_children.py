@@ -36,11 +36,13 @@ def program(tmp_path: Path) -> Iterator[ChildProcess]:
     child.kill()
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_late_ray_is_started_again(program: ChildProcess, tmp_path: Path) -> None:
     (tmp_path / "failures").write_text(f"{LATE}\n" * RAY_RETRIES)
     assert program.start_with_ray("?") == "started"
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("failures", [[LATE] * (RAY_RETRIES + 1), ["the archive is damaged"]])
 def test_other_failures_and_too_many_end_the_run(
     program: ChildProcess, tmp_path: Path, failures: list[str]

@@ -153,6 +153,7 @@ def test_a_cable_is_cut_both_ways_and_each_way_and_healed() -> None:
             assert reaches(server)
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.skipif(bool(missing_requirement("ip")), reason=missing_requirement("ip") or "none")
 def test_what_is_reached_at_an_ipv6_address_listens_there() -> None:
     with Namespaces(2, SUBNET_6) as space:

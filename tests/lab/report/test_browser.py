@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from raycons.lab.report import write
 from tests.browser import Browser, needs_browser
 from tests.lab.report.suites import fill
@@ -40,6 +42,7 @@ return [...document.querySelectorAll("a, summary, button, input, select, [tabind
 """
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_report_is_whole_on_phone_and_desk_in_the_dark_and_by_keyboard(tmp_path: Path) -> None:
     directory = tmp_path / "a_directory_with_a_name_that_is_much_longer_than_a_phone_is_wide"
     fill(directory)

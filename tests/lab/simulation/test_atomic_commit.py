@@ -71,6 +71,7 @@ def test_three_phase_commit_does_not_block_but_a_partition_breaks_it() -> None:
     assert charts[1].text() in page("protocols"), "put the new chart into the page"
 
 
+@pytest.mark.slow
 def test_paxos_commit_neither_blocks_nor_breaks() -> None:
     found, charts = analyze_protocol("paxos")
     for each in found.verdicts:
@@ -83,6 +84,7 @@ def test_paxos_commit_neither_blocks_nor_breaks() -> None:
     assert "p2: is cut off" in charts[2].text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("actors", "faults", "blocked", "broken"),
     [
@@ -132,6 +134,7 @@ def test_paxos_commit_keeps_its_promise_when_more_fails(cut_off: tuple[str, ...]
 # --- planted changes ------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("roles", "faults", "function", "old", "new"),
     [

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import msgspec
+import pytest
 from click.testing import CliRunner
 
 from raycons.buggify import buggify_points
@@ -42,6 +43,7 @@ def test_every_point_is_marked_once_and_has_a_bend() -> None:
     assert sorted(found) == sorted(of_raft)
 
 
+@pytest.mark.slow
 def test_multipaxos_has_points_of_its_own() -> None:
     bends = {**POINTS, **dict.fromkeys(MULTIPAXOS_POINTS, 0.5)}
     run = bent_run(1, bends, "multipaxos")

@@ -95,6 +95,7 @@ def test_a_long_campaign_finds_nothing_and_misses_nothing() -> None:
     assert campaign.never_reached == [], replay(campaign)
 
 
+@pytest.mark.usefixtures("processes")
 def test_jobs_do_not_change_the_result() -> None:
     alone = simulate("raft", 3, seconds=1.0)
     shared = simulate("raft", 3, seconds=1.0, jobs=2)

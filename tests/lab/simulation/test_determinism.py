@@ -24,10 +24,12 @@ CARELESS = """
 """
 
 
+@pytest.mark.usefixtures("processes")
 def test_seeds_are_the_same_in_every_process() -> None:
     assert check_determinism(range(7, 15), seconds=5.0) == []
 
 
+@pytest.mark.usefixtures("processes")
 def test_an_order_that_depends_on_string_hashes_is_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -43,6 +45,7 @@ def test_an_order_that_depends_on_string_hashes_is_found(
     assert f"seed {found[0].seed}: {found[0].traces[0]}" in result.output
 
 
+@pytest.mark.usefixtures("processes")
 def test_the_command_compares_a_sample() -> None:
     arguments = ["--check-determinism", "2", "--seconds", "1", "--format", "json"]
     result = CliRunner().invoke(command, arguments)

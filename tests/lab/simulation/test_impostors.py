@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
+
 from raycons.lab.simulation.mutants.scenarios import with_impostors
 from raycons.lab.simulation.run import LogRun
 from raycons.lab.simulation.scenario import FAULTS, MEMBERSHIP_FAULTS, draw
@@ -12,6 +14,7 @@ from raycons.lab.simulation.world import World
 SEEDS = range(6)
 
 
+@pytest.mark.slow
 def test_copies_and_strangers_come_and_are_refused() -> None:
     seen: Counter[str] = Counter()
     for seed in SEEDS:

@@ -91,6 +91,7 @@ def find_and_replay(mutant: Mutant) -> None:
     assert again == first
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", QUICK)
 def test_a_planted_bug_is_found_and_replays_to_the_same_step(name: str) -> None:
     find_and_replay(find(name))
@@ -111,6 +112,7 @@ WORLDS = {(mutant.world, mutant.protocol): mutant for mutant in all_mutants()}
 QUICK_WORLDS = {(mutant.world, mutant.protocol) for mutant in map(find, QUICK)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "mutant",
     [
