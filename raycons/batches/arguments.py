@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import os
+import sys
 import warnings
 from collections.abc import Iterable
 from functools import partial
@@ -15,12 +16,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from raycons.batches.code.contents import is_instance
-from raycons.batches.code.fingerprint import data_fingerprint, fingerprint
 from raycons.batches.code.functions import (
+    ModuleContents,
     StoredFunction,
     is_loading,
     serialize_function,
 )
+from raycons.batches.code.module_text import reading_once
+from raycons.batches.code.snapshot import take_snapshot
 from raycons.batches.core.planner import NEVER
 from raycons.batches.running.ray_options import job_environment
 from raycons.batches.running.remote_code import RemoteCode, unwrap_remote
@@ -55,10 +58,12 @@ def build_batch_spec(
     concurrency: Any = None,
     at_most: Any = None,
     max_failed: Any = None,
+    subject: Any = None,
 ) -> tuple[BatchSpec, bytes]:
     """The spec of a batch without its inputs, and its function as bytes.
 
-    Raises BadArgument for invalid arguments.
+    If `function` is a wrapper of raycons, `subject` is the user's callable inside it, which alone
+    decides the version. Raises BadArgument for invalid arguments.
     """
     if is_loading():  # it would wait for the units that wait for this import
         raise BadArgument(
@@ -71,6 +76,7 @@ def build_batch_spec(
     delay_s, *later_delays_s = [each / 1e6 for each in checked_delays_us(delay)] or [0.0]
     remote = unwrap_remote(function).with_attempts(attempts)
     code, is_class = remote.code, is_callable_class(remote.code)
+    subject = code if subject is None else subject
     concurrency = _concurrency(concurrency, remote.options)
     options = remote.options
     if concurrency > 1 and not is_class:
@@ -82,9 +88,7 @@ def build_batch_spec(
         max_deaths=remote.max_deaths,
         delay_s=delay_s,
         later_delays_s=(*later_delays_s,),
-        source=_source_hash(code),
-        fingerprint=fingerprint(code),
-        data_fingerprint=data_fingerprint(code),
+        source=_source_hash(subject),
         parallel=parallel or int(is_class),
         options=dumps(options) if options else b"",
         environment=job_environment(),
@@ -93,10 +97,20 @@ def build_batch_spec(
         concurrency=concurrency,
         at_most_s=0.0 if at_most is None else check_seconds("at_most", at_most),
         max_failed=0 if max_failed is None else _check_count("max_failed", max_failed),
-        function_name=_name_of(code),
+        function_name=_name_of(subject),
     )
-    stored = _serialize(remote, spec)
-    return replace(spec, program=stored.program), stored.data
+    with reading_once():
+        snapshot = take_snapshot(subject)
+        stored = _serialize(remote, spec, snapshot.contents)
+    for message in snapshot.warnings:
+        warnings.warn(message, RuntimeWarning, stacklevel=_level_of_caller())
+    return replace(
+        spec,
+        program=stored.program,
+        fingerprint=snapshot.fingerprint,
+        data_fingerprint=snapshot.data_fingerprint,
+        modules_fingerprint=snapshot.modules_fingerprint,
+    ), stored.data
 
 
 def check_inputs(inputs: object) -> None:
@@ -123,6 +137,14 @@ def check_inputs(inputs: object) -> None:
             RuntimeWarning,
             stacklevel=3,
         )
+
+
+def _level_of_caller() -> int:
+    """The `stacklevel` of the program's line, for a warning of this function's caller."""
+    level = 1
+    while sys._getframe(level).f_globals.get("__name__", "").startswith("raycons."):
+        level += 1
+    return level
 
 
 def _check_count(what: str, given: Any) -> int:
@@ -183,9 +205,9 @@ def _instructions(constant: object) -> str:
     return "" if isinstance(constant, frozenset) else repr(constant)  # sets have no fixed order
 
 
-def _serialize(remote: RemoteCode, spec: BatchSpec) -> StoredFunction:
+def _serialize(remote: RemoteCode, spec: BatchSpec, contents: ModuleContents) -> StoredFunction:
     try:
-        return serialize_function(remote.code, remote.retry_on, spec)
+        return serialize_function(remote.code, remote.retry_on, spec, contents)
     except (TypeError, PicklingError) as error:
         raise BadArgument(
             f"the function of a batch cannot be stored with all that it uses: {error}. Make locks "

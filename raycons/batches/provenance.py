@@ -55,12 +55,15 @@ class CodeVersion(msgspec.Struct, frozen=True):
     fingerprint: str = ""
     data_fingerprint: str = ""
     python: str = ""  # that has computed the fingerprints; "": there are none
+    modules_fingerprint: str = ""  # "": an earlier release has stored the version
 
     @classmethod
     def of(cls, spec: BatchSpec) -> CodeVersion:
         """The version that this program wants to store."""
         python = PYTHON if spec.fingerprint else ""
-        return cls(spec.source, spec.fingerprint, spec.data_fingerprint, python)
+        return cls(
+            spec.source, spec.fingerprint, spec.data_fingerprint, python, spec.modules_fingerprint
+        )
 
     def matches(self, other: CodeVersion) -> bool:
         """Whether both are the same code, as far as their digests can be compared."""
@@ -68,7 +71,8 @@ class CodeVersion(msgspec.Struct, frozen=True):
             return self.source == other.source
         if self.python != other.python:
             return (self.source, self.data_fingerprint) == (other.source, other.data_fingerprint)
-        return self.fingerprint == other.fingerprint
+        modules = {self.modules_fingerprint, other.modules_fingerprint} - {""}
+        return self.fingerprint == other.fingerprint and len(modules) < 2
 
 
 _UNKNOWN = CodeVersion("unknown")

@@ -85,13 +85,13 @@ class _GlobalVariable(NamedTuple):
     attributes: frozenset[str]  # that its reader names; they matter if it holds a module
 
 
-def fingerprint(code: Any) -> str:
+def fingerprint(code: Any, hasher: Callable[[SideEffects], Hasher] | None = None) -> str:
     """The digest of a function, a class or any other value. It depends on the version of Python.
 
     >>> fingerprint(partial(round, ndigits=2)) == fingerprint(partial(round, ndigits=3))
     False
     """
-    return _digest((code, _entry_instructions(code)), _Hasher)
+    return _digest((code, _entry_instructions(code)), hasher or Hasher)
 
 
 def data_fingerprint(code: Any) -> str:
@@ -117,7 +117,7 @@ def _entry_instructions(code: Any) -> list[Any]:
     ]
 
 
-def _digest(code: Any, hasher: type[_Hasher]) -> str:
+def _digest(code: Any, hasher: Callable[[SideEffects], Hasher]) -> str:
     written = SideEffects()
     digest = hasher(written).digest(code)
     if written:  # a function may write what was hashed before it
@@ -125,7 +125,7 @@ def _digest(code: Any, hasher: type[_Hasher]) -> str:
     return digest.hex()
 
 
-class _Hasher:
+class Hasher:
     """Hashes each value from the digests of its parts."""
 
     def __init__(self, written: SideEffects) -> None:
@@ -138,6 +138,7 @@ class _Hasher:
         self._ordinary: set[type] = set()  # whose instances count as pickle takes them apart
 
     def digest(self, root: Any) -> bytes:
+        """The digest of any value."""
         known: dict[object, tuple[Any, bytes]] = {}  # keeps the values alive, and so their ids
         stack: list[tuple[object, Generator[Any, bytes, bytes]]] = []  # recursion has a limit
         value = root
@@ -415,7 +416,7 @@ class _Hasher:
         return [kind.__name__, kind.__bases__, members, annotations, described]
 
 
-class _DataHasher(_Hasher):
+class _DataHasher(Hasher):
     """Leaves out what Python and its library represent in their own ways."""
 
     def _code(self, found: CodeAnalysis, package: str | None) -> Any:

@@ -15,18 +15,19 @@ import re
 import secrets
 import sys
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import partial, reduce
 from hashlib import sha256
-from importlib.machinery import ModuleSpec, SourceFileLoader
+from importlib import import_module
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import spec_from_file_location
-from pathlib import Path
 from types import CodeType
 from typing import Any, NamedTuple
 
 import msgspec
 
+from raycons.batches.code.module_text import loaded_spec, module_text
 from raycons.batches.code.references import is_ray_reference
 from raycons.batches.storage.spec import BatchSpec
 from raycons.serialization import classes
@@ -38,6 +39,7 @@ PROGRAM_VARIABLE = "RAYCONS_PROGRAM"  # of workers; see `BatchSpec.program`
 
 _THIS_RUN = secrets.token_bytes(16)  # the next one may find other modules in the same folders
 _ARCHIVE = re.compile(rb"/python3(\d+)\.zip$")
+_RAY_COPY = re.compile(r"/(session_[^/]+)/runtime_resources/(\w+_files/[^/]+)")
 _loading = False
 _kept: list[type] = []  # `classes.register_class` keeps none alive
 
@@ -48,6 +50,22 @@ class StoredModule(msgspec.Struct, frozen=True, array_like=True):
     file: bytes  # b"": a folder without `__init__.py`
     text: bytes
     folders: list[bytes] | None  # of a package
+
+
+class StoredAssignment(msgspec.Struct, frozen=True, array_like=True):
+    """A value that the program has assigned in one of its modules; see `assignments`."""
+
+    module: str
+    path: tuple[str, ...]
+    pickled: bytes
+
+
+class ModuleContents(NamedTuple):
+    """What a function needs of its program besides the text of the imported modules."""
+
+    imports: Mapping[str, ModuleSpec] = {}  # the modules that it imports when it runs
+    assignments: Sequence[StoredAssignment] = ()  # in the order in which workers make them
+    values: Sequence[Any] = ()  # theirs
 
 
 class StoredFunction(NamedTuple):
@@ -65,6 +83,7 @@ class _FunctionParts(msgspec.Struct, frozen=True, array_like=True):
     references: bytes = b""  # the ObjectRefs and actor handles in the function, pickled
     retry_on: bytes = b""  # pickled; see `serialize_function`
     takes_lists: bool = False  # here, because programs of earlier releases drop `batch_size`
+    assignments: tuple[StoredAssignment, ...] = ()
 
 
 class NeedsNewerRaycons(NamedTuple):
@@ -74,10 +93,15 @@ class NeedsNewerRaycons(NamedTuple):
     copied: dict[str, type]
 
 
+class NeedsAssignments(NeedsNewerRaycons):
+    """The same for a function with assignments, which the release of that class would ignore."""
+
+
 def serialize_function(
     code: Any,
     retry_on: tuple[type[BaseException], ...] = (),
     description: BatchSpec | None = None,
+    contents: ModuleContents | None = None,
 ) -> StoredFunction:
     """A function or class of this program; raises what pickling raises.
 
@@ -86,15 +110,18 @@ def serialize_function(
     """
     has_lists = description is not None and description.batch_size > 0
     is_new = description is not None and (description.concurrency > 1 or description.at_most_s > 0)
-    copied, references = _classes_and_references((code, retry_on))
+    contents = contents or ModuleContents()
+    assigned = (*contents.assignments,)
+    copied, references = _classes_and_references((code, retry_on, contents.values))
     paths = [os.path.abspath(path) for path in (*sys.path, "")]
     folders = [os.fsencode(path) for path in dict.fromkeys(paths) if is_user_file(path + os.sep)]
     pair = NeedsNewerRaycons(code, copied) if has_lists or is_new else (code, copied)
-    modules, pickled = dict(sorted(_user_modules())), dumps_by_value(pair)
-    lasting = _FunctionParts(folders, modules, pickled if copied else b"")
+    pickled = dumps_by_value(NeedsAssignments(*pair) if assigned else pair)
+    modules = dict(_stored_modules({**contents.imports, **dict(_user_modules())}))
+    lasting = _FunctionParts(folders, modules, pickled if copied else b"", assignments=assigned)
     program = sha256(_THIS_RUN + msgspec.msgpack.encode(lasting)).hexdigest()[:16]
     held, retried = (dumps_by_value(each) if each else b"" for each in (references, retry_on))
-    parts = _FunctionParts(folders, modules, pickled, PYTHON, held, retried, has_lists)
+    parts = _FunctionParts(folders, modules, pickled, PYTHON, held, retried, has_lists, assigned)
     return StoredFunction(zlib.compress(msgspec.msgpack.encode(parts), 1), program)
 
 
@@ -128,13 +155,18 @@ def load_function(stored: bytes) -> Any:
     """The function, or the class; raises PythonMismatch, and what its modules raise."""
     global _loading
     parts = _decode_parts(stored)
+    folders = [*map(os.fsdecode, parts.folders)]
+    _check_folders(folders)
     # First: Ray has put there those of the program that started the coordinator.
-    sys.path[:] = dict.fromkeys([*map(os.fsdecode, parts.folders), *sys.path])
+    sys.path[:] = dict.fromkeys([*folders, *sys.path])
     _finder.modules = parts.modules
     if _finder not in sys.meta_path:
         sys.meta_path.insert(0, _finder)
     _loading = True
     try:
+        for each in parts.assignments:
+            holder = reduce(getattr, each.path[:-1], import_module(each.module))
+            setattr(holder, each.path[-1], loads(each.pickled))
         function, copied = loads(parts.pickled)
     finally:
         _loading = False
@@ -171,27 +203,37 @@ def _classes_and_references(code: Any) -> tuple[dict[str, type], list[Any]]:
     return found, references
 
 
-def _user_modules() -> Iterator[tuple[str, StoredModule]]:
+def _user_modules() -> Iterator[tuple[str, ModuleSpec]]:
     """The imported modules of this program that are written in Python."""
-    for name, module in [*sys.modules.items()]:
-        if name == MAIN or name.partition(".")[0] in ("raycons", "ray"):
+    for name in [*sys.modules]:
+        spec = loaded_spec(name)
+        if spec is None or name == MAIN or name.partition(".")[0] in ("raycons", "ray"):
             continue
-        with suppress(AttributeError, OSError):  # `sys.modules` may have any object
-            spec = object.__getattribute__(module, "__spec__")  # without loading a lazy module
+        places = [spec.origin] if spec.origin else [*(spec.submodule_search_locations or ())]
+        is_python = spec.origin is None or spec.origin.endswith(".py")
+        if spec.name == name and is_python and places and all(map(is_user_file, places)):
+            yield name, spec
+
+
+def _stored_modules(specs: Mapping[str, ModuleSpec]) -> Iterator[tuple[str, StoredModule]]:
+    for name, spec in sorted(specs.items()):
+        with suppress(OSError):
+            text = module_text(spec) if spec.origin else b""
             folders = spec.submodule_search_locations
-            places = [spec.origin] if spec.origin else [*(folders or ())]
-            is_python = spec.origin is None or spec.origin.endswith(".py")
-            if spec.name == name and is_python and places and all(map(is_user_file, places)):
-                text = _module_source(spec) if spec.origin else b""
-                paths = None if folders is None else [*map(os.fsencode, folders)]
-                yield name, StoredModule(os.fsencode(spec.origin or ""), text, paths)
+            paths = None if folders is None else [*map(os.fsencode, folders)]
+            yield name, StoredModule(os.fsencode(spec.origin or ""), text, paths)
 
 
-def _module_source(spec: Any) -> bytes:
-    """The text of a module, also in a worker, which may lack its file."""
-    if isinstance(spec.loader, _StoredModuleLoader):
-        return spec.loader.get_data(spec.origin)
-    return Path(spec.origin).read_bytes()
+def _check_folders(folders: list[str]) -> None:
+    """Raise an error if the program ran in a copy of its files that has ended with its Ray.
+
+    The next job may have uploaded the same files, but the function has paths into the old copy.
+    """
+    here = {found[2]: found[1] for found in map(_RAY_COPY.search, sys.path) if found}
+    for folder in folders:
+        found = _RAY_COPY.search(folder)
+        if found and here.get(found[2], found[1]) != found[1] and not os.path.isdir(folder):
+            raise FileNotFoundError("its job's files have ended with their Ray: call map again")
 
 
 class _StoredModuleFinder:
@@ -200,17 +242,26 @@ class _StoredModuleFinder:
     def __init__(self) -> None:
         self.modules: dict[str, StoredModule] = {}
 
-    def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
+    def find_spec(
+        self, name: str, path: Sequence[str] | None = None, *_: object
+    ) -> ModuleSpec | None:
         module = self.modules.get(name)
         if module is None:
             return None
         file = os.fsdecode(module.file)
+        folders = None if module.folders is None else [*map(os.fsdecode, module.folders)]
+        # On another host, the data files beside it are in Ray's copy of the job's files.
+        if not all(map(os.path.exists, folders or [file])):
+            copy = PathFinder.find_spec(name.rpartition(".")[2], path)
+            if copy and os.path.basename(copy.origin or "") == os.path.basename(file):
+                file = copy.origin or ""
+                folders = folders and [*(copy.submodule_search_locations or ())]
         loader = _StoredModuleLoader(name, file, module.text)
         spec = (
             spec_from_file_location(name, file, loader=loader) if file else ModuleSpec(name, None)
         )
-        if spec is not None and module.folders is not None:
-            spec.submodule_search_locations = [*map(os.fsdecode, module.folders)]
+        if spec is not None and folders is not None:
+            spec.submodule_search_locations = folders
         return spec
 
 

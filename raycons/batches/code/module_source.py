@@ -1,7 +1,8 @@
 """The statements that define the variables of a program's own modules.
 
 Workers import these modules anew from their text. So what a variable holds in the program at the
-moment, such as a connection or the time of the import, has no effect on results.
+moment, such as a connection or the time of the import, has no effect on results, unless the program
+has assigned it: see `assignments`.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import ast
 import os
 import re
 import sys
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
@@ -20,8 +21,11 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, NamedTuple
 
+from raycons.batches.code.module_text import python_text
 from raycons.serialization.classes import needs_definition
 from raycons.serialization.origins import MAIN, is_user_file, module_of
+
+_DEFINITIONS = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
 
 
 class VariableDefinition(NamedTuple):
@@ -39,7 +43,7 @@ def is_user_module(module: object) -> bool:
     variables = object.__getattribute__(module, "__dict__")  # without loading a lazy module
     name, file = variables.get("__name__", ""), variables.get("__file__")
     places = [file] if file else [*variables.get("__path__", ())]
-    return name == MAIN or (bool(places) and all(_is_user_path(name, each) for each in places))
+    return name == MAIN or (bool(places) and all(is_user_path(name, each) for each in places))
 
 
 def is_user_class(kind: type) -> bool:
@@ -51,7 +55,7 @@ def is_user_class(kind: type) -> bool:
 
 
 @lru_cache(maxsize=4096)
-def _is_user_path(module: str, path: str) -> bool:
+def is_user_path(module: str, path: str) -> bool:
     """Whether this file or folder of a module belongs to the program."""
     package = module.partition(".")[0]
     if package in ("raycons", "ray") or not is_user_file(path):
@@ -73,7 +77,7 @@ def _installed_in(folder: str) -> frozenset[str]:
 
 def definitions(module: ModuleType) -> dict[str, VariableDefinition]:
     """The definitions of a module's variables, apart from `def` and `class`."""
-    return _definitions(module.__name__, module.__package__, _text(module.__spec__))
+    return _definitions(module.__name__, module.__package__, python_text(module.__spec__))
 
 
 @lru_cache(maxsize=256)
@@ -81,7 +85,7 @@ def _definitions(module: str, package: str | None, text: bytes) -> dict[str, Var
     found: defaultdict[str, VariableDefinition] = defaultdict(
         lambda: VariableDefinition([], set(), set())
     )
-    for statement in _statements(_parsed(text)):
+    for statement in _statements(parsed(text)):
         nodes = [*ast.walk(statement)]
         for node in nodes:
             if isinstance(node, ast.ImportFrom):
@@ -100,6 +104,50 @@ def _definitions(module: str, package: str | None, text: bytes) -> dict[str, Var
     return dict(found)
 
 
+@lru_cache(maxsize=256)
+def literals(text: bytes) -> dict[tuple[str, ...], Any]:
+    r"""The variables, and attributes of classes, that a module defines by one literal alone.
+
+    >>> literals(b"a = 1; b = [2]; b += [3]; c = a\nclass D: e = ()")
+    {('a',): 1, ('D', 'e'): ()}
+    """
+    found = {}
+    module = parsed(text)
+    classes = [((each.name,), each.body) for each in module.body if isinstance(each, ast.ClassDef)]
+    for path, body in [((), module.body), *classes]:
+        statements = [*_statements(ast.Module(body, []))]
+        counts = Counter(name for each in statements for name in {*_targets([*ast.walk(each)])})
+        for statement in statements:
+            match statement:
+                case ast.Assign([ast.Name(name)], value) | ast.AnnAssign(
+                    ast.Name(name), _, ast.expr() as value
+                ) if counts[name] == 1:
+                    with suppress(ValueError, TypeError):
+                        found[*path, name] = ast.literal_eval(value)
+    return found
+
+
+@lru_cache(maxsize=256)
+def written_by_import(text: bytes) -> frozenset[str]:
+    r"""The variables that a module's functions may write while it is imported.
+
+    >>> written_by_import(b"def f(): a.add(1)\ndef g(): b.add(1)\nf()")
+    frozenset({'a'})
+    """
+    module = parsed(text)
+    defined = {each.name: each for each in module.body if isinstance(each, _DEFINITIONS)}
+    running: list[ast.AST] = [*_statements(module)]
+    for each in defined.values():
+        running += [*each.decorator_list, *getattr(each, "bases", ())]
+    found: set[str] = set()
+    for node in running:  # the loop appends to it
+        nodes = [*ast.walk(node)]
+        names = {each.id for each in nodes if isinstance(each, ast.Name)}
+        running += [defined.pop(name) for name in names & defined.keys()]
+        found.update(_targets(nodes) if isinstance(node, _DEFINITIONS) else ())
+    return frozenset(found)
+
+
 def source_of_import(name: str, package: str | None) -> str:
     """The code of the own module that `import name` would load in `package`; "" for any other."""
     with suppress(ImportError):
@@ -109,26 +157,20 @@ def source_of_import(name: str, package: str | None) -> str:
         return ""
     for part in parts:
         spec = PathFinder.find_spec(part, folders) if part else None
-        if spec is None or not _is_user_path(name, spec.origin or ""):
+        if spec is None or not is_user_path(name, spec.origin or ""):
             return ""
         folders = [*(spec.submodule_search_locations or ())]
-    return _normalized(_text(spec))
-
-
-def _text(spec: Any) -> bytes:
-    with suppress(AttributeError, OSError):
-        if (spec.origin or "").endswith(".py"):
-            return bytes(spec.loader.get_data(spec.origin))
-    return b""
+    return normalized(python_text(spec))
 
 
 @lru_cache(maxsize=256)
-def _normalized(text: bytes) -> str:
+def normalized(text: bytes) -> str:
     """The code without its comments and layout."""
-    return ast.unparse(_parsed(text))
+    return ast.unparse(parsed(text))
 
 
-def _parsed(text: bytes) -> ast.Module:
+def parsed(text: bytes) -> ast.Module:
+    """The syntax tree of a text; an empty one if it has an error."""
     try:
         return ast.parse(text)
     except (SyntaxError, ValueError):  # somebody is editing it
@@ -140,7 +182,7 @@ def _statements(module: ast.Module) -> Iterator[ast.stmt]:
     for statement in module.body:
         if isinstance(statement, ast.If) and "__name__ ==" in ast.unparse(statement.test):
             yield from statement.orelse
-        elif not isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+        elif not isinstance(statement, _DEFINITIONS):
             yield statement
 
 

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from functools import cached_property, partialmethod
 from numbers import Number
-from types import CellType, FunctionType
+from types import CellType, CodeType, FunctionType
 from typing import Any
 
 from raycons.batches.code.instructions import Mutation, Path, analyze_code
@@ -38,6 +38,11 @@ class SideEffects:
         """Whether the code writes this item or attribute; without a key, any of them."""
         return (id(holder), key) in self._written
 
+    def changes(self, container: object) -> bool:
+        """Whether the code changes any content of this container."""
+        is_container = issubclass(type(container), dict | list | set | deque)
+        return is_container and any(holder is container for holder in self._written.values())
+
     def without(self, holder: object, items: Mapping[Any, Any]) -> dict[Any, Any]:
         """The items or attributes of `holder` that the code does not write."""
         return {key: value for key, value in items.items() if not self.has(holder, key)}
@@ -56,6 +61,15 @@ class SideEffects:
                 self._add_call(cell_value(cells[path[0]]), path[1:])
             elif path[0] in found.globals:
                 self._add_call(function.__globals__.get(path[0]), path[1:])
+
+    def add_code(self, code: CodeType, outer: dict[str, Any], inner: Mapping[str, Any]) -> None:
+        """Note what code writes that runs with these global and local variables."""
+        found, variables = analyze_code(code), {**outer, **inner}
+        for write in found.writes:
+            name = write.path[0]
+            self._add(write, outer if name in found.globals else None, name, variables.get(name))
+        for path in found.reads:
+            self._add_call(variables.get(path[0]), path[1:])
 
     def add_method(self, owner: Any, name: str) -> None:
         """Note what a call of this method writes in its object, also through other methods."""

@@ -95,7 +95,7 @@ def _encode(plan: PagePlan, spec: BatchSpec, job: str) -> bytes | None:
 
 
 def _version(spec: BatchSpec) -> bytes:
-    code = spec.source, spec.fingerprint
+    code = spec.source, spec.fingerprint + spec.modules_fingerprint
     options = spec.options, spec.batch_size, spec.concurrency, spec.at_most_s
     parts = *code, *options, spec.retried, spec.redone
     return blake2b(msgspec.msgpack.encode(parts), digest_size=8).digest()

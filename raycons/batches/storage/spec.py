@@ -42,12 +42,13 @@ class BatchSpec(msgspec.Struct, frozen=True):
     ahead: tuple[int, int] = (0, 0)  # from, and before: units that run without being selected
     job: str = ""  # the Ray job of its units; see `jobs`
     is_detached: bool = True  # whether it runs while no program waits for it
+    modules_fingerprint: str = ""  # of what workers get besides; see `snapshot`
 
     def has_other_code(self, before: BatchSpec) -> bool:
         """Whether the function has changed since that spec."""
-        if self.fingerprint and before.fingerprint and self.fingerprint != before.fingerprint:
-            return True
-        return self.source != before.source
+        names = "fingerprint", "modules_fingerprint"  # which earlier releases lack
+        digests = ({getattr(self, name), getattr(before, name)} - {""} for name in names)
+        return self.source != before.source or any(len(each) > 1 for each in digests)
 
     def has_other_workers(self, before: BatchSpec) -> bool:
         """Whether workers have to run with other options than under that spec."""

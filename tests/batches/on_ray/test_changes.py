@@ -64,6 +64,25 @@ def test_a_unit_that_runs_during_a_change_gets_the_new_function(
     assert list(batch) == ["new"]
 
 
+def test_a_mended_helper_gets_the_failed_units_of_a_paused_batch(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def invert(number: int) -> Any:
+        return importlib.import_module("inverses").of(number)
+
+    monkeypatch.setattr("raycons.batches.storage.keys.CHECK_S", 0.2)
+    monkeypatch.syspath_prepend(tmp_path)
+    (tmp_path / "inverses.py").write_text("from division import of")
+    (tmp_path / "division.py").write_text("def of(n): return 1 / n")
+    start = partial(cluster.map, "inverses", invert, key=int, max_failed=1, parallel=1)
+    assert start([2, 0]).watch().failed == 1
+    with pytest.raises(raycons.BatchPaused):
+        start([2, 0, 4]).watch()
+    (tmp_path / "division.py").write_text("def of(n): return n and -1 / n")
+    with pytest.warns(RuntimeWarning, match=r"has computed 1 result\."):
+        assert list(start([2, 0, 4])) == [0.5, 0, -0.25]
+
+
 def test_new_references_and_handles_are_no_change(cluster: Cluster) -> None:
     def run() -> list[int]:
         weights = ray.put([5])
@@ -190,5 +209,6 @@ def test_a_class_that_cannot_begin_pauses_its_batch_until_a_helper_is_mended(
     eventually(lambda: not any(psutil.pid_exists(int(pid)) for pid in workers))
 
     helper.write_text("def load():\n    return 2\n")
-    assert list(cluster.map("mended", Model, range(4))) == [0, 2, 4, 6]
+    with pytest.warns(RuntimeWarning, match="'weights' was edited after its import"):
+        assert list(cluster.map("mended", Model, range(4))) == [0, 2, 4, 6]
     del sys.modules["weights"]

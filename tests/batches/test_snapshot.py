@@ -1,0 +1,405 @@
+"""A worker computes what a call in the program would, and the version changes with that."""
+
+from __future__ import annotations
+
+import importlib
+import shutil
+import sys
+import textwrap
+import warnings
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+import pytest
+
+from raycons.batches.arguments import build_batch_spec
+from raycons.batches.code import functions
+from raycons.batches.code.fingerprint import fingerprint
+from raycons.batches.code.functions import load_function
+from raycons.batches.provenance import CodeVersion
+from raycons.batches.storage.spec import BatchSpec
+
+Files = dict[str, str]  # by module; "main" defines `f`, which takes no argument
+
+
+class Stored(NamedTuple):
+    spec: BatchSpec
+    function: bytes
+    warnings: list[str]
+
+    def matches(self, other: Stored) -> bool:
+        is_same = CodeVersion.of(self.spec).matches(CodeVersion.of(other.spec))
+        assert is_same or self.spec.has_other_code(other.spec)  # which ends the running units
+        return is_same
+
+
+class Programs:
+    """Runs programs and their workers in this process, each with modules of its own."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = self.folder = root
+        self._path = [*sys.path]
+        self._count = 0
+
+    def run(self, files: Files, number: int = 1, under: str = "") -> list[Stored]:
+        """What each `store(f)` in the program has stored, and one at its end. `X` is `number`."""
+        self.end()
+        self._count += 1
+        self.folder = self.root / (under or str(self._count))
+        texts = {name: textwrap.dedent(t).replace("X", str(number)) for name, t in files.items()}
+        for name, text in texts.items():
+            self.write(name, text)
+        sys.path.insert(0, str(self.folder))
+        stored: list[Stored] = []
+        tools = {"store": lambda f: stored.append(store(f)), "write": self.write}
+        exec(texts["main"] + "\nstore(f)", {"__name__": "__main__", **tools})
+        return stored
+
+    def write(self, module: str, text: str) -> None:
+        file = self.folder / f"{module}.py"
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+
+    def in_worker(self, stored: Stored, *folders: Path) -> Any:
+        """The result of the function, on a host that has other folders than the program's."""
+        self.end()
+        shutil.rmtree(self.folder, ignore_errors=True)
+        sys.path += map(str, folders)
+        return load_function(stored.function)()
+
+    def modules(self) -> list[tuple[str, Any]]:
+        specs = {name: vars(m).get("__spec__") for name, m in [*sys.modules.items()] if name in OWN}
+        return [*specs.items()]
+
+    def end(self) -> None:
+        for name, _ in self.modules():
+            del sys.modules[name]
+        sys.path[:] = self._path
+        functions._finder.modules = {}
+        importlib.invalidate_caches()
+
+
+OWN = {"a", "b", "c", "p", "p.a", "p.b", "p.q", "p.q.c"}
+
+
+def store(function: Any, **more: Any) -> Stored:
+    with warnings.catch_warnings(record=True) as seen:
+        warnings.simplefilter("always")
+        spec, data = build_batch_spec("a", function, None, 1, 0, **more)
+    # As an earlier release has computed it.
+    assert spec.fingerprint == fingerprint(more.get("subject", function))
+    said = [each for each in seen if each.category is RuntimeWarning]
+    assert all(each.filename == __file__ for each in said)
+    return Stored(spec, data, [str(each.message) for each in said])
+
+
+@pytest.fixture
+def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Programs]:
+    made = Programs(tmp_path)
+    monkeypatch.setattr(functions, "_user_modules", made.modules)  # not all tests as well
+    monkeypatch.setattr(sys, "dont_write_bytecode", False)
+    yield made
+    made.end()
+
+
+LAZY = "def f():\n import a\n return a.g()"
+READS = "K = 0\ndef g(): return K"
+COMPUTED = "K = int('0')\ndef g(): return K"
+SETTINGS = """
+    import threading
+    class Settings:
+        def __init__(self): self.k, self.lock = 0, threading.Lock()
+        def set(self, k): self.k = k
+    settings = Settings()
+    def g(): return settings.k
+"""
+# `f` returns `X`.
+CHANGES: dict[str, Files] = {
+    "import in the body": {"main": LAZY, "a": "def g(): return X"},
+    "import of an import": {"main": LAZY, "a": "from b import g", "b": "def g(): return X"},
+    "in the body of an import": {
+        "main": LAZY,
+        "a": "def g():\n import b\n return b.K",
+        "b": "import a\nK = X",
+    },
+    "in the body of a helper": {
+        "main": "from a import g as f",
+        "a": "def g():\n import b\n return b.K",
+        "b": "from c import K",
+        "c": "K = X",
+    },
+    "in a method": {
+        "main": "class C:\n def m(s):\n  import a\n  return a.K\nf = C().m",
+        "a": "from b import K",
+        "b": "K = X",
+    },
+    "relative imports": {
+        "main": "def f():\n from p.q import c\n return c.K",
+        "p/__init__": "",
+        "p/q/__init__": "",
+        "p/q/c": "from ..a import K",
+        "p/a": "from . import b\nK = b.K",
+        "p/b": "K = X",
+    },
+    "package of an import": {
+        "main": "def f():\n import p.a\n return p.K",
+        "p/__init__": "K = X",
+        "p/a": "",
+    },
+    "folders without __init__": {
+        "main": "def f():\n import p.q.c\n return p.q.c.K",
+        "p/q/c": "K=X",
+    },
+    "import_module": {
+        "main": "import importlib\nf = lambda: importlib.import_module('a').K",
+        "a": "import importlib\nK = importlib.import_module('b').K",
+        "b": "K = X",
+    },
+    "assigned literal": {"main": "import a\na.K = X\nf = a.g", "a": READS},
+    "read by the program": {"main": "import a\na.K = X\nf = lambda: a.K", "a": READS},
+    "setattr": {"main": "import a\nsetattr(a, 'K', X)\nf = a.g", "a": READS},
+    "computed default": {"main": "import a\na.K = X\nf = a.g", "a": COMPUTED},
+    "new variable": {"main": "import a\na.K = X\nf = a.g", "a": "def g(): return K"},
+    "function that configures": {
+        "main": "import a\ndef setup(): a.configure(X)\nsetup()\nf = a.g",
+        "a": COMPUTED + "\ndef configure(k):\n global K\n K = k",
+    },
+    "item": {"main": "from a import *\nD['k'] = X\nf = g", "a": "D = {}\ndef g(): return D['k']"},
+    "item of a computed one": {
+        "main": "import a\na.D.update(k=X)\nf = a.g",
+        "a": "D = dict(k=0)\ndef g(): return D['k']",
+    },
+    "attribute": {"main": "import a\na.settings.k = X\nf = a.g", "a": SETTINGS},
+    "method that sets": {"main": "from a import *\nsettings.set(X)\nf = g", "a": SETTINGS},
+    "attribute of a class": {
+        "main": "import a\na.C.k = X\nf = a.C().m",
+        "a": "class C:\n k = 0\n def m(s): return s.k",
+    },
+    "replaced function": {
+        "main": "import a\na.h = lambda: X\nf = a.g",
+        "a": "def h(): return 0\ndef g(): return h()",
+    },
+    "registry": {
+        "main": "import a, b\nf = a.g",
+        "a": "R = {}\ndef add(h): R[h.__name__] = h\n@add\ndef i(): 0\ndef g(): return R['h']()",
+        "b": "import a\n@a.add\ndef h(): return X",
+    },
+    "before another import": {
+        "main": "import b\nb.K = X\nimport a\nf = a.g",
+        "a": "import b, types\nN = types.SimpleNamespace(k=b.K)\ndef g(): return N.k",
+        "b": "K = 0",
+    },
+    "after another import": {
+        "main": "import a, b\nb.K = X + 5\nf = lambda: a.g() + b.K",
+        "a": "from b import K\nimport b\nL = b.K * 4\ndef g(): return K + L",
+        "b": "K = -1",
+    },
+    "before a star": {
+        "main": "import b\nb.K = X\nimport a\nf = a.g",
+        "a": "from b import *\ndef g(): return L and K",
+        "b": "import threading\nK, L = 0, threading.Lock()",
+    },
+    "in a module of the body": {"main": "import a\na.K = X\ndel a\n" + LAZY, "a": READS},
+    "behind a module of the body": {
+        "main": "import b\nb.K = X\n" + LAZY,
+        "a": "import b\ndef g(): return b.K",
+        "b": "K = 0",
+    },
+    "instance of the program's class": {
+        "main": "import a\nclass C: k = X\na.K = C()\nf = lambda: type(a.g()) is C and a.g().k",
+        "a": READS,
+    },
+}
+# `f` returns 0.
+NO_CHANGES: dict[str, Files] = {
+    "comment": {"main": LAZY, "a": "from b import g", "b": "# X\ndef g(): return 0"},
+    "module that it does not import": {
+        "main": LAZY,
+        "a": READS + "\nif __name__ == '__main__':\n import b",
+        "b": "X",
+    },
+    "whether it was imported": {"main": "if X == 1: import a\n" + LAZY, "a": READS},
+    "variable that it does not read": {"main": "import a\na.L = X\nf = a.g", "a": READS},
+    "the same value": {"main": "import a\nif X == 1: a.K = 0\nf = a.g", "a": READS},
+    "model that a call has loaded": {
+        "main": "import a\nif X == 1: a.g()\nf = a.g",
+        "a": """
+            import threading
+            M, C, S = None, {}, {"calls": 0}
+            def g():
+                global M
+                M = M or threading.Lock()
+                C[len(C)] = S["calls"] = 1
+                return 0
+        """,
+    },
+    "what the import has set": {
+        "main": "from a import g as f",
+        "a": """
+            import threading, time
+            L, T = None, time.time()
+            def setup():
+                global L
+                L = threading.Lock()
+            setup()
+            def g(): return L and T and 0
+        """,
+    },
+    "connection that a call has opened": {
+        "main": "def f():\n from a import c\n return c.get()\nimport a\nif X == 1: a.c.get()",
+        "a": """
+            import threading
+            class Client:
+                def get(self):
+                    self.connection = threading.Lock()
+                    return 0
+            c = Client()
+        """,
+    },
+    "members of an enum": {
+        "main": "from a import g as f",
+        "a": "import enum\nclass E(enum.Enum):\n A = 0\ndef g(): return E.A.value",
+    },
+}
+
+
+@pytest.mark.parametrize("name", CHANGES)
+def test_what_decides_the_results_counts_and_reaches_the_workers(
+    programs: Programs, name: str
+) -> None:
+    first, again, other = (programs.run(CHANGES[name], n)[0] for n in (1, 1, 2))
+    assert (first.matches(again), first.matches(other), other.warnings) == (True, False, [])
+    assert programs.in_worker(other) == 2
+
+
+@pytest.mark.parametrize("name", NO_CHANGES)
+def test_nothing_else_counts(programs: Programs, name: str) -> None:
+    first, other = (programs.run(NO_CHANGES[name], n)[0] for n in (1, 2))
+    assert (first.matches(other), first.warnings) == (True, [])
+    assert programs.in_worker(other) == 0
+
+
+@pytest.mark.parametrize("change", ["write('a', 'def g(): return 22')", "import a; a.K = 22"])
+def test_other_code_in_the_same_program_gets_other_workers(programs: Programs, change: str) -> None:
+    main = f"{'import a' * ('a.K' in change)}\n{LAZY}\nstore(f)\nstore(f)\n{change}"
+    first, again, other = programs.run({"main": main, "a": READS})
+    assert first.spec.program == again.spec.program != other.spec.program
+    assert programs.in_worker(other) == 22
+
+
+# `g` returns 1, and after the edit 22.
+EDITS = {
+    "function": "def g(): return Y",
+    "helper": "def h(): return Y\ndef g(): return h()",
+    "default": "def g(k=Y): return k",
+    "literal": "K = Y\ndef g(): return K",
+    "method": "class C:\n def m(s): return Y\ndef g(): return C().m()",
+    "field": "import dataclasses as d\n@d.dataclass\nclass C:\n k: int = Y\ndef g(): return C().k",
+    "decorated": "def d(h): return lambda: h()\n@d\ndef h(): return Y\ndef g(): return h()",
+}
+
+
+@pytest.mark.parametrize("before", ["", "store(a.g)"], ids=["before any map", "between two"])
+@pytest.mark.parametrize("name", EDITS)
+def test_a_module_that_was_edited_after_its_import_is_other_code(
+    programs: Programs, name: str, before: str
+) -> None:
+    old, new = (EDITS[name].replace("Y", number) for number in ("1", "22"))
+    (unedited,) = programs.run({"main": "from a import g as f", "a": old})
+    main = f"import a\n{before}\nwrite('a', {new!r})\nf = a.g\nstore(f)"
+    *_, edited, again = programs.run({"main": main, "a": old})
+    assert (edited.matches(unedited), edited.matches(again)) == (False, True)
+    assert ["module 'a' was edited after its import" in each for each in edited.warnings] == [True]
+    assert programs.in_worker(edited) == 22
+
+
+def test_an_edit_is_found_without_cached_bytecode(
+    programs: Programs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    main = "from a import g as f\nwrite('a', 'def g(): return 22')"
+    assert programs.run({"main": main, "a": "def g(): return 1"})[0].warnings
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        "write('a', '\"Text.\"\\n# more\\ndef g(): return 1\\ndef h(): return 22')",
+        "import os; os.remove(a.__file__)",
+    ],
+)
+def test_an_edit_of_what_the_function_does_not_use_is_no_change(
+    programs: Programs, edit: str
+) -> None:
+    main = f"import a\nf = a.g\nstore(f)\n{edit}"
+    first, later = programs.run({"main": main, "a": "def g(): return 1\ndef h(): return 1"})
+    assert (first.matches(later), later.warnings, programs.in_worker(later)) == (True, [], 1)
+
+
+def test_a_reload_gives_the_version_of_the_next_program(programs: Programs) -> None:
+    new = "def g(): return 22"
+    (restarted,) = programs.run({"main": "from a import g as f", "a": new})
+    main = f"import a, importlib\nf = a.g\nstore(f)\nwrite('a', {new!r})\nimportlib.reload(a)"
+    first, reloaded, held = programs.run({"main": main + "\nstore(a.g)", "a": "def g(): return 1"})
+    assert reloaded.matches(restarted) and held.matches(first)
+    assert reloaded.warnings == held.warnings == []
+    assert [programs.in_worker(each) for each in (reloaded, held)] == [22, 1]
+
+
+def test_an_assignment_in_an_earlier_cell_of_a_notebook_counts(
+    programs: Programs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    notebook = type(sys)("__main__")
+    monkeypatch.setitem(sys.modules, "__main__", notebook)
+    main = """
+        import sys
+        variables = vars(sys.modules["__main__"])
+        variables["_ih"] = ["import a", "a.K = 3"]
+        exec("import a; a.K = 3", variables)
+        f = variables["a"].g
+    """
+    assert programs.in_worker(programs.run({"main": main, "a": COMPUTED})[0]) == 3
+
+
+def test_a_value_that_cannot_be_stored_is_named(programs: Programs) -> None:
+    main = "import a, threading\na.K = threading.Lock()\nf = a.g"
+    (stored,) = programs.run({"main": main, "a": READS})
+    assert ["units get a.K as an import defines it" in each for each in stored.warnings] == [True]
+    assert programs.in_worker(stored) == 0
+
+
+def test_the_version_of_an_earlier_release_stays_the_same_code(programs: Programs) -> None:
+    (stored,) = programs.run(CHANGES["import of an import"])
+    earlier = stored._replace(spec=msgspec.structs.replace(stored.spec, modules_fingerprint=""))
+    assert stored.matches(earlier) and earlier.matches(stored)
+
+
+def test_a_wrapper_is_no_part_of_the_version() -> None:
+    wrapped = [store(partial(wrapper, abs), subject=abs) for wrapper in (map, filter)]
+    assert [each.matches(store(abs)) for each in wrapped] == [True, True]
+    assert not store(partial(map, len), subject=len).matches(wrapped[0])
+
+
+BESIDE = {
+    "main": "from a import g as f",
+    "a": "import pathlib\ndef g(): return pathlib.Path(__file__).with_name('b.py').read_text()",
+    "b": "data",
+}
+
+
+def test_a_module_finds_its_data_in_the_copy_of_another_host(programs: Programs) -> None:
+    (stored,) = programs.run(BESIDE)
+    assert (
+        programs.in_worker(stored, shutil.copytree(programs.folder, programs.root / "copy"))
+        == "data"
+    )
+
+
+def test_a_function_with_paths_into_an_ended_ray_is_not_loaded(programs: Programs) -> None:
+    folder = "session_{}/runtime_resources/working_dir_files/_ray_pkg_1"
+    (stored,) = programs.run(BESIDE, under=folder.format(1))
+    with pytest.raises(FileNotFoundError, match="call map again"):
+        programs.in_worker(stored, programs.root / folder.format(2))
