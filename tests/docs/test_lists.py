@@ -163,7 +163,7 @@ def test_the_faults_of_the_failover_bench_are_listed() -> None:
 
 def test_the_layers_are_listed_in_their_order() -> None:
     contracts = PROJECT["tool"]["importlinter"]["contracts"]
-    [layers] = [each["layers"] for each in contracts if each["type"] == "layers"]
+    [layers] = [each["layers"] for each in contracts if each.get("containers") == ["raycons"]]
     depth = {name: at for at, layer in enumerate(layers) for name in re.findall(r"[\w.]+", layer)}
     listed = [name for row in rows(read(CONTRIBUTING), "layer") for name in quoted(row[1])]
     compare(f"'The layers' in {CONTRIBUTING}", listed, depth)
