@@ -18,10 +18,13 @@ import pdoc.doc
 
 import raycons
 import raycons.aio
+import raycons.trace
 
 MODULES = ("raycons", "raycons.aio", "raycons.verify", "raycons.charts")  # and their submodules
 
-_FIRST = ("start", "connect", "stop", "Cluster", "Batch", "Queue", "Lock", "Limiter", "Kv")
+# The pages follow the order in which the package's docstring lists the names.
+_LISTS = (raycons.__doc__ or "").partition("A job needs")[2].rpartition("\n\n")[0]
+_ORDER = re.findall(r"(?<=[ ,] )\w+(?=,|$)", _LISTS, re.MULTILINE)
 
 # Methods return these, so the reference omits their constructors; likewise for their asyncio twins.
 _HANDLES = frozenset(
@@ -48,9 +51,8 @@ def write(folder: Path) -> None:
     """Write the pages; the first is `index.html`."""
     for module in (raycons, raycons.aio):  # they import some names when these are first used
         exports = {name: getattr(module, name) for name in {*module.__all__, *module._MODULE_OF}}
-        vars(module).update(
-            exports, __all__=[name for name, _ in sorted(exports.items(), key=_rank)]
-        )
+        vars(module).update(exports, __all__=sorted(exports, key=_rank))
+    vars(raycons.trace).update(simulate=raycons.trace.simulate)
     pdoc.render.configure(docformat="google", footer_text=f"raycons {raycons.__version__}")
     with warnings.catch_warnings():
         warnings.simplefilter("error")
@@ -65,12 +67,10 @@ def write(folder: Path) -> None:
         page.write_text(_INNER_PATH.sub("", page.read_text("utf-8")), "utf-8")
 
 
-def _rank(export: tuple[str, object]) -> tuple[int, bool, str]:
-    """The order on a page: what programs begin with, all else by name, and exceptions last."""
-    name, value = export
+def _rank(name: str) -> tuple[int, str]:
+    """The order on a page: what a job needs, the rest by feature, and other exceptions last."""
     plain = name.removeprefix("Async")
-    is_error = isinstance(value, type) and issubclass(value, Exception)
-    return _FIRST.index(plain) if plain in _FIRST else len(_FIRST), is_error, name
+    return _ORDER.index(plain) if plain in _ORDER else len(_ORDER), name
 
 
 def _flatten(kind: pdoc.doc.Class) -> None:

@@ -10,8 +10,36 @@
 
 Ray actors replicate all of it by consensus, so no Redis or etcd has to run beside Ray.
 
-This module exports every type that a program holds or catches. `raycons.aio` is the same interface
-for asyncio, `raycons.errors` explains the exceptions, and `raycons.trace` draws what members do.
+A job needs these names; the methods of `Cluster` lead to each feature:
+
+    the cluster:     start, connect, stop, Cluster
+    parallel maps:   Batch, Progress, FailedUnit, Unit, current_unit, files, File
+    retries:         GiveUp, RetryAfter
+    queues:          Queue, Item
+    coordination:    Lock, Limiter
+    state:           Kv, Once, durable
+    errors:          RayconsError, UnitFailed, Unavailable, OutcomeUnknown
+
+The other names, by feature:
+
+    maps:            Files, RunningUnit, Durations, UnitError
+    queues:          Items, Ticket, Queued, FailedItem, Schedule, Length, QueueSteps, QueuePage,
+                     QueueStats, QueueConsumer
+    locks:           RwLock, Election, Lease, Claimant
+    rate limits:     Reservation, LimitPage, LimitStats
+    keys:            Entry, Entries, Txn, Condition, KeyOf, Step, Steps, Outcome, Watch, Change,
+                     ValueCodec, Unreadable
+    durable actors:  DurableActor, DurableClass, Map, restart_actor
+    databases:       transaction, transact, Transaction, Participant, Prepared, Away, WithPassword
+    clusters:        clusters, ClusterSummary, restore, Backup
+    status:          ClusterStatus, ReplicaStatus, ArchiveStatus, ElectionWon, RoleChange
+    settings:        ArchiveSettings, ClientSettings, EtcdSettings, MemberSettings, RaftSettings,
+                     Roles
+    Paxos:           synod, Synod, Proposer, Acceptor, AcceptorStatus, Learner, QuorumSystem,
+                     Majority, Flexible, Grid, Weighted
+
+All exceptions are exported here, too, and `raycons.errors` explains them. `raycons.aio` is the same
+interface for asyncio, and `raycons.trace` draws what members do.
 """
 
 from __future__ import annotations

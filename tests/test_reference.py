@@ -27,6 +27,11 @@ def test_the_reference_is_built(tmp_path: Path) -> None:
         assert f'id="{member}"' in page
     for former in ("Batch.forget", "Once.forget", "Queue.aside", "Length.aside"):
         assert f'id="{former}"' not in page
+    order = [
+        page.index(f'id="{name}"') for name in ("start", "Batch", "GiveUp", "Ticket", "Closed")
+    ]
+    assert order == sorted(order)
+    assert 'id="simulate"' in (tmp_path / "raycons" / "trace.html").read_text()
     twins = (tmp_path / "raycons" / "aio.html").read_text()
     assert 'id="AsyncCluster.map"' in twins
     assert not re.findall(r"raycons\.(?:client|cluster)[.a-z_]+[A-Z]\w+", page + twins)

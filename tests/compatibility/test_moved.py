@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import hashlib
 import pickle
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -14,6 +16,9 @@ import pytest
 from raycons.compatibility.importing import present_path
 from raycons.compatibility.moved import MOVED, PICKLED
 from tests import releases
+
+INTERFACE = Path(__file__).with_name("interface.txt")
+INNER_NAMES = 1551, "c61e3b1c6c6d88f1"  # as of 0.2.0, and for good
 
 FORMS_OF_IMPORT = """
 import raycons
@@ -76,6 +81,14 @@ def test_each_module_of_c3eabea_is_present_or_in_the_table(tmp_path: Path) -> No
         if not (path.with_suffix(".py").exists() or (path / "__init__.py").exists()):
             missing.append(former)
     assert not missing
+
+
+def test_the_table_keeps_its_names_and_gets_no_more_inner_ones() -> None:
+    """A module or package that moves gets a line. A name in it only does if it was offered."""
+    offered = set(re.findall(r"raycons\.([\w.]+:\w+)", INTERFACE.read_text())) | set(PICKLED)
+    inner = sorted(former for former in MOVED if ":" in former and former not in offered)
+    digest = hashlib.sha256(" ".join(inner).encode()).hexdigest()[:16]
+    assert (len(inner), digest) == INNER_NAMES, "see docs/reference/promises.md"
 
 
 def test_no_present_module_is_hidden_by_a_former_one() -> None:

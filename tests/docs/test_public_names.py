@@ -1,0 +1,57 @@
+"""The manual and `help(raycons)` list the public names, no more and no fewer."""
+
+from __future__ import annotations
+
+import importlib
+import pydoc
+import re
+
+import pytest
+
+import raycons
+from raycons import errors
+
+from .pages import compare, quoted, read, rows, section
+
+API = "docs/reference/api.md"
+PROMISES = "docs/reference/promises.md"
+MODULES = {quoted(first)[0]: quoted(listed) for first, listed in rows(read(PROMISES), "module")}
+
+
+def exports(module: str) -> set[str]:
+    """`__all__`, and the names that it leaves out because they need an optional package."""
+    imported = importlib.import_module(module)
+    return {*imported.__all__, *getattr(imported, "_MODULE_OF", ())}
+
+
+def names_in(text: str) -> list[str]:
+    return [name for _, listed in rows(text, "for") for name in quoted(listed)]
+
+
+def test_the_public_modules_are_listed() -> None:
+    real = ["raycons", *(f"raycons.{name}" for name in ("errors", *raycons._LATE_MODULES))]
+    compare(f"the modules in {PROMISES}", MODULES, real)
+
+
+@pytest.mark.parametrize("module", sorted(MODULES.keys() - {"raycons", "raycons.errors"}))
+def test_the_names_of_a_module_are_listed(module: str) -> None:
+    compare(f"the row of {module} in {PROMISES}", MODULES[module], exports(module))
+
+
+def test_each_name_of_the_package_is_in_one_group() -> None:
+    listed = names_in(read(API))
+    assert len(listed) == len(set(listed)), f"{API} lists a name twice"
+    elsewhere = {"__version__", "errors", "trace", *dir(errors)} - set(listed)
+    compare(f"the tables in {API}", listed, exports("raycons") - elsewhere)
+
+
+def test_the_reference_begins_with_about_two_dozen_names() -> None:
+    first = names_in(section(API, "What a job needs"))
+    assert first == names_in(read(API))[: len(first)]
+    assert 20 <= len(first) <= 28
+
+
+def test_help_begins_with_the_same_groups() -> None:
+    lists = pydoc.getdoc(raycons).partition("A job needs")[2].rpartition("\n\n")[0]
+    listed = re.findall(r"(?<=[ ,] )\w+(?=,|$)", lists, re.MULTILINE)
+    assert listed == names_in(read(API)), f"the docstring of raycons must follow {API}"
