@@ -5,6 +5,8 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.raycons-installed
 NEWEST := .venv-newest-ray
 OLDEST := .venv-lower-bounds
+# The sources of the site: beside docs, so that its links to other folders hold.
+PAGES := .pages
 INSTALL := -m pip install --quiet --disable-pip-version-check
 PINNED := $(BIN)/python $(INSTALL) -c constraints.txt --no-build-isolation -e
 # `make test-rest` starts PostgreSQL, etcd, etcdctl and MinIO, and the long tests Kubernetes' API
@@ -143,11 +145,12 @@ pictures: setup ## make the pictures of the README anew: the dashboard, and a ch
 
 docs: $(STAMP) ## the manual and the API reference as one site with search, in build/docs
 	@$(PINNED) '.[dev-docs]'
-	@rm -rf build/docs build/pages
+	@rm -rf build/docs $(PAGES)
 	@$(BIN)/python docs/reference.py build/docs/api
-	@cp -R docs build/pages && cp CHANGELOG.md CONTRIBUTING.md SECURITY.md build/pages
+	@cp -R docs $(PAGES) && cp CHANGELOG.md CONTRIBUTING.md SECURITY.md $(PAGES)
 	@$(BIN)/sphinx-build --quiet --fail-on-warning --fresh-env --doctree-dir build/doctrees \
-	--conf-dir docs build/pages build/docs
+	--conf-dir docs $(PAGES) build/docs
+	@rm -rf $(PAGES)
 	@echo "Open build/docs/index.html"
 
 dist: $(STAMP) ## a source archive, and a wheel that is built from it, in dist
@@ -160,6 +163,6 @@ format: $(STAMP) ## rewrite the code in the one format
 	$(BIN)/ruff check --fix .
 
 clean: ## remove .venv and every cache
-	rm -rf $(VENV) $(NEWEST) $(OLDEST) build dist *.egg-info
+	rm -rf $(VENV) $(NEWEST) $(OLDEST) $(PAGES) build dist *.egg-info
 	rm -rf .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
