@@ -11,10 +11,10 @@ import asyncio.subprocess
 import functools
 import os
 import signal
-import subprocess
 from collections.abc import Callable
 from contextlib import suppress
 from multiprocessing.process import BaseProcess
+from subprocess import Popen
 from typing import Any
 
 from raycons.system import processes
@@ -78,6 +78,6 @@ def on_process_start(note: Callable[[int], None]) -> None:
 
         setattr(kind, name, start)
 
-    wrap(subprocess.Popen, "__init__")
+    wrap(Popen, "__init__")
     wrap(asyncio.subprocess.Process, "__init__")  # uvloop does not use `Popen`
     wrap(BaseProcess, "start")

@@ -7,6 +7,7 @@ Python cannot interrupt a plain function. A batch ends its worker's process for 
 from __future__ import annotations
 
 import asyncio
+import os
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
@@ -79,6 +80,8 @@ class Deadline:
 
 # That of the call which runs. Its tasks and `asyncio.to_thread` inherit it.
 current_deadline: ContextVar[Deadline | None] = ContextVar("raycons-deadline", default=None)
+# The worker of a pool outlives the call that has forked it, and works for others.
+os.register_at_fork(after_in_child=lambda: current_deadline.set(None))
 
 
 @contextmanager

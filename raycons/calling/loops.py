@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import threading
 import weakref
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from contextvars import copy_context
 from typing import Any, NamedTuple
 
 CLEAN_UP_S = 5.0  # for the coroutines that `close` cancels
@@ -36,6 +38,13 @@ async def outcome_of(awaitable: Awaitable[Any]) -> Outcome:
         raise
     except BaseException as error:  # noqa: BLE001  `unpacked` raises it
         return Outcome(error=error)
+
+
+class _Threads(ThreadPoolExecutor):
+    """Gives `run_in_executor` the call's context, which has its deadline, as `to_thread` does."""
+
+    def submit(self, fn: Callable[..., Any], /, *arguments: Any, **named: Any) -> Future[Any]:
+        return super().submit(copy_context().run, fn, *arguments, **named)
 
 
 class SharedEventLoop:
@@ -88,7 +97,7 @@ class SharedEventLoop:
         with self._changed:
             if self._loop is None:
                 self._loop = asyncio.new_event_loop()
-                self._loop.set_default_executor(ThreadPoolExecutor(MAX_THREADS))
+                self._loop.set_default_executor(_Threads(MAX_THREADS))
                 weakref.finalize(self, self._loop.close).atexit = False  # its thread may run it
             return self._loop
 
@@ -116,10 +125,11 @@ class SharedEventLoop:
             self._changed.notify_all()
 
     def _serve(self) -> None:
-        try:
-            self._wait(self._closing)
-        finally:
-            self._clean_up()
+        while not self._closing.done():
+            # Any task that raises these stops the loop. The call that awaits it gets them, too.
+            with suppress(SystemExit, KeyboardInterrupt):
+                self._wait(self._closing)
+        self._clean_up()
 
     def _clean_up(self) -> None:
         loop = self._loop

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import multiprocessing
+import os
 import subprocess
 import time
 from collections.abc import Iterator
@@ -124,6 +125,10 @@ async def runs_it_in_a_thread(file: Path) -> int:
     return await asyncio.to_thread(runs_a_command, file)
 
 
+async def runs_it_in_an_executor(file: Path) -> int:
+    return await asyncio.get_running_loop().run_in_executor(None, runs_a_command, file)
+
+
 async def awaits_a_command(file: Path, *, kills: bool = False) -> int:
     with clock_stopped():
         child = await asyncio.create_subprocess_shell(SHELL.format(file))
@@ -145,6 +150,7 @@ async def kills_its_command(file: Path) -> int:
     [
         ("map", awaits_a_command),
         ("map, side by side", runs_it_in_a_thread),
+        ("map", runs_it_in_an_executor),
         ("work", kills_its_command),
         ("aio work, side by side", awaits_a_command),
         *((way, runs_a_command) for way in QUEUES),
@@ -175,6 +181,14 @@ def test_on_rays_event_loop_the_children_of_other_calls_live_on(file: Path) -> N
 
     uvloop.run(main())
     wait_for_the_end(int(file.read_text()))
+
+
+def test_a_forked_child_has_no_deadline() -> None:
+    token = current_deadline.set(Deadline(PATIENCE_S))
+    if not (pid := os.fork()):
+        os._exit(current_deadline.get() is not None)
+    current_deadline.reset(token)
+    assert os.waitpid(pid, 0)[1] == 0
 
 
 def test_a_process_of_multiprocessing_ends_and_a_pool_that_calls_share_does_not() -> None:

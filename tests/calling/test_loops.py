@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 
@@ -32,3 +33,15 @@ def test_the_loop_outlasts_a_unit_that_exits() -> None:
     with pytest.raises(SystemExit):
         shared.run(leave())
     assert shared.run(asyncio.sleep(0, "next")) == "next"
+
+
+def test_its_own_thread_outlasts_a_task_that_exits() -> None:
+    async def leave() -> None:
+        raise SystemExit(2)
+
+    async def call() -> None:
+        await asyncio.create_task(leave())
+
+    with closing(SharedEventLoop()) as shared:
+        assert isinstance(shared.begin(call()).result(20).error, SystemExit)
+        assert shared.begin(asyncio.sleep(0, "next")).result(20).unpacked() == "next"
