@@ -14,11 +14,12 @@ from typing import Any
 from raycons.calling.deadlines import Deadline, within
 from raycons.calling.loops import SharedEventLoop
 
-_AWAITABLE = (CoroutineType, Awaitable)  # the first is checked much faster
 _NOT_BEGUN = (CoroutineType, GeneratorType, AsyncGeneratorType)
 
 # For `isinstance`: the values that are no result yet.
 UNFINISHED = (*_NOT_BEGUN, Awaitable)
+# Usual types of results, which are cheaper to look up than to ask `Awaitable`.
+PLAIN = frozenset({type(None), bool, int, float, str, bytes, tuple, list, dict})
 
 
 def collected(returned: Any) -> Any:
@@ -28,10 +29,10 @@ def collected(returned: Any) -> Any:
 
 async def awaited(returned: Any) -> Any:
     """The result of a call that has returned this."""
-    if isinstance(returned, _AWAITABLE):
+    if type(returned) is CoroutineType or isinstance(returned, Awaitable):
         returned = await returned
     # A task or an ObjectRef that a coroutine returns runs by itself, and is not waited for.
-    while isinstance(returned, _NOT_BEGUN):
+    while type(returned) in _NOT_BEGUN:
         if isinstance(returned, AsyncGeneratorType):
             return [each async for each in returned]
         returned = await returned if isinstance(returned, CoroutineType) else [*returned]

@@ -21,7 +21,7 @@ import uvloop
 
 from raycons.calling import deadlines
 from raycons.calling.deadlines import Deadline, clock_stopped, current_deadline, within
-from raycons.system import processes
+from raycons.system.processes import has_ended
 
 from .ways import QUEUES, WORKERS
 
@@ -92,7 +92,7 @@ SHELL = "sleep 60 & echo $! > {}; wait"
 
 
 @pytest.fixture
-def file(tmp_path: Path) -> Iterator[Path]:
+def file(tmp_path: Path, processes: None) -> Iterator[Path]:
     yield (file := tmp_path / "pid")
     with suppress(FileNotFoundError, psutil.Error):
         child = psutil.Process(int(file.read_text()))
@@ -102,7 +102,7 @@ def file(tmp_path: Path) -> Iterator[Path]:
 
 def wait_for_the_end(pid: int) -> None:
     deadline = time.monotonic() + PATIENCE_S
-    while not processes.has_ended(pid):
+    while not has_ended(pid):
         assert time.monotonic() < deadline, "the child runs on"
         time.sleep(0.01)
 
@@ -183,6 +183,7 @@ def test_on_rays_event_loop_the_children_of_other_calls_live_on(file: Path) -> N
     wait_for_the_end(int(file.read_text()))
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_forked_child_has_no_deadline() -> None:
     token = current_deadline.set(Deadline(PATIENCE_S))
     if not (pid := os.fork()):
@@ -191,6 +192,7 @@ def test_a_forked_child_has_no_deadline() -> None:
     assert os.waitpid(pid, 0)[1] == 0
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_process_of_multiprocessing_ends_and_a_pool_that_calls_share_does_not() -> None:
     context = multiprocessing.get_context("spawn")
     child = context.Process(target=time.sleep, args=[60], daemon=True)

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 SCRIPT = """
 import functools, multiprocessing, pathlib, sys, typing
 from concurrent.futures import ProcessPoolExecutor
@@ -52,6 +54,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_pool_in_a_unit_calls_functions_of_the_script(tmp_path: Path) -> None:
     root = Path(__file__).parents[2]
     for text in (SCRIPT, f"import sys; sys.path.append({str(root)!r})\n{WORKER}"):

@@ -24,7 +24,7 @@ from raycons.calling.failures import decisive
 from raycons.calling.kinds import is_coroutine_function
 from raycons.calling.lists import results_of
 from raycons.calling.loops import SharedEventLoop
-from raycons.calling.results import UNFINISHED, awaited, finished
+from raycons.calling.results import PLAIN, awaited, finished
 from raycons.client.blocking import BlockingClient
 from raycons.errors import GiveUp, RetryAfter
 from raycons.serialization.pickles import Definitions, dumps
@@ -107,7 +107,7 @@ class ConcurrentCalls:
                     break
                 try:
                     returned = self._function.call(self._argument(call))
-                    if isinstance(returned, UNFINISHED):
+                    if type(returned) not in PLAIN:
                         returned = finished(returned, self._executors.loop, call.deadline)
                     self._returned(call, returned)
                 except BaseException as error:  # noqa: BLE001  the user's code may raise anything
