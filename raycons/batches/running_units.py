@@ -6,8 +6,9 @@ import time
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.bitmaps import PAGE, from_bytes, offsets_of
 from raycons.batches.core.durations import Durations
+from raycons.batches.core.runs import RunningCall, RunStatus, SilentRun
 from raycons.batches.storage.records import BatchRecords, inlined_value
 from raycons.batches.storage.selection import UnitSelection
 
@@ -56,6 +57,9 @@ async def running_units(
         return []
     if spec.is_growing:  # new units run before they are selected
         selection = selection.joined(await records.scheduled(await records.read_full_spec()))
+    for run in throughput.silent:
+        if run.number not in statuses or statuses[run.number].has_waiting:  # else it has spoken
+            statuses[run.number] = await _stand_in(records, run)
     calls = sorted(
         (began_at, status.page * PAGE + offset, number)
         for number, status in statuses.items()
@@ -83,3 +87,10 @@ async def running_units(
             )
         )
     return sorted(found, key=lambda each: -each.age_s)
+
+
+async def _stand_in(records: BatchRecords, run: SilentRun) -> RunStatus:
+    """A status in which all units of a silent run that have no result are running."""
+    recorded = (await records.results.page(run.page)).bitmap.recorded
+    call = RunningCall([*offsets_of(from_bytes(run.units) & ~recorded)], run.since)
+    return RunStatus(run.page, run.host, run.pid, [call], run.tries)

@@ -23,6 +23,7 @@ import msgspec
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.execution import RunExecution, UnitResult
 from raycons.batches.core.planner import Run, RunReport
+from raycons.batches.core.runs import RunStart
 from raycons.batches.failures import list_failures, retry_failures
 from raycons.batches.provenance import CodeVersionFence, IfChanged, StaleResultCount
 from raycons.batches.reading import AsCompletedReader, OrderedReader, ResultReader
@@ -137,6 +138,7 @@ class ProcessExecutor:
         self.workers: list[Process] = []
         self.shortage = ""
         self.has_single_calls = False
+        self.starts: dict[int, RunStart] = {}
         self.free = asyncio.Semaphore(2)
 
     async def slots(self, spec: BatchSpec) -> int:

@@ -12,7 +12,7 @@ import pytest
 
 from raycons.batches.core.blame import MIN_DEATHS
 from raycons.batches.core.planner import Run, RunPlanner, RunReport
-from raycons.batches.core.runs import RunOptions
+from raycons.batches.core.runs import RunOptions, RunStart
 from raycons.batches.failures import clear_failures
 from raycons.batches.progress import progress_of
 from raycons.batches.reading import AsCompletedReader, OrderedReader, ResultReader
@@ -40,6 +40,7 @@ class Threads:
 
     shortage = ""
     has_single_calls = False
+    starts: dict[int, RunStart] = {}  # noqa: RUF012 - it stays empty
 
     def __init__(self, client: BlockingClient, id: str, refuse: Callable[[], None]) -> None:
         self._worker = BatchWorker(client, id)

@@ -7,15 +7,19 @@ silence of more than `at_most` then means that a call has taken so long.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 
-from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.bitmaps import PAGE, bitmap_of, from_bytes, to_bytes
 from raycons.batches.core.durations import Durations
-from raycons.batches.core.planner import Run
-from raycons.batches.core.runs import RunStatus, heartbeat_s
+from raycons.batches.core.planner import MAX_RUN_S, Run
+from raycons.batches.core.runs import RunStart, RunStatus, SilentRun, heartbeat_s
 
 LATE_S = 0.3  # for a status on its way
 SHORTEST_SILENCE_S = 2.5  # a busy host can cause a shorter one
+# By then a worker has given back the units that have not begun, and has said so, if it can.
+UNHEARD_S = MAX_RUN_S + 1.0
+MAX_UNHEARD = 1000  # runs, so that they fit one value
 
 
 @dataclass
@@ -23,6 +27,7 @@ class _LiveRun:
     run: Run
     revision: int = 0  # of the status
     status: RunStatus | None = None
+    heard_at: float = 0.0  # when the status came
     silent_at: float | None = None  # unless another status comes
     is_silent: bool = False
 
@@ -56,6 +61,7 @@ class LiveRuns:
         if live is None or revision <= live.revision:
             return None
         live.revision, live.status, live.is_silent = revision, status, False
+        live.heard_at = now
         is_timed = at_most_s and (status.calls or status.has_waiting)
         silence_s = max(at_most_s + heartbeat_s(at_most_s) + LATE_S, SHORTEST_SILENCE_S)
         live.silent_at = now + silence_s if is_timed else None
@@ -82,6 +88,24 @@ class LiveRuns:
     def was_silent(self, run: Run) -> bool:
         """Whether `take_silent` has returned this run, and no status has come since."""
         return run.number in self._runs and self._runs[run.number].is_silent
+
+    def unheard(
+        self, starts: Mapping[int, RunStart], now: float, epoch_s: float
+    ) -> list[SilentRun]:
+        """The runs that have begun, and whose status is missing or may name the wrong calls."""
+        found = []
+        for number, start in starts.items():
+            if (live := self._runs.get(number)) is None:
+                continue
+            run, status = live.run, live.status or RunStatus(0, has_waiting=True)
+            age_s = now - max(start.at, live.heard_at)
+            if status.has_waiting and age_s >= UNHEARD_S:
+                gone = from_bytes(status.given_back) | bitmap_of(
+                    [*status.raised, *status.postponed]
+                )
+                units, since = to_bytes(run.units & ~gone), epoch_s - age_s
+                found.append(SilentRun(number, run.page, units, {**run.tries}, since, *start[1:]))
+        return found[:MAX_UNHEARD]
 
     def with_durations(self, ended: Durations) -> Durations:
         """The durations of ended runs, and of these: a run with a straggler may never end."""

@@ -72,3 +72,23 @@ class RunStatus(msgspec.Struct, frozen=True, array_like=True):
     overdue: list[int] = []  # the offsets of units whose common call exceeded `at_most`
     is_stuck: bool = False  # a call exceeded `at_most`, and only the end of its process stops it
     durations: Durations = msgspec.field(default_factory=Durations)
+
+
+class RunStart(NamedTuple):
+    """Where a run has begun, and when by the scheduler's clock."""
+
+    at: float
+    host: str
+    pid: int
+
+
+class SilentRun(msgspec.Struct, frozen=True, array_like=True):
+    """A run whose worker cannot say which units run, because one of them holds the GIL."""
+
+    number: int
+    page: int
+    units: bytes  # one of which runs; see `bitmaps.to_bytes`
+    tries: dict[int, int]  # see `Run`
+    since: float  # in seconds since the epoch
+    host: str
+    pid: int

@@ -16,5 +16,9 @@ worker            reads inputs, calls the function, and stores results
 lanes             makes the calls, one by one or side by side
 monitor           stores results and statuses, whatever the calls do
 watchdog          ends the process in which a call is stuck beyond `at_most`
+hooks             has a worker follow the waits and the permits of its units
+cpus              frees the CPU of a task while a unit waits for raycons
+cpu_loans         lends that of an actor to other batches
+permits           recalls the permits that workers have in stock, before they are killed
 checkpoints       `current_unit()`
 """

@@ -70,7 +70,9 @@ class CoordinatorLoop:
         """Schedule batches; returns if this is the coordinator of a job, and it is not needed."""
 
         def make_scheduler(id: str, spec: BatchSpec) -> BatchScheduler:
-            return BatchScheduler(client, id, spec, RayExecutor(self._cluster, id), this_job())
+            return BatchScheduler(
+                client, id, spec, RayExecutor(client, self._cluster, id), this_job()
+            )
 
         if self._job:
             self._dispatcher = Dispatcher(client, self._job, make_scheduler, None)

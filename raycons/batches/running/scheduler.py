@@ -20,7 +20,7 @@ from raycons.batches.core.blame import DeathCause, WorkerDeath
 from raycons.batches.core.durations import Durations
 from raycons.batches.core.live_runs import LiveRuns
 from raycons.batches.core.planner import Run, RunPlanner, RunReport
-from raycons.batches.core.runs import STATUS_S, RunStatus
+from raycons.batches.core.runs import STATUS_S, RunStart, RunStatus
 from raycons.batches.failures import clear_failures
 from raycons.batches.pauses import pause
 from raycons.batches.progress import RateMeter
@@ -78,6 +78,7 @@ class Executor(Protocol):
 
     shortage: str  # why `slots` found no run begun, or no room for one; "": nothing keeps them
     has_single_calls: bool  # whether `slots` found that each run must have one call
+    starts: dict[int, RunStart]  # of the runs that have a process, by their numbers
 
     async def slots(self, spec: BatchSpec) -> int:
         """How many workers there is room for."""
@@ -435,6 +436,7 @@ class BatchScheduler:
             self.blocked_reason or self._executor.shortage,
             durations,
             self._live.straggler(time.time(), straggler_age_s(durations)),
+            self._live.unheard(self._executor.starts, now, time.time()),
         )
         self._telling = asyncio.create_task(self._put_throughput(throughput))
 

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import os
+import socket
 import time
 from asyncio import Future
 from collections.abc import Callable, Iterator, Mapping
@@ -17,10 +19,14 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from raycons.batches.core.planner import RUNS_PER_SLOT, Run, RunReport
+from raycons.batches.core.runs import RunStart
+from raycons.batches.running.cpu_loans import NO_CPU, CpuLoan
 from raycons.batches.running.demand import AutoscalerDemand
+from raycons.batches.running.hooks import working_for
 from raycons.batches.running.instances import MAX_RUNS, ActorPool
 from raycons.batches.running.nodes import is_gone
 from raycons.batches.running.pending_workers import PendingWorkers
+from raycons.batches.running.permits import recall_permits
 from raycons.batches.running.ray_options import (
     RayOptions,
     drop_inherited_variables,
@@ -40,6 +46,7 @@ from raycons.batches.running.scheduler import (
 from raycons.batches.running.worker import BatchWorker, CannotRun
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
+from raycons.client.shell import AsyncClient
 from raycons.cluster.hosts import install_raycons
 from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
@@ -49,10 +56,12 @@ from raycons.limiters.loans import return_unused_permits
 from raycons.transport.threads import call_in_thread
 
 T = TypeVar("T")
+_Process = tuple[str, str, int]  # its Ray node, its host and its pid
 
 POLL_S = 5.0  # between two looks at the resources of the Ray cluster
 FIRST_POLL_S = 2.0  # how long to wait for the first one
 START_S = 8.0  # after which a batch without a started worker counts as blocked
+BORROW_S = 1.0  # after which it looks for a CPU on loan
 UNEXPLAINED = "its process has crashed or was killed, perhaps for lack of memory"
 
 _bringing = asyncio.Lock()
@@ -75,7 +84,12 @@ def _with_worker(
     cluster: str, id: str, attempts: int, code: int, call: Callable[[BatchWorker], T]
 ) -> T:
     drop_inherited_variables()
-    return with_client(cluster, lambda client: call(_worker(client, id, attempts, code)))
+
+    def work(client: BlockingClient) -> T:
+        with working_for(client, id):
+            return call(_worker(client, id, attempts, code))
+
+    return with_client(cluster, work)
 
 
 @functools.lru_cache(maxsize=4)  # a process may work for several batches in turn
@@ -105,6 +119,7 @@ def worker_name(spec: BatchSpec) -> str:
 class _RunLocation:
     """Where a run is."""
 
+    number: int = 0  # of the run
     worker: Any = None  # its task or its actor
     instances: ActorPool | None = None  # of an actor
     node: str = ""
@@ -116,9 +131,11 @@ class _RunLocation:
 class RayExecutor:
     """Carries out the runs of one batch."""
 
-    def __init__(self, cluster: str, id: str) -> None:
+    def __init__(self, client: AsyncClient, cluster: str, id: str) -> None:
         self.shortage = ""
         self.has_single_calls = False
+        self.starts: dict[int, RunStart] = {}
+        self._client = client
         self._cluster = cluster
         self._id = id
         self._starts = PendingWorkers()
@@ -126,7 +143,9 @@ class RayExecutor:
         self._found_uploads: list[tuple[str, str]] = []  # which Ray had at the last look
         self._tasks: set[Any] = set()  # references to those under way
         self._placed: dict[int, _RunLocation] = {}  # by the numbers of the runs
-        self._nodes: dict[Any, str] = {}  # of the actors that have started
+        self._processes: dict[Any, _Process] = {}  # of the actors that have started
+        self._loan = CpuLoan(client, lambda: bool(self._placed))
+        self._recall: asyncio.Task[None] | None = None  # of the permits, after `stop`
         self._demand = AutoscalerDemand()
         self._slots = 1
         self._present: Mapping[str, float] = {}  # the resources of the Ray cluster
@@ -156,8 +175,27 @@ class RayExecutor:
         if not self.shortage and self._starts.waiting_s(now) > START_S:
             self.shortage = pending_reason(options)
         self.has_single_calls = bool(options.get("max_calls"))
-        self._slots = spec.parallel or slots_for(options, self._present)
+        await self._update_loan(options, now)
+        self._slots = (
+            1 if self._loan.is_active else spec.parallel or slots_for(options, self._present)
+        )
         return self._slots
+
+    async def _update_loan(self, options: Mapping[str, Any], now: float) -> None:
+        """Borrow a CPU if Ray starts no worker, and have the runs that wait for Ray begin anew."""
+        had_loan = self._loan.is_active
+        if had_loan or self._starts.waiting_s(now) >= BORROW_S:
+            await self._loan.update(options, now)
+        if not had_loan:
+            if not self._starts.waiting_s(time.monotonic()):
+                self._loan.end()
+            elif self._loan.is_active:
+                for placed in self._placed.values():
+                    placed.is_killed = True
+                self._end_workers()
+
+    def _worker_options(self, spec: BatchSpec) -> dict[str, Any]:
+        return self._options.of(spec) | (NO_CPU if self._loan.is_active else {})
 
     def ask_for(self, slots: int, spec: BatchSpec) -> None:
         """See Executor."""
@@ -168,7 +206,7 @@ class RayExecutor:
         from ray.exceptions import RuntimeEnvSetupError
 
         await self._check_uploads(spec)
-        placed = self._placed[run.number] = _RunLocation()
+        placed = self._placed[run.number] = _RunLocation(run.number)
         try:
             if spec.is_class or spec.concurrency > 1:
                 return await self._in_instance(run, spec, placed, alone=alone)
@@ -183,6 +221,7 @@ class RayExecutor:
             raise
         finally:
             del self._placed[run.number]
+            self.starts.pop(run.number, None)
         self._loaded = spec.code
         return report
 
@@ -245,14 +284,14 @@ class RayExecutor:
         spec: BatchSpec,
         placed: _RunLocation,
     ) -> Any:
-        options = {"name": worker_name(spec)} | self._options.of(spec)
+        options = {"name": worker_name(spec)} | self._worker_options(spec)
         name = spec.function_name if function is carry_out else ""
         remote = _remote_task(function, options.pop("max_calls", 0), name)
         task = placed.worker = remote.options(max_retries=1, **options).remote(*arguments)
         self._tasks.add(task)
         self._starts.submitted(task, time.monotonic())
         try:
-            placed.node = await _await_result(await anext(task))
+            self._note_start(placed, await _await_result(await anext(task)))
             self._starts.started(task, placed.node)
             is_retry, result = await _await_result(await anext(task))
         finally:
@@ -269,7 +308,9 @@ class RayExecutor:
 
         instances = self._pool_for(spec)
         actor = await instances.acquire(alone=alone)
-        placed.worker, placed.instances, placed.node = actor, instances, self._nodes.get(actor, "")
+        placed.worker, placed.instances = actor, instances
+        if actor in self._processes:
+            self._note_start(placed, self._processes[actor])
         if len(together := [each for each in self._placed.values() if each.worker is actor]) > 1:
             for each in together:
                 each.is_shared = True
@@ -283,25 +324,31 @@ class RayExecutor:
             instances.release(actor, has_made_room=placed.has_made_room)
         return report
 
+    def _note_start(self, placed: _RunLocation, process: _Process) -> None:
+        placed.node, host, pid = process
+        if placed.number in self._placed:
+            self.starts[placed.number] = RunStart(time.monotonic(), host, pid)
+
     def _pool_for(self, spec: BatchSpec) -> ActorPool:
         needs = (
             self._arguments(spec),
             spec.parallel,
             self._options.version(spec),
+            self._loan.is_active,
         )
         if self._instances is None or self._made_for != needs:
             if self._instances is not None:
                 self._instances.drain()
                 self._retired = [each for each in self._retired if not each.is_gone]
                 self._retired.append(self._instances)
-            options, room = self._options.of(spec), 1
+            options, room = self._worker_options(spec), 1
             if spec.concurrency > 1:
                 options["max_concurrency"], room = MAX_RUNS, RUNS_PER_SLOT
                 options.pop("max_pending_calls", None)  # Ray would count runs, and not calls
             else:
                 options.pop("max_concurrency", None)  # which earlier releases have stored
             actors = _RayActorFactory(
-                spec, options, self._arguments(spec), self._starts, self._nodes
+                spec, options, self._arguments(spec), self._starts, self._processes, self._kill
             )
             self._instances = ActorPool(actors, self._slots, room)
             self._made_for = needs
@@ -313,11 +360,23 @@ class RayExecutor:
 
     def stop(self) -> None:
         """See Executor."""
+        self._demand.drop()
+        self._loan.end()
+        self._recall = asyncio.create_task(recall_permits(self._client, self._id))
+        self._end_workers()
+
+    def _kill(self, kill: Callable[[], object]) -> None:
+        """End a process, as soon as the workers have returned their permits."""
+        if self._recall is None or self._recall.done():
+            kill()
+        else:
+            self._recall.add_done_callback(lambda _: kill())
+
+    def _end_workers(self) -> None:
         import ray
 
-        self._demand.drop()
         for task in self._tasks:
-            ray.cancel(task, force=True)
+            self._kill(functools.partial(ray.cancel, task, force=True))
         for instances in filter(None, (self._instances, *self._retired)):
             instances.close()
         self._instances, self._retired = None, []
@@ -332,11 +391,13 @@ class _RayActorFactory:
         options: dict[str, Any],
         arguments: tuple[Any, ...],
         starts: PendingWorkers,
-        nodes: dict[Any, str],
+        processes: dict[Any, _Process],
+        end: Callable[[Callable[[], object]], None],
     ) -> None:
         self._class = _remote_instance(spec.function_name)
         self._name = worker_name(spec)
-        self._nodes = nodes
+        self._processes = processes
+        self._end = end
         self._options = options
         self._arguments = arguments
         self._starts = starts
@@ -348,7 +409,7 @@ class _RayActorFactory:
 
     async def load(self, actor: Any) -> None:
         try:
-            self._nodes[actor] = await _await_result(actor.node.remote())
+            self._processes[actor] = await _await_result(actor.process.remote())
             self._starts.started(actor)
             await _await_result(actor.load.remote(*self._arguments))
         except WorkerDied as death:
@@ -358,8 +419,8 @@ class _RayActorFactory:
         import ray
 
         self._starts.ended(actor, time.monotonic())
-        self._nodes.pop(actor, None)
-        ray.kill(actor)
+        self._processes.pop(actor, None)
+        self._end(functools.partial(ray.kill, actor))
 
 
 def _resources_and_nodes() -> tuple[Mapping[str, float], set[str]]:
@@ -387,8 +448,8 @@ def _remote_instance(name: str = "") -> Any:
         def __call__(self, *arguments: Any) -> RunReport:  # Ray's dashboard shows this name
             return self.carry_out(*arguments)
 
-        def node(self) -> str:
-            return ray.get_runtime_context().get_node_id()
+        def process(self) -> _Process:
+            return ray.get_runtime_context().get_node_id(), socket.gethostname(), os.getpid()
 
     Named.__name__ = Named.__qualname__ = name or Instance.__name__
     return ray.remote(Named)
@@ -396,14 +457,14 @@ def _remote_instance(name: str = "") -> Any:
 
 @functools.cache
 def _remote_task(function: Callable[..., Any], max_calls: int, name: str = "") -> Any:
-    """The Ray task for a function. It yields its node at its start, and then (is_retry, result).
+    """The Ray task for a function. It yields its process at its start, and then (is_retry, result).
 
     Ray pickles it as a whole, so workers with an earlier release can run it.
     """
     import ray
 
     def task(*arguments: Any) -> Iterator[Any]:
-        yield ray.get_runtime_context().get_node_id()
+        yield ray.get_runtime_context().get_node_id(), socket.gethostname(), os.getpid()
         worker: Any = ray._private.worker.global_worker
         is_retry = getattr(worker.core_worker, "get_current_task_attempt_number", int)() > 0
         yield is_retry, None if is_retry else function(*arguments)

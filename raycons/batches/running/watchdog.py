@@ -14,6 +14,7 @@ from raycons.batches.running.monitor import TICK_S, Monitor
 from raycons.batches.storage.outcomes import encode_failure
 from raycons.batches.storage.records import inline_value
 from raycons.calling.deadlines import CANCEL_S, LATE_S, Deadline
+from raycons.limiters.loans import return_unused_permits
 from raycons.system import processes
 
 NEIGHBOURS_S = 0.25  # for the other calls of a process to end, or to be overdue as well
@@ -65,6 +66,7 @@ class Watchdog:
             for pid in processes.descendants(os.getpid()):
                 with suppress(OSError):
                     os.kill(pid, signal.SIGKILL)
+            await asyncio.to_thread(return_unused_permits)
             await culprit.report_stuck()
         finally:
             await asyncio.sleep(EXIT_S)

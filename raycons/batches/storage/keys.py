@@ -18,6 +18,9 @@ raycons/batches/data/ID/saved/UNIT   the checkpoint of a unit; see `checkpoints`
 raycons/batches/data/ID/long/TOKEN/N a part of a value that exceeds the limit
 raycons/batches/readers/ID/LEASE     a program reads more inputs; see `leased_keys`
 raycons/batches/waiters/ID/LEASE     a program waits for it, and it is not detached
+raycons/batches/borrowers/ID/LEASE   a worker has a stock of permits; see `running.permits`
+raycons/batches/recalls/ID           for some seconds: the workers are about to be killed
+raycons/batches/lenders/TOKEN/LEASE  a worker waits, and lends its CPU; see `running.cpu_loans`
 
 Each write of data requires the draft or the spec in the same transaction. So nothing arrives
 late for a batch that was deleted, and another one of the same name has another identity.
@@ -39,6 +42,9 @@ DRAFTS = ROOT + b"drafts/"
 DATA = ROOT + b"data/"
 READERS = ROOT + b"readers/"
 WAITERS = ROOT + b"waiters/"
+BORROWERS = ROOT + b"borrowers/"
+RECALLS = ROOT + b"recalls/"
+LENDERS = ROOT + b"lenders/"
 
 CHECK_S = 5.0  # the time without a result after which a reader checks that the batch exists
 

@@ -14,6 +14,7 @@ import msgspec
 
 from raycons.batches.core.durations import Durations
 from raycons.batches.core.execution import RECORD_BYTES
+from raycons.batches.core.runs import SilentRun
 from raycons.batches.storage.checkpoint_records import CheckpointRecords
 from raycons.batches.storage.input_records import InputRecords
 from raycons.batches.storage.keys import READERS, WAITERS, BatchKeys
@@ -38,6 +39,7 @@ class Throughput(msgspec.Struct, frozen=True):
     blocked_reason: str = msgspec.field(default="", name="trouble")  # why no unit can run
     durations: Durations = msgspec.field(default_factory=Durations)
     straggler: tuple[int, float] | None = None  # the oldest one's unit, and its age in seconds
+    silent: list[SilentRun] = []
 
 
 FULL_DISKS = Throughput(

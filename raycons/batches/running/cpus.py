@@ -1,0 +1,147 @@
+"""Frees the CPU of a worker while its units wait for raycons, which may need a CPU to go on.
+
+Ray takes a task's CPU back while its main thread is in `ray.wait`. So after a moment, that thread
+waits there, and another one wakes it. Ray never takes back the CPU of an actor, which lends it to
+other batches instead (`cpu_loans`). A call that returns within the moment does none of this.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import select
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from raycons.batches.running.cpu_loans import CpuLender
+
+GRACE_S = 0.25  # a shorter wait keeps the CPU
+# An idle event loop stands still until it has I/O, or for so long: its timers may be that late.
+SLICE_S = 0.05
+GAP_S = 0.002  # for which it runs in between
+
+
+class FreedCpu:
+    """The `WaitHandler` of a worker."""
+
+    def __init__(self, lender: CpuLender) -> None:
+        self._lender = lender
+        self._awaiting = 0  # coroutines, on the loop of the main thread
+        self._next_slice: asyncio.TimerHandle | None = None
+
+    def block(self, gate: threading.Lock) -> None:
+        """See WaitHandler."""
+
+        def wait() -> None:
+            with gate:
+                pass
+
+        if gate.acquire(timeout=GRACE_S):
+            gate.release()
+        elif not _ray_takes_cpu_back():
+            self._lender.count_waits(1)
+            try:
+                wait()
+            finally:
+                self._lender.count_waits(-1)
+        elif _is_main_thread():
+            _without_cpu(wait)
+
+    @contextmanager
+    def awaiting(self) -> Iterator[None]:
+        """See WaitHandler."""
+        loop = asyncio.get_running_loop()
+        undo: list[Callable[[], None]] = []
+
+        def free() -> None:
+            if not _ray_takes_cpu_back():
+                self._lender.count_waits(1)
+                undo.append(lambda: self._lender.count_waits(-1))
+            elif _is_main_thread():
+                self._awaiting += 1
+                undo.append(self._end_awaiting)
+                if self._awaiting == 1:
+                    self._after_gap(loop)
+
+        timer = loop.call_later(GRACE_S, free)
+        try:
+            yield
+        finally:
+            timer.cancel()
+            for each in undo:
+                each()
+
+    def _end_awaiting(self) -> None:
+        self._awaiting -= 1
+        if not self._awaiting and self._next_slice is not None:
+            self._next_slice.cancel()
+
+    def _after_gap(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._next_slice = loop.call_later(GAP_S, self._rest, loop, time.thread_time())
+
+    def _rest(self, loop: asyncio.AbstractEventLoop, worked_s: float) -> None:
+        if time.thread_time() - worked_s < GAP_S / 2:  # else other coroutines use the CPU
+            _without_cpu(lambda: _wait_for_io(loop))
+        self._after_gap(loop)
+
+
+def _is_main_thread() -> bool:
+    return threading.current_thread() is threading.main_thread()
+
+
+def _ray_takes_cpu_back() -> bool:
+    import ray
+
+    context: Any = ray.get_runtime_context()
+    return context.get_actor_id() is None and "CPU" in context.get_assigned_resources()
+
+
+def _wait_for_io(loop: Any) -> None:
+    """Wait for a slice, or until the selector of a loop that stands still has an event."""
+    poll = select.poll()
+    if hasattr(loop, "_get_backend_id"):  # uvloop, which Ray prefers
+        poll.register(loop._get_backend_id(), select.POLLIN)
+    elif hasattr(getattr(loop, "_selector", None), "fileno"):
+        poll.register(loop._selector, select.POLLIN)
+    poll.poll(1000 * SLICE_S)
+
+
+def _without_cpu(wait: Callable[[], None]) -> None:
+    """Be in `ray.wait` until another thread has returned from `wait`.
+
+    Ray has no future that a program can complete. But a reference that arrives without the status
+    of its object is pending, until it arrives again with one.
+    """
+    import ray
+
+    untyped: Any = ray
+    try:
+        reference = untyped.ObjectRef(untyped.ObjectRef.from_random().binary())
+        core, (_, owner, status) = _own_object()
+        register = core.deserialize_and_register_object_ref
+        arrive = functools.partial(register, reference.binary(), None, owner)
+        arrive(b"")
+    except (AttributeError, TypeError, ValueError):  # a later Ray has changed these private calls
+        wait()
+        return
+
+    def wake() -> None:
+        try:
+            wait()
+        finally:
+            arrive(status)
+
+    threading.Thread(target=wake, name="raycons-wait", daemon=True).start()
+    ray.wait([reference], fetch_local=False)
+
+
+@functools.cache
+def _own_object() -> tuple[Any, tuple[Any, bytes, bytes]]:
+    """Ray's core worker, and an object of this process with its owner's address and its status."""
+    import ray
+
+    worker: Any = ray._private.worker.global_worker
+    return worker.core_worker, worker.core_worker.serialize_object_ref(ray.put(None))
