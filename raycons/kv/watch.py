@@ -17,6 +17,7 @@ from types import TracebackType
 from typing import Any, Generic, Self, TypeVar
 
 from raycons import errors
+from raycons.client import long_waits
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.kv.watch_feed import WatchFeed
@@ -145,7 +146,8 @@ class AsyncWatch(NotPicklable, Generic[V]):
         await self.begin()
         while not self._feed:
             try:
-                answer = await self.client.changes(self._feed.next_request)
+                with long_waits.awaiting():
+                    answer = await self.client.changes(self._feed.next_request)
             except (
                 errors.Closed,
                 errors.ClusterLost,

@@ -1,8 +1,9 @@
 """Frees the CPU of a worker while its units wait for raycons, which may need a CPU to go on.
 
 Ray takes a task's CPU back while its main thread is in `ray.wait`. So after a moment, that thread
-waits there, and another one wakes it. Ray never takes back the CPU of an actor, which lends it to
-other batches instead (`cpu_loans`). A call that returns within the moment does none of this.
+waits there, and another one wakes it. Ray does not do that for an actor, or for another thread.
+The worker then lends its CPU to other batches instead (`cpu_loans`). A call that returns within the
+moment does none of this.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from raycons.batches.running.cpu_loans import CpuLender
+from raycons.client.background import background
 
 GRACE_S = 0.25  # a shorter wait keeps the CPU
 # An idle event loop stands still until it has I/O, or for so long: its timers may be that late.
@@ -41,14 +43,14 @@ class FreedCpu:
 
         if gate.acquire(timeout=GRACE_S):
             gate.release()
-        elif not _ray_takes_cpu_back():
+        elif _ray_takes_cpu_back():
+            _without_cpu(wait)
+        else:
             self._lender.count_waits(1)
             try:
                 wait()
             finally:
                 self._lender.count_waits(-1)
-        elif _is_main_thread():
-            _without_cpu(wait)
 
     @contextmanager
     def awaiting(self) -> Iterator[None]:
@@ -57,14 +59,14 @@ class FreedCpu:
         undo: list[Callable[[], None]] = []
 
         def free() -> None:
-            if not _ray_takes_cpu_back():
-                self._lender.count_waits(1)
-                undo.append(lambda: self._lender.count_waits(-1))
-            elif _is_main_thread():
+            if _ray_takes_cpu_back():
                 self._awaiting += 1
                 undo.append(self._end_awaiting)
                 if self._awaiting == 1:
                     self._after_gap(loop)
+            elif loop is not background().loop:  # there, the thread or task that called reports it
+                self._lender.count_waits(1)
+                undo.append(lambda: self._lender.count_waits(-1))
 
         timer = loop.call_later(GRACE_S, free)
         try:
@@ -88,13 +90,12 @@ class FreedCpu:
         self._after_gap(loop)
 
 
-def _is_main_thread() -> bool:
-    return threading.current_thread() is threading.main_thread()
-
-
 def _ray_takes_cpu_back() -> bool:
+    """Whether it would, if this thread were in `ray.wait`."""
     import ray
 
+    if threading.current_thread() is not threading.main_thread():
+        return False
     context: Any = ray.get_runtime_context()
     return context.get_actor_id() is None and "CPU" in context.get_assigned_resources()
 

@@ -103,7 +103,7 @@ def test_a_unit_keeps_a_handle_of_its_own_and_waits_for_permits_off_the_clock(
     assert [*cluster.map("own", Ask, range(30), **options)] == [*range(30)]
 
 
-@pytest.mark.parametrize("kind", ["function", "coroutine", "class", "concurrency"])
+@pytest.mark.parametrize("kind", ["function", "coroutine", "thread", "class", "concurrency"])
 def test_maps_nest_although_the_outer_one_takes_all_cpus(cluster: Cluster, kind: str) -> None:
     def function(count: int) -> int:
         return sum(cluster.map(f"{kind}/{count}", abs, range(count)))
@@ -112,6 +112,9 @@ def test_maps_nest_although_the_outer_one_takes_all_cpus(cluster: Cluster, kind:
         async with await aio.connect(cluster.name) as own:
             return sum([each async for each in await own.map(f"{kind}/{count}", abs, range(count))])
 
+    async def thread(count: int) -> int:
+        return await asyncio.to_thread(function, count)
+
     def middle(count: int) -> int:
         return sum(cluster.map(f"middle/{count}", function, [count], concurrency=2))
 
@@ -119,7 +122,8 @@ def test_maps_nest_although_the_outer_one_takes_all_cpus(cluster: Cluster, kind:
         def __call__(self, count: int) -> int:
             return function(count)
 
-    outer: Any = {"function": function, "coroutine": coroutine, "class": Class}.get(kind, middle)
+    plain = {"function": function, "coroutine": coroutine, "thread": thread, "class": Class}
+    outer: Any = plain.get(kind, middle)
     options: Any = {"concurrency": 2} if kind == "concurrency" else {}
     with one_free_cpu():
         assert [*cluster.map(kind, outer, [4], timeout=DEADLINE_S, **options)] == [6]
