@@ -132,6 +132,7 @@ def reaches(server: socket.socket) -> bool:
     return True
 
 
+@pytest.mark.usefixtures("processes")
 @on_linux_as_root
 def test_a_cable_is_cut_both_ways_and_each_way_and_healed() -> None:
     before = interfaces()
@@ -176,6 +177,7 @@ def fail_with_a_process_inside(begun: list[subprocess.Popen[bytes]]) -> None:
         raise ZeroDivisionError
 
 
+@pytest.mark.usefixtures("processes")
 @on_linux_as_root
 def test_a_failure_leaves_no_namespace_and_no_process() -> None:
     begun: list[subprocess.Popen[bytes]] = []
@@ -188,6 +190,7 @@ def test_a_failure_leaves_no_namespace_and_no_process() -> None:
     assert f"raycons-{os.getpid()}-" not in namespaces()
 
 
+@pytest.mark.usefixtures("processes")
 @on_linux_as_root
 def test_what_a_killed_process_left_is_removed_by_the_next() -> None:
     ended = subprocess.Popen(["true"])

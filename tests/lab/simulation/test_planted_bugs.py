@@ -133,6 +133,7 @@ def test_each_is_in_the_published_tables() -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutant", all_mutants(), ids=lambda one: one.name)
 def test_every_mutant_can_be_planted_and_leaves_no_trace(mutant: Mutant) -> None:
     before = code_of_shipped_functions()

@@ -77,6 +77,7 @@ def test_a_limited_age_counts_from_the_answers_to_any_client(slowest: float, at:
     assert judged.session.min_revision(ReadLevel.STALE, at) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos", "caspaxos"])
 def test_all_levels_hold_under_all_faults(protocol: str) -> None:
     levels = ReadLevelShares(session_share=0.5, limited_share=0.2, max_lag_s=0.05)

@@ -67,6 +67,7 @@ def test_a_long_campaign_finds_nothing_and_misses_nothing() -> None:
     assert campaign.never_reached == [], replay(campaign)
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_seed_leads_to_the_same_run_in_every_process() -> None:
     assert check_determinism(range(3), 2.0, "caspaxos") == []
 

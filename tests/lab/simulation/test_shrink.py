@@ -43,6 +43,7 @@ def fails(seed: int) -> bool:
     return len(run.scenario.rates) > 3 and run.execute(SECONDS).violation is not None
 
 
+@pytest.mark.slow
 def test_only_what_the_failure_needs_is_left(seed: int) -> None:
     asked: list[str] = []
     shrunk = shrink(seed, SECONDS, asked.append)

@@ -16,6 +16,7 @@ from raycons.trace.spans import outages
 from raycons.trace.trace import Trace
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "protocol",
     [

@@ -11,6 +11,7 @@ from raycons.lab.simulation.transactions.tasks import Pause, Process
 from raycons.lab.simulation.world import World
 
 
+@pytest.mark.slow
 def test_a_campaign_breaks_nothing() -> None:
     campaign = simulate("transactions", seeds=60)
     assert campaign.violations == []

@@ -29,6 +29,7 @@ def upgrading(opened: list[tuple[int, int]], founders: int, *, ports: Any, **res
     return Engine(ports=ports, version=version, **rest)
 
 
+@pytest.mark.slow
 def test_groups_go_over_to_the_next_format_amid_faults(monkeypatch: pytest.MonkeyPatch) -> None:
     versions: list[int] = []
     for seed in (3, 4, 6):

@@ -12,6 +12,7 @@ MOST_CALLS = 150  # for an event, with all invariants on; about 90 are usual in 
 SEEDS = 2
 
 
+@pytest.mark.slow
 def test_an_event_takes_few_calls_in_a_run_of_usual_length() -> None:
     with counted_calls() as calls:
         campaign = simulate("raft", SEEDS)
