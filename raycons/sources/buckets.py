@@ -28,12 +28,13 @@ def walk(pattern: Pattern) -> Iterator[Version]:
     bucket, prefix = _split(pattern.root)
     with _store(bucket, pattern.root) as store:
         found = list(_objects(store, pattern, prefix))
-    # Some tools, and Azure itself, keep an empty object for each folder.
     folders = {each["path"].rpartition("/")[0] for each in found}
     for each in found:
         key = each["path"]
-        if key.startswith(f"{prefix}/" if prefix else "") and (each["size"] or key not in folders):
-            if pattern.matches(key[len(prefix) :].lstrip("/")):
+        if key != prefix and pattern.matches(key[len(prefix) :].lstrip("/")):
+            # Azure and the consoles keep an empty object for each folder. In S3 and GCS its name
+            # ends with a slash, which the listing drops.
+            if each["size"] or (key not in folders and find(f"{bucket}/{key}")):
                 yield _file(bucket, each)
 
 
@@ -63,12 +64,18 @@ class Reader:
                     return bytes(answer.bytes())
             except Exception:
                 # The range of a shorter version fails with an error that has no class of its own.
-                if find(path) == self._file:
+                if self._may_exist():
                     raise
         raise FileChanged(f"{path} was changed or deleted after it was listed: run the job again")
 
     def close(self) -> None:
         """Nothing stays open between two reads."""
+
+    def _may_exist(self) -> bool:
+        try:
+            return find(self._file.path) == self._file
+        except FileUnreachable:  # the error of the read says more
+            return True
 
 
 def _split(path: str) -> tuple[str, str]:

@@ -20,6 +20,7 @@ from raycons.archive.stores.cloud import open_store
 from raycons.errors import BadArgument, FileChanged, FileUnreachable
 from raycons.sources.tables.reading import plan_reading
 from tests.archive.conftest import minio  # noqa: F401
+from tests.archive.minio import MinIO
 from tests.sources.tables import read, write
 
 
@@ -33,111 +34,135 @@ class Place(NamedTuple):
         return [each.path.removeprefix(f"{self.root}/") for each in found]
 
 
-@pytest.fixture(params=["folder", "bucket"])
-def place(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Place:
-    if request.param == "folder":
+class Rules:
+    """What holds in both places."""
+
+    def test_patterns_folders_files_and_lists(self, place: Place) -> None:
+        data = ["_DSC1.jpg", "a.pdf", "b.PDF", "x/c.pdf", "x/y/d.pdf", "x/y/e.txt", "xy/f.pdf"]
+        hidden = [".a.pdf", "_SUCCESS", "a.pdf.crc", "_temporary/g.pdf", "x/.git/h.pdf"]
+        for name in data + hidden:
+            place.put(name, b"1")
+        assert place.names("") == place.names("**") == data
+        assert place.names("*.pdf") == place.names("[ab].???") == ["a.pdf", "b.PDF"]
+        assert place.names("**/*.pdf") == ["a.pdf", "b.PDF", "x/c.pdf", "x/y/d.pdf", "xy/f.pdf"]
+        assert place.names("*/*.pdf") == ["x/c.pdf", "xy/f.pdf"]
+        assert place.names("x") == place.names("x/y/", "x/c.pdf", "x/**/d.*") == data[3:6]
+        assert place.names("_temporary", ".*.pdf", "_SUCCESS") == [hidden[0], hidden[1], hidden[3]]
+        for nothing in ("*.png", "missing", "x/c", "missing/**/*.pdf"):
+            with pytest.raises(BadArgument, match=f"no file matches {place.root}"):
+                place.names("a.pdf", nothing)
+        found = raycons.files(f"{place.root}/x/**/*.pdf")
+        others = ["x/out/1.pdf", "x/out/1.parquet", "x/_out/1.pdf", "xy/1.pdf"]
+        assert [found.matches(f"{place.root}/{each}") for each in others] == [
+            True,
+            False,
+            False,
+            False,
+        ]
+
+    def test_names_are_taken_literally_first(self, place: Place) -> None:
+        names = [
+            "100% ü+ä #1?.txt",
+            "a%20b.txt",
+            "empty",
+            "photos [2026]/a.txt",
+            "report [final].txt",
+        ]
+        for name in names:
+            place.put(name, b"" if name == "empty" else name.encode())
+        assert place.names("") == place.names(*names) == names
+        assert place.names("photos [2026]") == place.names("photos [2026]/*.txt") == [names[3]]
+        assert [each.read_text() or "empty" for each in raycons.files(place.root)] == names
+
+    def test_a_file_can_seek_and_have_a_path(self, place: Place) -> None:
+        packed, content = io.BytesIO(), os.urandom(3 << 20)
+        with zipfile.ZipFile(packed, "w") as archive:
+            archive.writestr("large", content)
+        place.put("a.zip", packed.getvalue())
+        [file] = pickle.loads(pickle.dumps(raycons.files(place.root)))
+        assert file == raycons.files(file.path)[0]
+        with file.open() as stream:
+            assert zipfile.ZipFile(stream).read("large") == content
+        with file.as_local() as path:
+            assert path.endswith("/a.zip") and Path(path).read_bytes() == file.read_bytes()
+        assert os.path.exists(path) == file.is_local
+        if file.is_local:
+            assert Path(file).stat().st_size == file.size
+        else:
+            with pytest.raises(TypeError, match=r"file\.open\(\)"):
+                Path(file)
+
+    @pytest.mark.parametrize("later", [b"b" * (3 << 20), b"short"], ids=["same size", "shorter"])
+    def test_no_byte_of_another_version_is_read(self, place: Place, later: bytes) -> None:
+        place.put("a", b"a" * (3 << 20))
+        if place.root.startswith("/"):
+            os.utime(f"{place.root}/a", (1, 1))  # the clock of a file system is coarse
+        [file] = raycons.files(place.root)
+        with file.open() as stream:
+            assert stream.read(2) == b"aa"
+            place.put("a", later)
+            with pytest.raises(FileChanged, match=file.path):
+                stream.read()
+        place.delete("a")
+        with pytest.raises(FileChanged, match="deleted"):
+            file.read_bytes()
+
+    def test_tables_are_read_and_a_change_is_no_damage(self, place: Place) -> None:
+        rows = [{"n": n} for n in range(20_000)]
+        parquet = io.BytesIO()
+        pq.write_table(pa.Table.from_pylist(rows), parquet)
+        text = "".join(f"{n}\n" for n in ["n", *range(20_000)]).encode()
+        contents = {"a.parquet": parquet.getvalue(), "a.csv": text, "a.csv.gz": gzip.compress(text)}
+        for name, content in (
+            contents | {"a.csv.zst": pa.compress(text, "zstd", asbytes=True)}
+        ).items():
+            place.put(name, content)
+            inputs = raycons.files(f"{place.root}/{name}")
+            plan = plan_reading(inputs, shards=3)
+            assert read(inputs, plan=plan) == rows
+            place.put(name, content + b"\n")
+            with pytest.raises(FileChanged):
+                read(inputs, plan=plan)
+
+
+class TestFolder(Rules):
+    @pytest.fixture
+    def place(self, tmp_path: Path) -> Place:
         return Place(
             str(tmp_path),
             lambda name, content: write(tmp_path / name, content),
             lambda name: (tmp_path / name).unlink(),
         )
-    url = request.getfixturevalue("minio").use(monkeypatch)
-    store = open_store(url)
-    return Place(url, store.put, store.delete)
 
 
-def test_patterns_folders_files_and_lists(place: Place) -> None:
-    data = ["_DSC1.jpg", "a.pdf", "b.PDF", "x/c.pdf", "x/y/d.pdf", "x/y/e.txt", "xy/f.pdf"]
-    hidden = [".a.pdf", "_SUCCESS", "a.pdf.crc", "_temporary/g.pdf", "x/.git/h.pdf"]
-    for name in data + hidden:
-        place.put(name, b"1")
-    assert place.names("") == place.names("**") == data
-    assert place.names("*.pdf") == place.names("[ab].???") == ["a.pdf", "b.PDF"]
-    assert place.names("**/*.pdf") == ["a.pdf", "b.PDF", "x/c.pdf", "x/y/d.pdf", "xy/f.pdf"]
-    assert place.names("*/*.pdf") == ["x/c.pdf", "xy/f.pdf"]
-    assert place.names("x") == place.names("x/y/", "x/c.pdf", "x/**/d.*") == data[3:6]
-    assert place.names("_temporary", ".*.pdf", "_SUCCESS") == [hidden[0], hidden[1], hidden[3]]
-    for nothing in ("*.png", "missing", "x/c", "missing/**/*.pdf"):
-        with pytest.raises(BadArgument, match=f"no file matches {place.root}"):
-            place.names("a.pdf", nothing)
-    found = raycons.files(f"{place.root}/x/**/*.pdf")
-    others = ["x/out/1.pdf", "x/out/1.parquet", "x/_out/1.pdf", "xy/1.pdf"]
-    assert [found.matches(f"{place.root}/{each}") for each in others] == [True, False, False, False]
+class TestBucket(Rules):
+    @pytest.fixture
+    def place(self, minio: MinIO, monkeypatch: pytest.MonkeyPatch) -> Place:  # noqa: F811
+        url = minio.use(monkeypatch)
+        store = open_store(url)
+        return Place(url, store.put, store.delete)
 
+    def test_a_bucket_that_refuses_is_not_empty(
+        self, place: Place, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        url = place.root
+        place.put("a", b"1")
+        [file] = raycons.files(url)
+        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "a wrong one")
+        with pytest.raises(FileUnreachable, match="SignatureDoesNotMatch"):
+            raycons.files(f"{url}/*")
+        with pytest.raises(FileUnreachable, match="SignatureDoesNotMatch"):
+            file.read_bytes()
 
-def test_names_are_taken_literally_first(place: Place) -> None:
-    names = ["100% ü+ä #1?.txt", "a%20b.txt", "empty", "photos [2026]/a.txt", "report [final].txt"]
-    for name in names:
-        place.put(name, b"" if name == "empty" else name.encode())
-    assert place.names("") == place.names(*names) == names
-    assert place.names("photos [2026]") == place.names("photos [2026]/*.txt") == [names[3]]
-    assert [each.read_text() or "empty" for each in raycons.files(place.root)] == names
+    def test_the_markers_of_folders_are_no_files(self, place: Place) -> None:
+        import boto3
 
-
-def test_a_file_can_seek_and_have_a_path(place: Place) -> None:
-    packed, content = io.BytesIO(), os.urandom(3 << 20)
-    with zipfile.ZipFile(packed, "w") as archive:
-        archive.writestr("large", content)
-    place.put("a.zip", packed.getvalue())
-    [file] = pickle.loads(pickle.dumps(raycons.files(place.root)))
-    assert file == raycons.files(file.path)[0]
-    with file.open() as stream:
-        assert zipfile.ZipFile(stream).read("large") == content
-    with file.as_local() as path:
-        assert path.endswith("/a.zip") and Path(path).read_bytes() == file.read_bytes()
-    assert os.path.exists(path) == file.is_local
-    if file.is_local:
-        assert Path(file).stat().st_size == file.size
-    else:
-        with pytest.raises(TypeError, match=r"file\.open\(\)"):
-            Path(file)
-
-
-@pytest.mark.parametrize("later", [b"b" * (3 << 20), b"short"], ids=["same size", "shorter"])
-def test_no_byte_of_another_version_is_read(place: Place, later: bytes) -> None:
-    place.put("a", b"a" * (3 << 20))
-    if place.root.startswith("/"):
-        os.utime(f"{place.root}/a", (1, 1))  # the clock of a file system is coarse
-    [file] = raycons.files(place.root)
-    with file.open() as stream:
-        assert stream.read(2) == b"aa"
-        place.put("a", later)
-        with pytest.raises(FileChanged, match=file.path):
-            stream.read()
-    place.delete("a")
-    with pytest.raises(FileChanged, match="deleted"):
-        file.read_bytes()
-
-
-def test_tables_are_read_and_a_change_is_no_damage(place: Place) -> None:
-    rows = [{"n": n} for n in range(20_000)]
-    parquet = io.BytesIO()
-    pq.write_table(pa.Table.from_pylist(rows), parquet)
-    text = "".join(f"{n}\n" for n in ["n", *range(20_000)]).encode()
-    contents = {"a.parquet": parquet.getvalue(), "a.csv": text, "a.csv.gz": gzip.compress(text)}
-    for name, content in (
-        contents | {"a.csv.zst": pa.compress(text, "zstd", asbytes=True)}
-    ).items():
-        place.put(name, content)
-        inputs = raycons.files(f"{place.root}/{name}")
-        plan = plan_reading(inputs, shards=3)
-        assert read(inputs, plan=plan) == rows
-        place.put(name, content + b"\n")
-        with pytest.raises(FileChanged):
-            read(inputs, plan=plan)
-
-
-def test_a_bucket_that_refuses_is_not_empty(
-    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    url = request.getfixturevalue("minio").use(monkeypatch)
-    open_store(url).put("a", b"1")
-    [file] = raycons.files(url)
-    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "a wrong one")
-    with pytest.raises(FileUnreachable, match="SignatureDoesNotMatch"):
-        raycons.files(f"{url}/*")
-    with pytest.raises(FileUnreachable, match="SignatureDoesNotMatch"):
-        file.read_bytes()
+        url = place.root
+        _, _, bucket, prefix = url.split("/", 3)
+        client = boto3.Session().client("s3")
+        for name in ("", "empty/", "x/", "x/y/", "x/y/a"):
+            client.put_object(Bucket=bucket, Key=f"{prefix}/{name}")
+        assert [each.path for each in raycons.files(url)] == [f"{url}/x/y/a"]
 
 
 def test_relative_paths_and_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

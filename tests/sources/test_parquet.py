@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+import tracemalloc
 from pathlib import Path
 from typing import Any
 
@@ -53,7 +54,12 @@ def test_a_large_row_group_is_not_loaded_at_once(tmp_path: Path) -> None:
     pq.write_table(table, tmp_path / "a.parquet", write_batch_size=8, compression="none")
     before = pa.total_allocated_bytes()
     pieces = read_shard(Shard(list_tables(tmp_path)[0], 0, 1), ReadPlan(1))
-    assert max(pa.total_allocated_bytes() - before for _ in pieces) < table.nbytes / 2
+    tracemalloc.start()  # what the stream has read is not in Arrow's pool
+    try:
+        held = [pa.total_allocated_bytes() + tracemalloc.get_traced_memory()[0] for _ in pieces]
+    finally:
+        tracemalloc.stop()
+    assert max(held) - before < table.nbytes / 2
 
 
 def test_partitions_are_columns(tmp_path: Path) -> None:

@@ -15,7 +15,8 @@ from raycons.sources.tables.shards import Location, Rows, Shard
 
 _PIECE_BYTES = 8 << 20
 _MAX_PIECE_ROWS = 8192  # the sizes in the footer are far too small where values repeat
-_BUFFER_BYTES = 256 << 10  # for each column; without it, pyarrow loads a whole row group
+# Without a buffer for each column, pyarrow loads a whole row group.
+_MAX_BUFFER_BYTES, _ALL_BUFFERS_BYTES = 1 << 20, 64 << 20
 
 
 def read(
@@ -57,8 +58,13 @@ def count_rows(stream: IO[bytes]) -> int:
 
 
 def _open(stream: IO[bytes]) -> pq.ParquetFile:
+    footer = pq.read_metadata(stream)
     return pq.ParquetFile(
-        stream, buffer_size=_BUFFER_BYTES, pre_buffer=False, page_checksum_verification=True
+        stream,
+        metadata=footer,
+        buffer_size=min(_MAX_BUFFER_BYTES, _ALL_BUFFERS_BYTES // (footer.num_columns + 1)),
+        pre_buffer=False,
+        page_checksum_verification=True,
     )
 
 
