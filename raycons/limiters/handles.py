@@ -4,7 +4,8 @@
         ask_the_model()
 
 The cluster lends permits to processes (`machines.kv.rate_limits`), and each takes them from its
-pool (`client.limits`). A limiter itself has no state, so it can be made for each call, and pickled.
+pool (`limiters.loans`). A limiter itself has no state, so it can be made for each call, and
+pickled.
 """
 
 # ruff: noqa: ASYNC109, D102 - these timeouts leave a defined state; `inherit_docstrings` has

@@ -206,7 +206,7 @@ class PermitPool:
     # --- borrowing --------------------------------------------------------------------------------
 
     def due_at(self, now: float) -> float:
-        """When to `next_borrow`; infinity: not before something else has happened."""
+        """When to call `next_borrow`; infinity: not before something else has happened."""
         if self._unanswered is not None:
             return math.inf
         first = next(iter(self._waiting), None)

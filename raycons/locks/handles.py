@@ -5,9 +5,9 @@
         upload(new, token=lock.token)               # a fencing token for other stores
 
 Each of them is a claim on a name (`machines.kv.coordination`) under the lease of this client
-(`client.claim_session`). A client that is silent for longer than the lease's time to live loses its
-locks, even if it does not notice. The cluster then refuses its writes with `holding=`. A store
-outside raycons is safe only if it refuses tokens lower than the highest that it has seen.
+(`client.claims.claim_session`). A client that is silent for longer than the lease's time to live
+loses its locks, even if it does not notice. The cluster then refuses its writes with `holding=`. A
+store outside raycons is safe only if it refuses tokens lower than the highest that it has seen.
 """
 
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
