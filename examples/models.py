@@ -22,11 +22,11 @@ class Embedder:
         return self.model.encode([text for _, text in documents], normalize_embeddings=True)
 
 
-async def ask(url: str, prompt: str) -> str:
+async def ask(url: str, limit: raycons.Limiter, prompt: str) -> str:
     """The answer of an API that takes a question as the body of a POST."""
     import aiohttp
 
-    async with aiohttp.request("POST", url, data=prompt) as response:
+    async with limit, aiohttp.request("POST", url, data=prompt) as response:
         if response.status == 429:
             raise raycons.RetryAfter(float(response.headers.get("Retry-After", 1)))
         if 400 <= response.status < 500:
