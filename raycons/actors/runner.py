@@ -121,8 +121,9 @@ class ActorRunner:
                     self._waiting[id] = [request]
                 else:
                     call = None
-                    _set_results([(request, loads(answer), None)])
-            except Exception as error:  # noqa: BLE001  also from the user's classes
+                    ray_loop = request.answer.get_loop()
+                    ray_loop.call_soon_threadsafe(_deliver_stored, request, answer)
+            except Exception as error:  # noqa: BLE001  the caller gets it
                 call = None
                 _set_results([(request, None, error)])
         place, previous = request.place, request.previous
@@ -280,6 +281,14 @@ def _set_results(answers: Answers) -> None:
     """Set the answers of some requests, on Ray's event loop."""
     if answers:
         answers[0][0].answer.get_loop().call_soon_threadsafe(_deliver, answers)
+
+
+def _deliver_stored(request: CallRequest, pickled: bytes) -> None:
+    """Answer a repeated call. Ray's loop unpickles, as for arguments: ours has to commit."""
+    try:
+        _deliver([(request, loads(pickled), None)])
+    except Exception as error:  # noqa: BLE001  from the user's classes
+        _deliver([(request, None, error)])
 
 
 def _deliver(answers: Answers) -> None:

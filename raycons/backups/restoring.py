@@ -11,6 +11,7 @@ from typing import Any
 from raycons.backups.file import BackupReader
 from raycons.backups.saving import Progress
 from raycons.backups.source import BackupSource
+from raycons.client.calling_thread import in_calling_thread
 from raycons.cluster import lifecycle
 from raycons.cluster.hosts import decode_settings
 from raycons.cluster.joining import Connection
@@ -85,7 +86,7 @@ async def _with_progress(
         await asyncio.wait([beginning], timeout=POLL_S)
         if progress is not None:
             with contextlib.suppress(ray.exceptions.RayError):  # `beginning` says what is wrong
-                progress(await source.position.remote(), size_bytes)
+                await in_calling_thread(progress, await source.position.remote(), size_bytes)
     return beginning.result()
 
 

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from raycons.backups.file import BackupHeader, BackupWriter
+from raycons.client.calling_thread import in_calling_thread
 from raycons.client.shell import AsyncClient
 from raycons.cluster.hosts import encode_settings
 from raycons.cluster.member_actors import ClusterSpec
@@ -87,7 +88,7 @@ async def _copy(
         number = 0
         while True:
             if gauge is not None:
-                gauge.copied(piece.records)
+                await gauge.copied(piece.records)
             await asyncio.to_thread(writer.add, piece.records)
             if piece.final:
                 break
@@ -114,7 +115,7 @@ class BackupProgress:
         self._records = self._bytes = 0  # copied so far
         self._counting = asyncio.ensure_future(AsyncKv(client).range(limit=1, keys_only=True))
 
-    def copied(self, piece: bytes) -> None:
+    async def copied(self, piece: bytes) -> None:
         """Report another piece."""
         self._records += len(decode_chunk(piece))
         self._bytes += len(piece)
@@ -122,7 +123,7 @@ class BackupProgress:
         if self._counting.done() and self._counting.exception() is None:
             total = max(self._counting.result().count, self._records)
             total_bytes = self._bytes * total // self._records
-        self._progress(self._bytes, total_bytes)
+        await in_calling_thread(self._progress, self._bytes, total_bytes)
 
     def close(self) -> None:
         """Stop counting."""

@@ -48,6 +48,7 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
 from raycons.batches.waiting import Waiter
+from raycons.client.calling_thread import in_calling_thread
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.notebooks import display_later
 from raycons.client.paging import page_limit
@@ -253,16 +254,20 @@ class AsyncBatch(NotPicklable, Generic[R]):
         found = []
         for position, unit, result in await list_failures(self._records, await self._selection()):
             (packed,) = await self._records.inputs.between(unit, unit + 1)
-            value = decode_or_unreadable(await self._records.unpack(packed))
-            error = decode_failure(await self._records.unpack(result.data))
-            found.append(FailedUnit(position, value, error))
-        return found
+            value = await self._records.unpack(packed)
+            found.append((position, value, await self._records.unpack(result.data)))
+        decoded = (
+            FailedUnit(position, decode_or_unreadable(value), decode_failure(error))
+            for position, value, error in found
+        )
+        return await in_calling_thread(list, decoded)
 
     async def _running(
         self, load: Callable[[bytes], Any] | None, limit: int | None
     ) -> list[RunningUnit]:
         read = partial(running_units, self._records, await self._selection(), limit=limit)
-        return await read(load or decode_or_unreadable, skips_long=load is not None)
+        found, decode = await read(skips_long=load is not None), load or decode_or_unreadable
+        return await in_calling_thread(list, (it._replace(input=decode(it.input)) for it in found))
 
     async def _retry(self) -> int:
         await self._move_to_this_job()
@@ -361,7 +366,7 @@ async def begin_storing_inputs(
         raise BadArgument(f'if_changed is {if_changed!r}; give "keep", "redo" or "raise"')
     if detached not in (True, False):
         raise BadArgument(f"detached is {detached!r}; give True or False")
-    limit = InputLimit(inputs, max_inputs)
+    limit = await in_calling_thread(InputLimit, inputs, max_inputs)  # it asks for their length
     await start_coordinator(client, cluster)  # which deletes them if this program dies meanwhile
     if (environment := without_credentials(wanted.environment)) != wanted.environment:
         await client.inspect(0)  # an answer shows whether there is an archive

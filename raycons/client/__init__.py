@@ -14,6 +14,7 @@ names              the names of keys and claims, as bytes
 paging             the size of a page in listings
 blocking           the client for blocking code
 background         its event loop
+calling_thread     runs the user's code in the thread that waits, not on that loop
 direct             its connection on which a thread sends by itself
 long_waits         reports calls that wait to a batch's worker, which frees its CPU
 interrupts         what a thread acquires although it can be interrupted

@@ -15,13 +15,14 @@ import os
 import sys
 import threading
 from collections import deque
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
 import uvloop
 
 from raycons.client import long_waits
 from raycons.errors import Closed
+from raycons.green_threads import Executor, new_mailbox, refuse_eventlet, start_thread
 
 T = TypeVar("T")
 
@@ -31,20 +32,26 @@ TICK_S = 0.001  # at the end of the program
 class ThreadWaiter(Generic[T]):
     """A thread that waits for a task of the loop."""
 
-    __slots__ = ("_error", "_gate", "_result")
+    __slots__ = ("_error", "_gate", "_result", "takes_calls")
 
     def __init__(self) -> None:
         self._result: T | None = None
         self._error: BaseException | None = None
-        # A bare lock is several times cheaper than a condition, and one wake-up is enough.
-        self._gate = threading.Lock()
-        self._gate.acquire()
+        self._gate = new_mailbox()  # what `ask` gives the thread to do, and None at the end
+        self.takes_calls = False
 
     def wait(self) -> None:
-        """Wait until the task has ended."""
-        if (handler := long_waits.handler) is not None:
-            handler.block(self._gate)
-        self._gate.acquire()
+        """Wait until the task has ended, and make the calls that it asks for."""
+        while True:
+            if (handler := long_waits.handler) is not None:
+                handler.block(self._gate)
+            if (call := self._gate.get()) is None:
+                return
+            call()
+
+    def ask(self, call: Callable[[], None]) -> None:
+        """Have the thread make this call, while it `takes_calls`."""
+        self._gate.put(call)
 
     def finished(self, task: asyncio.Task[T]) -> None:
         """The task has ended; for `add_done_callback`."""
@@ -54,7 +61,8 @@ class ThreadWaiter(Generic[T]):
             self._error = task.exception()
             if self._error is None:
                 self._result = task.result()
-        self._gate.release()
+        self.takes_calls = False
+        self._gate.put(None)
 
     def outcome(self) -> T:
         """The task's result; raises its exception."""
@@ -105,10 +113,11 @@ class BackgroundLoop:
         self.loop: asyncio.AbstractEventLoop = uvloop.new_event_loop()
         self._arrived: deque[BlockingCall[Any]] = deque()
         self._woken = False  # set to schedule `_begin`, which clears it
-        self._tasks: set[asyncio.Task[Any]] = set()  # the loop itself keeps only weak references
+        # With the thread that waits for each. The loop itself keeps only weak references.
+        self._tasks: dict[asyncio.Task[Any], ThreadWaiter[Any] | None] = {}
         self.inherited = False  # whether this is a forked child, where the thread does not run
-        self._thread = threading.Thread(target=self._run, name="raycons", daemon=True)
-        self._thread.start()
+        self.loop.set_default_executor(Executor(thread_name_prefix="asyncio"))
+        start_thread(self._run, "raycons")
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run the coroutine on the loop and wait for it, from any thread but the loop's own.
@@ -117,6 +126,7 @@ class BackgroundLoop:
         interpreter exits.
         """
         call = BlockingCall(coroutine)
+        call.takes_calls = True
         try:
             self.start(call)
             call.wait()
@@ -151,7 +161,8 @@ class BackgroundLoop:
         """Raise an exception if this thread would wait forever for the loop."""
         if sys.is_finalizing():
             raise _exiting_error()
-        if threading.get_ident() == self._thread.ident:
+        refuse_eventlet()
+        if asyncio._get_running_loop() is self.loop:
             raise RuntimeError("a blocking call on raycons' own event loop would never return")
 
     def start(self, call: BlockingCall[Any]) -> None:
@@ -175,18 +186,27 @@ class BackgroundLoop:
             call = self._arrived.popleft()
             if call.abandoned:
                 continue
-            call.task = self.spawn(call.coroutine)
+            call.task = self.spawn(call.coroutine, call)
             call.task.add_done_callback(call.finished)
 
-    def spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn(
+        self, coroutine: Coroutine[Any, Any, T], waiter: ThreadWaiter[Any] | None = None
+    ) -> asyncio.Task[T]:
         """Run the coroutine; call this on the loop."""
         task = self.loop.create_task(coroutine)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks[task] = waiter
+        task.add_done_callback(self._tasks.pop)
         return task
+
+    def waiter(self) -> ThreadWaiter[Any] | None:
+        """The thread that waits for the present task, if it takes calls; see `calling_thread`."""
+        task = asyncio.current_task()
+        waiter = None if task is None else self._tasks.get(task)
+        return waiter if waiter is not None and waiter.takes_calls else None
 
     def cancel(self, call: BlockingCall[Any]) -> None:
         """Cancel what `start` began, or will begin; call this on the loop."""
+        call.takes_calls = False
         if call.task is not None:
             call.task.cancel()
         elif not call.abandoned:
@@ -204,7 +224,7 @@ class BackgroundLoop:
 
     def _run(self) -> None:
         asyncio.set_event_loop(self.loop)
-        while True:  # a SystemExit from a user's codec ends only this run of the loop
+        while True:  # a SystemExit in a task ends only this run of the loop
             with contextlib.suppress(SystemExit, KeyboardInterrupt):
                 self.loop.run_forever()
 
@@ -223,8 +243,15 @@ def background() -> BackgroundLoop:
         raise _exiting_error()
     with _lock:
         if _background is None:
+            refuse_eventlet()
             _background = BackgroundLoop()
         return _background
+
+
+def running_background() -> BackgroundLoop | None:
+    """The background loop, if the caller runs on it."""
+    found = _background
+    return found if found is not None and asyncio._get_running_loop() is found.loop else None
 
 
 def _exiting_error() -> Closed:

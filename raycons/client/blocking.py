@@ -27,6 +27,7 @@ from raycons.client.requests.receivers import range_result
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import MAX_TIMEOUT_S, AsyncClient
 from raycons.errors import Closed, RayconsError
+from raycons.green_threads import when_free
 from raycons.machines.kv.commands import Failed, Range, RangeDone
 from raycons.machines.kv.formats import AnyOperation
 from raycons.member.clock import boottime
@@ -185,7 +186,7 @@ class BlockingClient(NotPicklable):
         While the interpreter exits there is nothing to do: the connections end with the process.
         """
         self.count_pages()
-        with self._lock:
+        with when_free(self._lock):
             self._closed = True
             client, loop = self._client, self._background
             self._client = None
@@ -197,7 +198,7 @@ class BlockingClient(NotPicklable):
         client, loop = self._client, self._background
         if client is not None and loop is not None:
             return client, loop
-        with self._lock:
+        with when_free(self._lock):
             if self._closed:
                 raise Closed("the handle is closed; nothing was sent; connect again")
             if self._client is None or self._background is None:

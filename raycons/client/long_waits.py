@@ -6,16 +6,17 @@ In any other process there is no handler, and a call pays for one comparison.
 from __future__ import annotations
 
 import os
-import threading
 from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
+
+from raycons.green_threads import Mailbox
 
 
 class WaitHandler(Protocol):
     """Acts on the waits of a process that last."""
 
-    def block(self, gate: threading.Lock) -> None:
-        """Return when another thread has released `gate`, or earlier; it stays released."""
+    def block(self, gate: Mailbox) -> None:
+        """Return when `gate` has a message, or earlier; the message stays there."""
 
     def awaiting(self) -> AbstractContextManager[object]:
         """The present coroutine waits in this block."""

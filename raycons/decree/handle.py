@@ -11,6 +11,7 @@ from typing import Any, Generic, Self, TypeVar
 
 from raycons.charts.chart import Chart
 from raycons.charts.events import ordered
+from raycons.client.calling_thread import in_calling_thread
 from raycons.client.not_picklable import NotPicklable
 from raycons.cluster.deadline import MARGIN_S, with_deadline
 from raycons.cluster.runtime.connecting import unwrap_ray_error
@@ -133,7 +134,7 @@ class AsyncProposer(AsyncHandle, Generic[V]):
 
         self._check_alive()
         timeout = check_timeout(timeout)
-        data = self._codec.encode(value)
+        data = await in_calling_thread(self._codec.encode, value)
         if len(data) > MAX_VALUE_BYTES:
             raise BadArgument(f"the value has {len(data)} bytes, at most {MAX_VALUE_BYTES} fit")
         try:
@@ -148,7 +149,7 @@ class AsyncProposer(AsyncHandle, Generic[V]):
                 f"{self!r} ended, or does not answer; the value may have been proposed: propose "
                 "again, with this or another proposer, to get the chosen value"
             ) from error
-        return self._codec.decode(chosen)
+        return await in_calling_thread(self._codec.decode, chosen)
 
 
 class AsyncLearner(AsyncHandle, Generic[V]):
@@ -175,7 +176,7 @@ class AsyncLearner(AsyncHandle, Generic[V]):
         except (TimeoutError, ray.exceptions.RayError) as error:
             make = Unavailable.timed_out if isinstance(error, TimeoutError) else Unavailable
             raise make(f"{self!r} ended, or does not answer; ask again") from error
-        return self._codec.decode(chosen)
+        return await in_calling_thread(self._codec.decode, chosen)
 
 
 class AsyncSynod(NotPicklable, Generic[V]):

@@ -17,6 +17,7 @@ from contextlib import suppress
 from math import inf
 from typing import Any, Generic, Literal, TypeVar, overload
 
+from raycons.client.calling_thread import in_calling_thread
 from raycons.client.not_picklable import BY_NAME, HandleOrigin, NotPicklable, not_picklable_error
 from raycons.client.requests import outcome
 from raycons.client.requests.follower_reads import StalenessBound
@@ -338,7 +339,8 @@ class AsyncKv(Generic[V]):
         """
         if isinstance(keys, str | bytes):
             raise BadArgument("ttls takes a list of keys; for one key, call ttls([key])")
-        asked = tuple(self._builder.get(key, 0).key for key in keys)
+        given = await in_calling_thread(list, keys)
+        asked = tuple(self._builder.get(key, 0).key for key in given)
         found: list[int | None] = []
         for first in range(0, len(asked), MAX_ROWS):
             question = GetTtls(asked[first : first + MAX_ROWS])

@@ -28,6 +28,7 @@ from raycons.calling.deadlines import clock_stopped
 from raycons.client.background import AwaitedCall, background
 from raycons.client.timers import ResettableTimer
 from raycons.exit_hooks import before_ray_ends, is_ending
+from raycons.green_threads import new_lock
 from raycons.limiters.permit_pool import (
     POSTPONED_S,
     RETRY_S,
@@ -102,7 +103,7 @@ class PermitPools:
         self.inherited = False  # whether this is a forked child; the permits are the parent's
         self._client = client
         self._loop = asyncio.get_running_loop()
-        self._mutex = threading.Lock()  # for the accounts and their pools
+        self._mutex = new_lock()  # for the accounts and their pools
         self._accounts: dict[RateLimitSpec, _PoolState] = {}
         self._last_draws: set[BorrowPermits] = set()  # of removed accounts, until they are answered
         self._is_watched = False  # see `_watch_loop`

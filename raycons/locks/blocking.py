@@ -28,6 +28,7 @@ from raycons.client.forwarding import forward
 from raycons.client.interrupts import Acquisition, PreparedRelease, starts_uninterrupted
 from raycons.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
 from raycons.client.shell import AsyncClient
+from raycons.green_threads import per_greenlet, start_thread
 from raycons.kv.fencing import HeldClaim
 from raycons.locks.blocked_loops import note_acquired, note_released, warn_if_blocking_loop
 from raycons.locks.claimants import Claimant  # noqa: F401 - see `forward`
@@ -117,9 +118,7 @@ class _LeaseBacked(NotPicklable, Generic[M]):
         self.lost.set()
         if self._on_lost is not None:
             # In a thread of its own: the callback may use blocking handles, which need this loop.
-            threading.Thread(
-                target=_run_callback, args=(self._on_lost, reason), daemon=True
-            ).start()
+            start_thread(partial(_run_callback, self._on_lost, reason), "on-lost")
 
 
 def _run_callback(on_lost: OnLost, reason: str) -> None:
@@ -222,7 +221,7 @@ class Lock(_LeaseBacked[AsyncLock]):
 
     def __enter__(self) -> Self:
         warn_if_blocking_loop(self.name, self._wants)
-        thread = threading.get_ident()
+        thread, self._entered = threading.get_ident(), per_greenlet(self._entered)
         entry = self._acquisition(
             lambda lock: lock.enter(thread), lambda lock, _: lock.leave(thread)
         )

@@ -1,6 +1,7 @@
 """Queues for ordinary, blocking code; safe from many threads.
 
-Each method waits for the asyncio method of the same name (`raycons.queues`).
+Each method waits for the asyncio method of the same name (`raycons.queues`). Items and tickets
+have bytes there, and their codec runs here, in the calling thread.
 """
 
 # ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
@@ -13,7 +14,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from datetime import timedelta  # noqa: F401 - see `forward`
 from functools import partial
 from types import TracebackType
-from typing import Any, Generic, Self, TypeVar, overload
+from typing import Any, Generic, NamedTuple, Self, TypeVar, overload
 
 from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.claims.acquiring import OnLost
@@ -22,6 +23,7 @@ from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
 from raycons.client.shell import AsyncClient
 from raycons.errors import RayconsError, Unsupported
+from raycons.green_threads import refuse_green_threads
 from raycons.kv.fencing import HeldClaim
 from raycons.queues import (
     AsyncItem,
@@ -34,17 +36,31 @@ from raycons.queues import (
     Schedule,  # noqa: F401
 )
 from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of  # noqa: F401
+from raycons.queues.items import (
+    decode_values,
+    failure_outcome,
+    is_open,
+    stored_result,
+    without_unreadable,
+)
 from raycons.queues.rules import Missed  # noqa: F401
 from raycons.queues.sigterm import Aborted, SigtermStop
 from raycons.queues.stats import QueueConsumer, QueueStats  # noqa: F401
 from raycons.queues.steps import QueueSteps, first_id
 from raycons.queues.tickets import BaseTicket
 from raycons.queues.worker import QueueWorker
-from raycons.serialization.codecs import ValueCodec
+from raycons.serialization.codecs import ValueCodec, plain
 
 A = TypeVar("A", bound=AsyncItem[Any] | AsyncItems[Any])
 T = TypeVar("T")
 V = TypeVar("V")
+
+
+class _Source(NamedTuple, Generic[V]):
+    """The queue that items are taken from."""
+
+    client: BlockingClient
+    builder: QueueOperationBuilder[V]  # with the codec
 
 
 @inherit_docstrings(AsyncItem)
@@ -56,13 +72,14 @@ class Item(NotPicklable, Generic[V]):
     LockLost.
     """
 
-    def __init__(self, client: BlockingClient, item: AsyncItem[V], lost: threading.Event) -> None:
+    def __init__(self, source: _Source[V], item: AsyncItem[V], lost: threading.Event) -> None:
         self.value = item.value
         self.id = item.id
         self.deliveries = item.deliveries
         self.tick = item.tick
         self.lost = lost
-        self._client = client
+        self._source = source
+        self._client = source.client
         self.asynchronous = item  # for the client's loop
         self._prepare_exit()
 
@@ -87,20 +104,31 @@ class Item(NotPicklable, Generic[V]):
         """See AsyncItem; for writes that depend on the item, which run on the client's loop."""
         await self.asynchronous.resume()
 
-    done = forward(AsyncItem[V].done)
-    give_back = forward(AsyncItem[V].give_back)
+    def done(self, result: Any = None, *, timeout: float | None = None) -> None:
+        encoded = self._encoded(result)
+        self._wait(lambda item: item.done(encoded, timeout=timeout))
+
+    def give_back(
+        self, error: BaseException | str | None = None, *, timeout: float | None = None
+    ) -> None:
+        outcome: Any = failure_outcome(error)
+        self._wait(lambda item: item.give_back(outcome, timeout=timeout))
+
     decline = forward(AsyncItem[V].decline)
 
     def next(
         self, result: Any = None, *, blocking: bool = True, timeout: float | None = None
     ) -> Item[V]:
-        item = self.asynchronous
+        item, encoded = self.asynchronous, self._encoded(result)
         face: type[Item[V]] = Item
         return _acquire_items(
-            self._client,
-            lambda _, lost: item.next(result, blocking=blocking, timeout=timeout, on_lost=lost),
+            self._source,
+            lambda _, lost: item.next(encoded, blocking=blocking, timeout=timeout, on_lost=lost),
             face,
         )
+
+    def _encoded(self, result: Any) -> bytes | None:
+        return stored_result(self.asynchronous, result, self._source.builder)
 
     def _wait(self, call: Callable[[AsyncItem[V]], Coroutine[Any, Any, T]]) -> T:
         """The call goes on if the thread is interrupted."""
@@ -117,7 +145,12 @@ class Item(NotPicklable, Generic[V]):
         error: BaseException | None,
         at: TracebackType | None,
     ) -> None:
-        self._leaving.begin(kind, error, at)
+        outcome: Any = error
+        try:
+            if error is not None:
+                outcome = failure_outcome(error)
+        finally:  # also after an interrupt
+            self._leaving.begin(kind, outcome, at)
         self._leaving.wait()
 
 
@@ -144,10 +177,11 @@ class Items(NotPicklable, Sequence[Item[V]]):
     LockLost, after the others are finished.
     """
 
-    def __init__(self, client: BlockingClient, items: AsyncItems[V], lost: threading.Event) -> None:
-        self._client = client
+    def __init__(self, source: _Source[V], items: AsyncItems[V], lost: threading.Event) -> None:
+        self._source = source
+        self._client = client = source.client
         self._taken = items
-        self._items = [_BatchedItem(client, item, lost) for item in items]
+        self._items = [_BatchedItem(source, item, lost) for item in items]
         self._leaving = client.prepare_release(lambda _, *how: items.__aexit__(*how))
 
     @overload
@@ -161,10 +195,15 @@ class Items(NotPicklable, Sequence[Item[V]]):
         return len(self._items)
 
     def done(self, results: Iterable[Any] | None = None, *, timeout: float | None = None) -> None:
-        given = None if results is None else [*results]  # a generator works in this thread
+        given = self._encoded(results)
         self._wait(lambda items: items.done(given, timeout=timeout))
 
-    give_back = forward(AsyncItems[V].give_back)
+    def give_back(
+        self, error: BaseException | str | None = None, *, timeout: float | None = None
+    ) -> None:
+        outcome: Any = failure_outcome(error)
+        self._wait(lambda items: items.give_back(outcome, timeout=timeout))
+
     decline = forward(AsyncItems[V].decline)
 
     def next(
@@ -174,12 +213,24 @@ class Items(NotPicklable, Sequence[Item[V]]):
         blocking: bool = True,
         timeout: float | None = None,
     ) -> Items[V]:
-        items, given = self._taken, None if results is None else [*results]
+        items, given = self._taken, self._encoded(results)
         return _acquire_items(
-            self._client,
+            self._source,
             lambda _, lost: items.next(given, blocking=blocking, timeout=timeout, on_lost=lost),
             type(self),
         )
+
+    def _encoded(self, results: Iterable[Any] | None) -> list[Any] | None:
+        """The results as bytes, but for those of finished items, which nobody reads."""
+        if results is None:
+            return None
+        given = [*results]
+        if len(given) != len(self):  # the asyncio method says so
+            return given
+        return [
+            each._encoded(result) if is_open(each.asynchronous) else None
+            for each, result in zip(self._items, given, strict=True)
+        ]
 
     def _wait(self, call: Callable[[AsyncItems[V]], Coroutine[Any, Any, T]]) -> T:
         """The call goes on if the thread is interrupted."""
@@ -196,22 +247,32 @@ class Items(NotPicklable, Sequence[Item[V]]):
         error: BaseException | None,
         at: TracebackType | None,
     ) -> None:
-        self._leaving.begin(kind, error, at)
+        outcome: Any = error
+        try:
+            if error is not None:
+                outcome = failure_outcome(error)
+        finally:  # also after an interrupt
+            self._leaving.begin(kind, outcome, at)
         self._leaving.wait()
 
 
 def _acquire_items(
-    client: BlockingClient,
+    source: _Source[V],
     take: Callable[[AsyncClient, OnLost], Coroutine[Any, Any, A]],
-    face: Callable[[BlockingClient, A, threading.Event], T],
+    face: Callable[[_Source[V], A, threading.Event], T],
 ) -> T:
     """Wait for items, and return their blocking face; after an interrupt, they return."""
-    lost = threading.Event()
+    client, lost = source.client, threading.Event()
     taking = client.acquisition(
         lambda connected: take(connected, lambda _: lost.set()), lambda taken: taken.decline()
     )
     try:
-        return face(client, taking.run(), lost)
+        taken: Any = taking.run()
+        items = taken if isinstance(taken, AsyncItems) else [taken]
+        if unreadable := decode_values(items, source.builder.codec):
+            readable = client.run_detachable(lambda _: without_unreadable(items, unreadable))
+            taken = AsyncItems(readable, taken._most)  # a single item has raised
+        return face(source, taken, lost)
     except BaseException:
         taking.undo()
         raise
@@ -228,12 +289,15 @@ class Ticket(BaseTicket):
         super().__init__(queue, id, codec, client.origin)
         self._client = client
 
-    result = forward(AsyncTicket.result)
+    def result(self, *, timeout: float | None = None) -> Any:
+        encoded = self._wait(lambda ticket: ticket.result(timeout=timeout))
+        return None if encoded is None else self._codec.decode(encoded)
+
     state = forward(AsyncTicket.state)
 
     def _wait(self, call: Callable[[AsyncTicket], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(
-            lambda client: call(AsyncTicket(lambda: client, self.queue, self.id, self._codec))
+            lambda client: call(AsyncTicket(lambda: client, self.queue, self.id, plain()))
         )
 
 
@@ -252,6 +316,8 @@ class Queue(Generic[V]):
         self.op = QueueSteps(builder)
         self._client = client
         self._builder = builder
+        self._source = _Source(client, builder)
+        self._undecoded = builder.without_codec()
 
     def __reduce__(self) -> tuple[Any, ...]:
         origin, builder = self._client.origin, self._builder
@@ -281,19 +347,19 @@ class Queue(Generic[V]):
 
     def take(self, *, blocking: bool = True, timeout: float | None = None) -> Item[V]:
         async def take(client: AsyncClient, on_lost: OnLost) -> AsyncItem[V]:
-            queue = AsyncQueue(client, self._builder)
+            queue = AsyncQueue(client, self._undecoded)
             return await queue.take(blocking=blocking, timeout=timeout, on_lost=on_lost)
 
-        return _acquire_items(self._client, take, Item)
+        return _acquire_items(self._source, take, Item)
 
     def take_many(
         self, most: int, *, blocking: bool = True, timeout: float | None = None
     ) -> Items[V]:
         async def take(client: AsyncClient, on_lost: OnLost) -> AsyncItems[V]:
-            queue = AsyncQueue(client, self._builder)
+            queue = AsyncQueue(client, self._undecoded)
             return await queue.take_many(most, blocking=blocking, timeout=timeout, on_lost=on_lost)
 
-        return _acquire_items(self._client, take, Items)
+        return _acquire_items(self._source, take, Items)
 
     def work(
         self,
@@ -304,6 +370,8 @@ class Queue(Generic[V]):
         timeout: float | None = None,
     ) -> int:
         worker = QueueWorker(self._builder, function, timeout, concurrency, batch_size)
+        if len(worker.slots) > 1:
+            refuse_green_threads("work(concurrency=...)", "call work in several greenlets")
         sigterm = SigtermStop(worker.stop, worker.abort)
         leaving = self._client.prepare_release(lambda _, error: worker.leave(error))
         try:

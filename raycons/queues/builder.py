@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import copy
 import traceback
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Generic, Protocol, TypeVar
 
 from raycons.calling.failures import causes
@@ -24,7 +25,7 @@ from raycons.machines.kv.queues.messages import (
 )
 from raycons.numeric import real_number, whole_number
 from raycons.queues.claims import ItemClaim
-from raycons.serialization.codecs import ValueCodec, encode_within
+from raycons.serialization.codecs import ValueCodec, encode_within, plain
 
 V = TypeVar("V")
 
@@ -103,21 +104,30 @@ class QueueOperationBuilder(Generic[V]):
         keys = () if key is None else (key_bytes(key),)
         return Enqueue(self.label, (self.encode_value(value),), keys, terms)
 
-    def puts(self, items: Iterable[tuple[V, bytes]], terms: EnqueueOptions) -> Iterator[Enqueue]:
-        """Operations that put these values with their keys (b"": none), each for about a frame."""
+    def puts(
+        self, items: Iterable[V], key: Callable[[V], str] | None, terms: EnqueueOptions
+    ) -> Iterator[Enqueue]:
+        """Operations that put these values, each for about a frame; see `put_all` for `key`."""
         values: list[bytes] = []
         keys: list[bytes] = []
         size_bytes = 0
-        for value, key in items:
+        for value in items:
+            if key is not None:
+                keys.append(key_bytes(key(value)))
+                size_bytes += len(keys[-1])
             values.append(self.encode_value(value))
-            if key:
-                keys.append(key)
-            size_bytes += len(values[-1]) + len(key)
+            size_bytes += len(values[-1])
             if len(values) == MAX_ITEMS or size_bytes >= self._settings.max_frame_bytes:
                 yield Enqueue(self.label, tuple(values), tuple(keys), terms)
                 values, keys, size_bytes = [], [], 0
         if values:
             yield Enqueue(self.label, tuple(values), tuple(keys), terms)
+
+    def without_codec(self) -> QueueOperationBuilder[Any]:
+        """A copy for values and results that are encoded and decoded elsewhere."""
+        copied: QueueOperationBuilder[Any] = copy.copy(self)
+        copied.codec = plain()
+        return copied
 
     def take(self, most: int, *, waits: bool) -> ItemClaim:
         """The claim on 1 to `most` items."""

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, Generic, TypeVar
 
 from raycons import errors
+from raycons.client.calling_thread import in_calling_thread
 from raycons.client.claims.acquiring import OnLost
 from raycons.client.names import decode_name, name_bytes
 from raycons.client.not_picklable import BY_NAME, HandleOrigin, not_picklable_error
@@ -46,7 +47,7 @@ from raycons.machines.kv.queues.messages import (
 )
 from raycons.numeric import whole_number
 from raycons.queues import listings
-from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of, key_bytes
+from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of
 from raycons.queues.items import AsyncItem, AsyncItems, ItemSource, take
 from raycons.queues.listings import FailedItem, Length, Queued
 from raycons.queues.rules import Missed, Schedule, ScheduleRule, default_name
@@ -136,9 +137,9 @@ class AsyncQueue(Generic[V]):
         `timeout` applies to each request, which has up to 1,000 items.
         """
         terms = self._builder.enqueue_options(priority, after, expires, kept=key is not None)
-        items = ((value, b"" if key is None else key_bytes(key(value))) for value in values)
-        for puts in self._builder.puts(items, terms):
-            await self._enqueue(puts, timeout)
+        puts = self._builder.puts(values, key, terms)
+        while (put := await in_calling_thread(next, puts, None)) is not None:
+            await self._enqueue(put, timeout)
 
     async def _enqueue(self, asked: Enqueue, timeout: float | None) -> int:
         """Put items; returns the id of the first."""
@@ -286,7 +287,8 @@ class AsyncQueue(Generic[V]):
         )
         items = listed(self._client, self._builder.label, only_dead_letters=False)
         found = await listings.first_of(items, limit)
-        return [listings.decode_queued_item(item, self._builder.codec) for item in found]
+        decoded = (listings.decode_queued_item(item, self._builder.codec) for item in found)
+        return await in_calling_thread(list, decoded)
 
     async def failed(
         self, limit: int = 0, *, after: int = 0, timeout: float | None = None
@@ -300,7 +302,8 @@ class AsyncQueue(Generic[V]):
         )
         items = listed(self._client, self._builder.label, only_dead_letters=True)
         found = await listings.first_of(items, limit)
-        return [listings.decode_failed_item(item, self._builder.codec) for item in found]
+        decoded = (listings.decode_failed_item(item, self._builder.codec) for item in found)
+        return await in_calling_thread(list, decoded)
 
     aside = failed
     """@private The former name."""
@@ -336,7 +339,7 @@ class AsyncQueue(Generic[V]):
             return total
         is_one = hasattr(items, "id") or not isinstance(items, Iterable)
         chosen: Any = [items] if is_one else items  # an item of a listing is a tuple itself
-        ids = tuple(map(item_id_of, chosen))
+        ids = await in_calling_thread(lambda: tuple(map(item_id_of, chosen)))
         for first in range(0, len(ids), MAX_ITEMS):
             some = RetryOrDiscard(label, ids[first : first + MAX_ITEMS], retry)
             settled = await self._client.submit(some, timeout)
@@ -376,14 +379,17 @@ class AsyncQueue(Generic[V]):
         is_named = name is not None
         name = default_name(when) if name is None else name
         terms = builder.enqueue_options(priority, 0.0, expires, kept=False)
-        named, data = name_bytes("a schedule", name), builder.encode_value(value)
+        named = name_bytes("a schedule", name)
+        data = await in_calling_thread(builder.encode_value, value)
         fields = builder.label, named, rule.encode(), wall_us(), data, terms
         try:
             ticked: ScheduleState = await self._client.submit(ReplaceSchedule(*fields), timeout)
         except errors.Unsupported:  # by a member of an earlier release
             ticked = await self._client.submit(SetSchedule(*fields), timeout)
         if isinstance(ticked, ScheduleReplaced) and not is_named:
-            if change := _describe_change(ticked, rule, data, builder.codec):
+            if change := await in_calling_thread(
+                _describe_change, ticked, rule, data, builder.codec
+            ):
                 warnings.warn(
                     f"schedule {name!r} of queue {self.name!r} has replaced one with {change},"
                     " which ticks no more; to keep both, give each its own name=",

@@ -37,6 +37,7 @@ from raycons.queues.claims import (
     ItemDisposition,
 )
 from raycons.queues.rules import tick_time
+from raycons.serialization.codecs import ValueCodec
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -290,7 +291,7 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
 
     def _open_items(self, results: Iterable[Any] | None) -> tuple[list[AsyncItem[V]], list[Any]]:
         """The items whose end is not known, and their results, if there are any."""
-        items = [item for item in self._items if item.in_doubt or not item.finished]
+        items = [item for item in self._items if is_open(item)]
         if results is None:
             return items, []
         given = [*results]
@@ -299,7 +300,7 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
                 f"there are {len(given)} results for {len(self)} items; give one each"
             )
         pairs = zip(self._items, given, strict=True)
-        return items, [result for item, result in pairs if item.in_doubt or not item.finished]
+        return items, [result for item, result in pairs if is_open(item)]
 
     async def __aenter__(self) -> Self:
         return self
@@ -311,6 +312,9 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         at: TracebackType | None,
     ) -> None:
         await _exit_block(self._items, error)
+
+
+Unreadables = dict[AsyncItem[V], tuple[Exception, ItemDisposition]]  # and how each one returns
 
 
 # --- taking ---------------------------------------------------------------------------------------
@@ -333,7 +337,8 @@ async def take(
     items = [AsyncItem(source, claim_session, claim, on_lost) for claim in held]
     if not items:
         raise _lost_error(builder.name, "its lease ended when it was granted")
-    return await _decoded(items, builder)
+    unreadable = decode_values(items, builder.codec)
+    return await without_unreadable(items, unreadable) if unreadable else items
 
 
 async def _claim(
@@ -373,23 +378,27 @@ async def _claim_one_by_one(
         raise
 
 
-async def _decoded(
-    items: Sequence[AsyncItem[V]], builder: QueueOperationBuilder[V]
-) -> list[AsyncItem[V]]:
-    """The items that the codec can decode; the others return. Raises if there are none."""
-    readable: list[AsyncItem[V]] = []
-    failures: list[Exception] = []
+def decode_values(items: Sequence[AsyncItem[V]], codec: ValueCodec[V]) -> Unreadables[V]:
+    """Give each item its `value`; returns those that the codec cannot decode."""
+    unreadable: Unreadables[V] = {}
     for item in items:
         try:
-            item.value = builder.codec.decode(item._claim.item.value)
-            readable.append(item)
+            item.value = codec.decode(item._claim.item.value)
         except Exception as error:  # noqa: BLE001 - a codec may raise anything
-            failures.append(error)
-            begin_finish([item], failure_outcome(error))
-    if not readable:
+            unreadable[item] = error, failure_outcome(error)
+    return unreadable
+
+
+async def without_unreadable(
+    items: Sequence[AsyncItem[V]], unreadable: Unreadables[V]
+) -> list[AsyncItem[V]]:
+    """The other items; the unreadable ones return. Without others, it raises the first error."""
+    for item, (_, outcome) in unreadable.items():
+        begin_finish([item], outcome)
+    if len(unreadable) == len(items):
         await _await_finish(items, None)
-        raise failures[0]
-    return readable
+        raise unreadable[items[0]][0]
+    return [item for item in items if item not in unreadable]
 
 
 async def _finish_and_take(
@@ -428,8 +437,13 @@ async def _finish_and_take(
 # --- finishing ------------------------------------------------------------------------------------
 
 
-def failure_outcome(error: BaseException | str | None) -> ItemDisposition:
-    """The end of an item whose attempt has failed with this error."""
+def failure_outcome(error: BaseException | str | ItemDisposition | None) -> ItemDisposition:
+    """The end of an item whose attempt has failed with this error.
+
+    The text of an error is the user's code, so blocking handles call this first, and pass the end.
+    """
+    if isinstance(error, ItemDisposition):
+        return error
     error = decisive(error) if isinstance(error, BaseException) else error
     if isinstance(error, errors.RetryAfter):
         return ItemDisposition(
@@ -447,6 +461,11 @@ def stored_result(
         if result is None or not item._claim.item.keeps_result
         else builder.encode_value(result)
     )
+
+
+def is_open(item: AsyncItem[V]) -> bool:
+    """Whether its end is not known."""
+    return item.in_doubt or not item.finished
 
 
 def is_suspect(item: AsyncItem[V]) -> bool:

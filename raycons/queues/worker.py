@@ -1,7 +1,8 @@
 """The loop of `queue.work`, for both faces.
 
 A worker has a slot for each call that may run at a time. A slot repeats two steps: `advance`
-finishes the items of its last call and gets those of the next, and `call` runs the function.
+finishes the items of its last call and gets those of the next, and `call` runs the user's code:
+the codec, and the function.
 
 Rules of this file
 - A bad item fails alone, and the loop goes on: a batch whose call raises is halved.
@@ -14,12 +15,11 @@ Rules of this file
 from __future__ import annotations
 
 import asyncio
-import copy
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Generic, TypeVar
 
 from raycons import errors
 from raycons.calling.caller import AtMostExceeded, Caller, TooManyHungCalls
@@ -27,6 +27,7 @@ from raycons.calling.deadlines import Deadline
 from raycons.calling.failures import decisive
 from raycons.calling.lists import halves, results_of, singles
 from raycons.calling.results import UNFINISHED
+from raycons.client.calling_thread import create_subtask, in_calling_thread
 from raycons.client.claims.acquiring import REPLY_TIMEOUT_S
 from raycons.client.shell import AsyncClient
 from raycons.formatting import brief
@@ -48,7 +49,6 @@ from raycons.queues.items import (
     take,
 )
 from raycons.queues.sigterm import Aborted, SigtermStop
-from raycons.serialization.codecs import plain
 
 T = TypeVar("T")
 V = TypeVar("V")
@@ -89,8 +89,7 @@ class QueueWorker(Generic[V]):
         self.is_stopping = False
         self.is_serial = False  # whether the next call must run alone
         self.has_decoded = False
-        self._undecoded = cast("QueueOperationBuilder[bytes]", copy.copy(builder))
-        self._undecoded.codec = plain()
+        self._undecoded: QueueOperationBuilder[bytes] = builder.without_codec()
         if builder.attempts != 1 and (count > 1 or self.most > 1):
             self._undecoded.sharing = Sharing.PROCESS if count > 1 else Sharing.CALL
         self._timeout = checked_timeout(timeout)
@@ -127,7 +126,7 @@ class QueueWorker(Generic[V]):
 
     async def run_slots(self, client: AsyncClient, call: Call) -> None:
         """Run all slots side by side; after an exception, the caller must `leave`."""
-        self._tasks = [asyncio.create_task(slot.run_as_task(client, call)) for slot in self.slots]
+        self._tasks = [create_subtask(slot.run_as_task(client, call)) for slot in self.slots]
         for ending in asyncio.as_completed(self._tasks):
             if (error := await ending) is not None:
                 raise error
@@ -208,14 +207,22 @@ class WorkerSlot(Generic[V]):
         self.abortable = _CancellableWait()
         self._worker = worker
         self._argument: Any = None
-        self._outcome: list[Any] | Exception | None = None  # a result for each item of the call
+        # For each item of the call its encoded result, or why there is none.
+        self._outcome: list[bytes | errors.GiveUp | None] | Exception | None = None
+        self._unreadable: dict[AsyncItem[bytes], Exception] = {}
         self._is_mismatch = False  # whether the outcome is the error for another number of results
 
     async def run(self, client: AsyncClient, call: Call) -> None:
         """The loop, on an event loop."""
         while await self.advance(client):
+            if not await in_calling_thread(self._decode):
+                continue
             try:
-                self._returned(await call(self._argument, self._deadline()))
+                result = await call(self._argument, self._deadline())
+                if result is None:
+                    self._returned(None)
+                else:
+                    await in_calling_thread(self._returned, result)
             except Exception as error:  # noqa: BLE001 - the queue keeps it
                 self._outcome = error
 
@@ -229,6 +236,8 @@ class WorkerSlot(Generic[V]):
 
     def call(self, sigterm: SigtermStop) -> None:
         """The other step than `advance`, for a thread that waits for each."""
+        if not self._decode():
+            return
         caller, deadline = self._worker.caller, self._deadline()
 
         def call(argument: Any) -> Any:
@@ -246,11 +255,12 @@ class WorkerSlot(Generic[V]):
             await self._fail(outcome)
         elif outcome is not None:
             await self._complete(outcome)
+        elif self._unreadable:
+            await self._return_unreadable(client)
         while not self._worker.is_stopping:
-            if not self.batches:
-                await self._worker.fill(client, self)
-            elif await self._decode(client):
+            if self.batches:
                 return True
+            await self._worker.fill(client, self)
         await self.leave(None)
         return False
 
@@ -267,40 +277,48 @@ class WorkerSlot(Generic[V]):
         return Deadline(at_most_s) if at_most_s else None
 
     def _returned(self, result: Any) -> None:
-        count = len(self.batches[-1])
-        if result is None or not self._worker.is_batched:
-            self._outcome = [result] * count
-        else:
+        items = self.batches[-1]
+        results = [result] * len(items)
+        if result is not None and self._worker.is_batched:
             self._is_mismatch = True
-            self._outcome = results_of(result, count)
+            results = results_of(result, len(items))
             self._is_mismatch = False
+        self._outcome = [*map(self._encode, items, results)]
 
-    async def _decode(self, client: AsyncClient) -> bool:
-        """Make the argument of the next call; items that the codec cannot decode return."""
-        worker, items, values = self._worker, self.batches[-1], []
-        unreadable: dict[AsyncItem[bytes], Exception] = {}
-        for item in items:  # anew for each call, since a call that raised may have changed them
+    def _encode(self, item: AsyncItem[bytes], result: Any) -> bytes | errors.GiveUp | None:
+        try:
+            return stored_result(item, result, self._worker.builder)
+        except Exception as error:  # noqa: BLE001 - a codec may raise anything
+            return errors.GiveUp(f"the work is done, but its result cannot be stored: {error}")
+
+    def _decode(self) -> bool:
+        """Make the argument of the next call; returns whether that call can begin."""
+        worker, values = self._worker, []
+        for item in self.batches[-1]:  # anew each time: a call that raised may have changed them
             try:
                 values.append(worker.builder.codec.decode(item.value))
                 worker.has_decoded = True
             except Exception as error:  # noqa: BLE001 - a codec may raise anything
-                unreadable[item] = error
-        if unreadable and await self._has_wrong_codec(client):
+                self._unreadable[item] = error
+        if self._unreadable or worker.is_stopping:
+            return False
+        self._argument = values if worker.is_batched else values[0]
+        return True
+
+    async def _return_unreadable(self, client: AsyncClient) -> None:
+        """Items that the codec cannot decode return."""
+        items, unreadable, self._unreadable = self.batches[-1], self._unreadable, {}
+        if await self._has_wrong_codec(client):
             await self.leave(None)
             cause = unreadable[items[0]]
             raise errors.BadArgument(
-                f"this worker can decode no item of queue {worker.builder.name!r}, and has left"
-                f" them there: {cause}"
+                f"this worker can decode no item of queue {self._worker.builder.name!r}, and has"
+                f" left them there: {cause}"
             ) from cause
         for item, cause in unreadable.items():
             await self._fail_alone(item, cause)
-        if not values:
-            self.batches.pop()
-            return False
-        if unreadable:
-            self.batches[-1] = [item for item in items if item not in unreadable]
-        self._argument = values if worker.is_batched else values[0]
-        return not worker.is_stopping
+        readable = [item for item in items if item not in unreadable]
+        self.batches[-1:] = [readable] if readable else []
 
     async def _fail(self, error: Exception) -> None:
         items, is_mismatch, self._is_mismatch = self.batches[-1], self._is_mismatch, False
@@ -308,7 +326,7 @@ class WorkerSlot(Generic[V]):
             await _give_back(items, failure_outcome(error))
             self.batches.pop()
         elif isinstance(error, AtMostExceeded):
-            self._report(items[0], error)
+            await in_calling_thread(self._report, items[0], error)
             # The limit is that of all items of the slot; they return as if the cluster was first.
             held = [item for batch in self.batches for item in batch if not item.finished]
             await _give_back(held, failure_outcome(OVERDUE))
@@ -322,19 +340,17 @@ class WorkerSlot(Generic[V]):
             self.batches[-1:] = singles(items) if is_mismatch else halves(items)
 
     async def _fail_alone(self, item: AsyncItem[bytes], error: Exception) -> None:
-        self._report(item, error)
-        await _give_back([item], failure_outcome(error))
+        await _give_back([item], await in_calling_thread(self._report, item, error))
 
-    async def _complete(self, results: list[Any]) -> None:
+    async def _complete(self, results: list[bytes | errors.GiveUp | None]) -> None:
         """Finish the items of the call; if they are the last, take the next in the same request."""
         worker, items, encoded = self._worker, [], []
         for item, result in zip(self.batches[-1], results, strict=True):
-            try:
-                encoded.append(stored_result(item, result, worker.builder))
+            if isinstance(result, errors.GiveUp):
+                await self._fail_alone(item, result)
+            else:
                 items.append(item)
-            except Exception as error:  # noqa: BLE001 - a codec may raise anything
-                problem = f"the work is done, but its result cannot be stored: {error}"
-                await self._fail_alone(item, errors.GiveUp(problem))
+                encoded.append(result)
         following: Items = ()
         try:
             if worker.is_stopping or worker.is_serial or len(self.batches) > 1 or not items:
@@ -344,7 +360,7 @@ class WorkerSlot(Generic[V]):
                     following = await AsyncItems(items, worker.most).next(encoded, blocking=False)
             worker.done += len(items)
         except (errors.LockLost, errors.OutcomeUnknown) as error:
-            self._report(items[0], error)
+            await in_calling_thread(self._report, items[0], error)
         self.batches[-1:] = [following[:]] if following else []
         if following and not worker.admits(following, is_alone=False):
             await self.leave(None)
@@ -369,7 +385,7 @@ class WorkerSlot(Generic[V]):
                     ):
                         continue
                     with suppress(Exception):
-                        worker.builder.codec.decode(item.value)
+                        await in_calling_thread(worker.builder.codec.decode, item.value)
                         worker.has_decoded = True
                         return False
                     unreadable += 1
@@ -377,9 +393,11 @@ class WorkerSlot(Generic[V]):
                         break
         return unreadable > 0
 
-    def _report(self, item: AsyncItem[bytes], error: Exception) -> None:
+    def _report(self, item: AsyncItem[bytes], error: Exception) -> ItemDisposition:
+        """Log a failure, which calls the user's handlers; returns how the item ends."""
         name, text = self._worker.builder.name, error_text(error)
         _log.warning("item %d of queue %r failed: %s", item.id, name, text, exc_info=error)
+        return failure_outcome(error)
 
 
 async def _give_back(items: Items, end: ItemDisposition) -> None:

@@ -19,6 +19,7 @@ import msgspec
 
 from raycons.calling.kinds import check_function, is_callable_class, is_ray_task, without_remote
 from raycons.calling.results import awaited
+from raycons.client.calling_thread import in_calling_thread
 from raycons.client.names import check_quoted, quoted
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.retrying import retry_until_served
@@ -115,7 +116,7 @@ class StepResultStore:
     ) -> None:
         """Store a result atomically; raises LockLost."""
         try:
-            data = dumps(answer)
+            data = await in_calling_thread(dumps, answer)
         except Exception as error:
             raise BadArgument(
                 f"step {name!r} has run, and its answer cannot be stored ({error}), so it will run "

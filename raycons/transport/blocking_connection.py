@@ -126,6 +126,8 @@ async def dial(
     address: Address, handshake: Handshake, common: TransportContext, group: int, timeout_s: float
 ) -> BlockingConnection | None:
     """Connect and greet; None if that fails."""
+    if socket.socket.__module__ != "socket":  # a socket of gevent belongs to one thread
+        return None
     loop, sock = common.loop, None
     try:
         async with asyncio.timeout(common.settings.connect_timeout_s):

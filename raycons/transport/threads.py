@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
-import threading
 from collections.abc import Callable
 from typing import ParamSpec, TypeVar
+
+from raycons.green_threads import start_thread
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -27,5 +28,5 @@ async def call_in_thread(question: Callable[P, T], *arguments: P.args, **named: 
         except Exception as error:  # noqa: BLE001 - the caller gets it
             answer.set_exception(error)
 
-    threading.Thread(target=call, name="raycons-lookup", daemon=True).start()
+    start_thread(call, "raycons-lookup")
     return await asyncio.wrap_future(answer)

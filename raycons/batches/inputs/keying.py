@@ -12,7 +12,6 @@ A program that finds the mark repeats the last two steps. Units and results stay
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
@@ -22,6 +21,7 @@ import msgspec
 from raycons.batches.inputs.digests import DIGEST_BYTES, InputHasher, key_digest, split_digests
 from raycons.batches.storage.records import BatchRecords, inline_value
 from raycons.batches.storage.selection import encode_first
+from raycons.client.calling_thread import in_calling_thread
 from raycons.errors import BadArgument
 from raycons.serialization.pickles import loads
 
@@ -42,7 +42,7 @@ async def add_keys(
         if spec.is_keyed:
             break
         _check_distinct(keyed)
-        await asyncio.to_thread(deque, map(InputHasher(key).digest_input, inputs), 0)
+        await in_calling_thread(deque, map(InputHasher(key).digest_input, inputs), 0)
         selection = inline_value(encode_first(spec.total))
         spec = msgspec.structs.replace(spec, is_keyed=True, selection=selection)
         if await records.inputs.begin_keys(spec, revision):
@@ -63,7 +63,7 @@ async def _keyed_digests(
         _, inputs = await records.inputs.stored_with(first)
         if len(digests) == len(inputs) * DIGEST_BYTES:
             pickles = [await records.unpack(each) for each in inputs]
-            keys = await asyncio.to_thread(_keys_of, pickles, first, key)  # the user's may block
+            keys = await in_calling_thread(_keys_of, pickles, first, key)
             contents = (content for content, _ in split_digests(digests, is_keyed=False))
             keyed[first] = b"".join(map(bytes.__add__, contents, keys))
         first += len(inputs)

@@ -19,6 +19,7 @@ from raycons.batches.inputs.equality import first_difference, is_same
 from raycons.batches.storage.input_records import KeysAdded
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec, refusal
+from raycons.client.calling_thread import in_calling_thread
 from raycons.errors import BadArgument
 from raycons.formatting import brief
 from raycons.serialization.bytecode import with_python_version
@@ -106,7 +107,7 @@ class InputMatcher:
         for each in inputs:
             position = len(self.units)
             if self._length is not None and position >= self._length:
-                raise self._too_many(each.pickled)
+                raise await self._too_many(each.pickled)
             unit = await self._find(each, position)
             self.units.append(0 if unit is None else unit)
             if unit is None:
@@ -128,9 +129,9 @@ class InputMatcher:
         self.follow(spec)
         count, total = len(self.units), spec.total
         if self._length is not None and count > total:
-            raise self._too_many(await self._stored_input(total))
+            raise await self._too_many(await self._stored_input(total))
         if not self._is_keyed and count < total:
-            was = _display(await self._stored_input(count))
+            was = await in_calling_thread(_display, await self._stored_input(count))
             so_far = " so far" if spec.is_open else ""
             raise self._differs(f"it has {total} inputs{so_far}, and {was} is missing now")
 
@@ -140,7 +141,7 @@ class InputMatcher:
             return ""
         position, *units = self._first_change
         old, new = [await self._stored_input(unit) for unit in units]
-        return f"input {position} {_describe_change(old, new)}"
+        return f"input {position} {await in_calling_thread(_describe_change, old, new)}"
 
     async def _store_new(self) -> bool:
         """Returns False if another program has stored units that this one must compare first."""
@@ -199,10 +200,11 @@ class InputMatcher:
             if self._input_digests.has(unit, wanted.content):
                 return unit
         for unit in reversed(candidates):  # the same content may have other bytes in another run
-            if _is_same(await self._stored_input(unit), wanted.pickled):
+            if await in_calling_thread(_is_same, await self._stored_input(unit), wanted.pickled):
                 return unit
         if candidates and not self._is_keyed:
-            change = _describe_change(await self._stored_input(position), wanted.pickled)
+            old = await self._stored_input(position)
+            change = await in_calling_thread(_describe_change, old, wanted.pickled)
             raise self._differs(f"its input {position} {change}")
         return None
 
@@ -213,10 +215,9 @@ class InputMatcher:
             self._read = first, inputs = await self._records.inputs.stored_with(unit)
         return await self._records.unpack(inputs[unit - first])
 
-    def _too_many(self, pickled: bytes) -> BadArgument:
-        return self._differs(
-            f"it has {self._length} inputs, and {_display(pickled)} comes after them"
-        )
+    async def _too_many(self, pickled: bytes) -> BadArgument:
+        surplus = await in_calling_thread(_display, pickled)
+        return self._differs(f"it has {self._length} inputs, and {surplus} comes after them")
 
     def _differs(self, difference: str) -> BadArgument:
         return refusal(self._name, f"began with other inputs: {difference}")

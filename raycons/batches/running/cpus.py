@@ -14,11 +14,13 @@ import select
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from queue import Empty
 from typing import Any
 
 from raycons.batches.running.cpu_loans import CpuLender
 from raycons.client.background import background
+from raycons.green_threads import Mailbox
 
 GRACE_S = 0.25  # a shorter wait keeps the CPU
 # An idle event loop stands still until it has I/O, or for so long: its timers may be that late.
@@ -34,16 +36,16 @@ class FreedCpu:
         self._awaiting = 0  # coroutines, on the loop of the main thread
         self._next_slice: asyncio.TimerHandle | None = None
 
-    def block(self, gate: threading.Lock) -> None:
+    def block(self, gate: Mailbox) -> None:
         """See WaitHandler."""
 
         def wait() -> None:
-            with gate:
-                pass
+            gate.put(gate.get())
 
-        if gate.acquire(timeout=GRACE_S):
-            gate.release()
-        elif _ray_takes_cpu_back():
+        with suppress(Empty):
+            gate.put(gate.get(timeout=GRACE_S))
+            return
+        if _ray_takes_cpu_back():
             _without_cpu(wait)
         else:
             self._lender.count_waits(1)

@@ -29,6 +29,7 @@ from raycons.cluster.runtime.tokens import (
 from raycons.errors import ClusterError, ClusterNotFound, InsideRayWorker, Unavailable
 from raycons.exit_hooks import before_ray_ends, keep_excepthook_from_waiting, skip_ray_shutdown
 from raycons.forks import without_ray
+from raycons.green_threads import refuse_green_threads
 from raycons.member.runtime.lookup import ray_connection_id, started_ray_here
 
 log = logging.getLogger(__name__)
@@ -254,6 +255,7 @@ def _join(name: str, path: str | None) -> bool:
     clusters that it runs.
     """
     global _joined
+    refuse_green_threads("Ray", "connect before the patch, as with gunicorn --preload")
     address = address_to_join(name, path)
     if address is None:
         return False
