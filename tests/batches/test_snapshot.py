@@ -266,6 +266,7 @@ NO_CHANGES: dict[str, Files] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CHANGES)
 def test_what_decides_the_results_counts_and_reaches_the_workers(
     programs: Programs, name: str

@@ -76,6 +76,7 @@ async def awaits_a_permit(hangs: bool) -> str:
     return "done"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["map, side by side", "work, side by side"])
 def test_a_wait_for_a_permit_does_not_count(way: str) -> None:
     with mock.patch("raycons.batches.running.watchdog.Watchdog._end"):  # it ends the process

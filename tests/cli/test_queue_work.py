@@ -88,6 +88,7 @@ def test_a_command_that_is_ended_with_its_worker_costs_no_attempt(
     assert program.left() == [("free", 0)]
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_signal_for_each_process_of_a_service_counts_once(
     program: Program, tmp_path: Path
 ) -> None:
@@ -106,6 +107,7 @@ def test_a_signal_for_each_process_of_a_service_counts_once(
     assert ticket.state() == "done"
 
 
+@pytest.mark.usefixtures("processes")
 def test_an_item_is_finished_after_the_last_process_of_its_command(program: Program) -> None:
     ticket = program.queue().put(1)
     assert run(program, "(env -i setsid sleep 600 >/dev/null 2>&1 & echo $!)") == 0

@@ -18,6 +18,7 @@ from tests.waiting import eventually
 pytestmark = pytest.mark.timeout(240)
 
 
+@pytest.mark.quick
 def test_members_are_killed_cut_off_changed_and_restarted_under_load(
     cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:

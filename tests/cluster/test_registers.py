@@ -20,6 +20,7 @@ WRITERS = 4
 KEYS = 3
 
 
+@pytest.mark.quick
 def test_registers_are_linearizable_while_a_member_is_killed(
     cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:

@@ -594,6 +594,7 @@ def test_a_handler_that_the_function_sets_may_call_the_one_before_it(program: Pr
     assert (calls, ticket.result(timeout=0)) == (["library"] * 2, "finished")
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_process_that_the_function_forks_has_no_handler(
     program: Program, monkeypatch: pytest.MonkeyPatch
 ) -> None:

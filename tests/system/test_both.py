@@ -136,6 +136,7 @@ with child_process.handling_signals(signals.append):
 """
 
 
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize(
     ("end", "code"),
     [
@@ -170,11 +171,13 @@ def test_a_command_ends_with_all_its_processes(
                 each.kill()
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_command_may_finish_its_output_after_its_end(start: Start) -> None:
     command = ["sh", "-c", "(sleep 0.2; echo late) &"]
     assert line(start(f"subprocess.run(processes.bound({command}))")) == "late\n"
 
 
+@pytest.mark.usefixtures("processes")
 def test_a_command_reads_the_terminal_and_outlives_ctrl_c(start: Start) -> None:
     program = """
 import pty
