@@ -11,13 +11,28 @@ pure tests that are not `slow`, and the scenarios that are marked by hand.
 
 from __future__ import annotations
 
-from typing import Literal
+import os
+import sys
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
+from multiprocessing import util
+from typing import Any, Literal
 
 import pytest
 
 Kind = Literal["own_processes", "pure", "shared_ray"]
 # The order in which they run. A worker that has joined its Ray stays in it, so that kind is last.
 KINDS: tuple[Kind, ...] = ("own_processes", "pure", "shared_ray")
+
+_EVENTS = frozenset({"os.fork", "os.forkpty", "os.posix_spawn", "os.system", "subprocess.Popen"})
+# The standard library asks these once in a process, in whichever test comes first.
+_OF_PYTHON = frozenset({"ldconfig", "uname"})
+_ADVICE = (
+    'a pure test starts no process: add @pytest.mark.usefixtures("processes") to the test, or the '
+    "argument `processes: None` to the fixture that starts it"
+)
+
+_started: list[str] | None = None  # by the pure test that runs; None: none runs
 
 
 @pytest.fixture(scope="session")
@@ -34,6 +49,19 @@ def kind(item: pytest.Item) -> Kind:
     return "pure"
 
 
+def pytest_configure() -> None:
+    sys.addaudithook(_audit)
+    # These two raise no audit event: multiprocessing's "spawn", and uvloop, which forks in C.
+    spawn = util.spawnv_passfds
+
+    def spawn_if_allowed(path: Any, *arguments: Any) -> int:
+        _refuse("multiprocessing")
+        return spawn(path, *arguments)
+
+    util.spawnv_passfds = spawn_if_allowed
+    os.register_at_fork(before=lambda: _note("fork"))
+
+
 @pytest.hookimpl(tryfirst=True)  # before -m selects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: KINDS.index(kind(item)))
@@ -41,3 +69,47 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         item.add_marker(kind(item))
         if kind(item) == "pure" and not item.get_closest_marker("slow"):
             item.add_marker("quick")
+
+
+# Not the teardown: that of a file's last test also ends the fixtures of the other tests.
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
+    with _guarded(item):
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    with _guarded(item):
+        return (yield)
+
+
+@contextmanager
+def _guarded(item: pytest.Item) -> Iterator[None]:
+    global _started
+    _started = started = [] if kind(item) == "pure" else None
+    try:
+        yield
+    finally:
+        _started = None
+        if started:  # also if the test has caught the refusal, or a thread got it
+            pytest.fail(f"{_ADVICE} ({started[0]})")
+
+
+def _audit(event: str, arguments: tuple[Any, ...]) -> None:
+    if event in _EVENTS:
+        program = os.path.basename(str(arguments[0])) if arguments else ""
+        if program not in _OF_PYTHON:
+            _refuse(f"{event} {program}".strip())
+
+
+def _refuse(start: str) -> None:
+    if _note(start):
+        raise RuntimeError(_ADVICE)
+
+
+def _note(start: str) -> bool:
+    """Returns whether a pure test runs."""
+    if (started := _started) is not None:
+        started.append(start)
+    return started is not None
