@@ -41,7 +41,7 @@ class AnyLoopLock:
         self.name = self._lock.name
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return self._lock.reduce(self._on_lost, blocking=False)
+        return self._lock._reduce(self._on_lost, blocking=False)
 
     @property
     def token(self) -> int:
@@ -54,25 +54,25 @@ class AnyLoopLock:
         return self._lock.claim
 
     async def acquire(self, *, blocking: bool = True, timeout: float | None = None) -> bool:
-        acquired = await self._lock.acquire_awaited(blocking, timeout)
+        acquired = await self._lock._acquire_awaited(blocking, timeout)
         self._note_holder()
         return acquired
 
     async def release(self, *, timeout: float | None = None) -> None:
-        await self._lock.awaited(lambda lock: lock.release(timeout=timeout))
+        await self._lock._awaited(lambda lock: lock.release(timeout=timeout))
 
     async def resume(self) -> None:
         await self._lock.resume()
         self._note_holder()
 
     async def locked(self, *, timeout: float = REPLY_TIMEOUT_S) -> bool:
-        return await self._lock.awaited(lambda lock: lock.locked(timeout=timeout))
+        return await self._lock._awaited(lambda lock: lock.locked(timeout=timeout))
 
     async def claimants(self, *, timeout: float = REPLY_TIMEOUT_S) -> tuple[Claimant, ...]:
-        return await self._lock.awaited(lambda lock: lock.claimants(timeout=timeout))
+        return await self._lock._awaited(lambda lock: lock.claimants(timeout=timeout))
 
     async def leader(self, *, timeout: float = REPLY_TIMEOUT_S) -> Claimant | None:
-        return await self._lock.awaited(
+        return await self._lock._awaited(
             lambda lock: cast(AsyncElection, lock).leader(timeout=timeout)
         )
 

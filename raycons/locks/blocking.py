@@ -72,8 +72,8 @@ class _LeaseBacked(NotPicklable, Generic[M]):
         """Like `_wait`, for calls that go on if the thread is interrupted."""
         return self._client.run_detachable(partial(self._call, call))
 
-    async def awaited(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
-        """@private Like `_wait_detachable`, for a coroutine on any event loop."""
+    async def _awaited(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
+        """Like `_wait_detachable`, for a coroutine on any event loop."""
         return await self._client.run_awaited(partial(self._call, call))
 
     def _acquisition(
@@ -156,10 +156,10 @@ class Lock(_LeaseBacked[AsyncLock]):
         self._entered = _EnteredBlocks()
 
     def __reduce__(self) -> tuple[Any, ...]:  # type: ignore[override]  # unlike a lease
-        return self.reduce(self._on_lost, blocking=True)
+        return self._reduce(self._on_lost, blocking=True)
 
-    def reduce(self, on_lost: OnLost | None, *, blocking: bool) -> tuple[Any, ...]:
-        """@private What makes a lock with the same name and options in another process."""
+    def _reduce(self, on_lost: OnLost | None, *, blocking: bool) -> tuple[Any, ...]:
+        """What makes a lock with the same name and options in another process."""
         if (origin := self._client.origin) is None:
             raise not_picklable_error(self, BY_NAME)
         return origin.reduce_lock(self.name, astuple(self._wants), on_lost, blocking=blocking)
@@ -180,7 +180,7 @@ class Lock(_LeaseBacked[AsyncLock]):
     async def resume(self) -> None:
         """See AsyncLock; for writes that depend on the lock, on any event loop."""
         self._async_handle()
-        await self.awaited(lambda lock: lock.resume())
+        await self._awaited(lambda lock: lock.resume())
 
     def acquire(self, blocking: bool = True, timeout: float | None = None) -> bool:
         seconds = None if timeout is None or timeout == -1 else timeout  # -1: as in `threading`
@@ -196,8 +196,8 @@ class Lock(_LeaseBacked[AsyncLock]):
             acquisition.undo()
             raise
 
-    async def acquire_awaited(self, blocking: bool, timeout_s: float | None) -> bool:
-        """@private As `acquire`, for a coroutine on any event loop."""
+    async def _acquire_awaited(self, blocking: bool, timeout_s: float | None) -> bool:
+        """As `acquire`, for a coroutine on any event loop."""
         acquisition = self._claiming(blocking, timeout_s)
         try:
             return await acquisition.run_awaited() is not None
@@ -274,7 +274,7 @@ class Lock(_LeaseBacked[AsyncLock]):
         task = asyncio.current_task()
         note_released(self._wants)
         self._async_handle()
-        await self.awaited(lambda lock: lock.leave(task, error))
+        await self._awaited(lambda lock: lock.leave(task, error))
 
     def _async_handle(self) -> AsyncLock:
         inner = self._local_handle

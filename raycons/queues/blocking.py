@@ -101,8 +101,8 @@ class Item(NotPicklable, Generic[V]):
         return self.asynchronous.token
 
     async def resume(self) -> None:
-        """See AsyncItem; for writes that depend on the item, which run on the client's loop."""
-        await self.asynchronous.resume()
+        """See AsyncItem; for writes that depend on the item, on any event loop."""
+        await self._client.run_awaited(lambda _: self.asynchronous.resume())
 
     def done(self, result: Any = None, *, timeout: float | None = None) -> None:
         encoded = self._encoded(result)
@@ -152,6 +152,18 @@ class Item(NotPicklable, Generic[V]):
         finally:  # also after an interrupt
             self._leaving.begin(kind, outcome, at)
         self._leaving.wait()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        at: TracebackType | None,
+    ) -> None:
+        outcome: Any = None if error is None else failure_outcome(error)
+        await self._client.run_awaited(lambda _: self.asynchronous.__aexit__(kind, outcome, at))
 
 
 class _BatchedItem(Item[V]):
@@ -254,6 +266,18 @@ class Items(NotPicklable, Sequence[Item[V]]):
         finally:  # also after an interrupt
             self._leaving.begin(kind, outcome, at)
         self._leaving.wait()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        at: TracebackType | None,
+    ) -> None:
+        outcome: Any = None if error is None else failure_outcome(error)
+        await self._client.run_awaited(lambda _: self._taken.__aexit__(kind, outcome, at))
 
 
 def _acquire_items(

@@ -36,6 +36,7 @@ INTERNAL = {
     "passport",
     "charter",
     "reduce_kv",
+    "reduce_lock",
     "reduce_queue",
     "reduce_ticket",
     "remade_kv",

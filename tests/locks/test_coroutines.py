@@ -1,4 +1,4 @@
-"""The locks and limiters of a blocking handle, in `async with` blocks on any event loop."""
+"""The locks, limiters and items of a blocking handle, in `async with` blocks on any event loop."""
 
 from __future__ import annotations
 
@@ -101,3 +101,23 @@ def test_a_limiter_refuses_to_block_its_own_loop(members: fakes.Cluster) -> None
                 pass
 
     background().run(main())
+
+
+def test_items_are_done_or_return_with_the_error_of_their_block(cluster: Cluster) -> None:
+    queue = cluster.queue("jobs", attempts=1)
+    queue.put_all(["good", "bad", "many", "more"])
+
+    async def main() -> None:
+        async with queue.take():
+            pass
+        with pytest.raises(ZeroDivisionError):
+            async with queue.take():
+                raise ZeroDivisionError
+        async with queue.take_many(2) as items:
+            assert len(items) == 2
+
+    asyncio.run(main())
+    (left,) = queue.items()
+    (failed,) = queue.failed()
+    assert left.value == failed.value == "bad"
+    assert "ZeroDivisionError" in failed.error
