@@ -19,6 +19,7 @@ with `holding=item` are refused once another program has had the item.
     steps      steps of transactions
     worker     the loop of `work`, whose calls `raycons.calling` makes
     sigterm    stops that loop
+    extending  more time for the items of a call that waits for a permit
     rules      the ticks of a schedule
     cron       the spellings of schedules
     ticker     proposes these ticks

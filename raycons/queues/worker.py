@@ -38,6 +38,7 @@ from raycons.numeric import whole_number
 from raycons.queues import listings
 from raycons.queues.builder import QueueOperationBuilder, checked_count, checked_timeout, error_text
 from raycons.queues.claims import DECLINED, DONE, ItemDisposition
+from raycons.queues.extending import ClaimExtender
 from raycons.queues.items import (
     AsyncItem,
     AsyncItems,
@@ -207,6 +208,8 @@ class WorkerSlot(Generic[V]):
         self.abortable = _CancellableWait()
         self._worker = worker
         self._argument: Any = None
+        self._deadline: Deadline | None = None
+        self._extender: ClaimExtender | None = None
         # For each item of the call its encoded result, or why there is none.
         self._outcome: list[bytes | errors.GiveUp | None] | Exception | None = None
         self._unreadable: dict[AsyncItem[bytes], Exception] = {}
@@ -218,7 +221,7 @@ class WorkerSlot(Generic[V]):
             if not await in_calling_thread(self._decode):
                 continue
             try:
-                result = await call(self._argument, self._deadline())
+                result = await call(self._argument, self._deadline)
                 if result is None:
                     self._returned(None)
                 else:
@@ -238,7 +241,7 @@ class WorkerSlot(Generic[V]):
         """The other step than `advance`, for a thread that waits for each."""
         if not self._decode():
             return
-        caller, deadline = self._worker.caller, self._deadline()
+        caller, deadline = self._worker.caller, self._deadline
 
         def call(argument: Any) -> Any:
             return caller.wait(caller.call(argument, deadline), deadline)
@@ -250,6 +253,7 @@ class WorkerSlot(Generic[V]):
 
     async def advance(self, client: AsyncClient) -> bool:
         """Finish the items of the last call; returns whether there are items for another."""
+        self._end_clock()
         outcome, self._outcome = self._outcome, None
         if isinstance(outcome, Exception):
             await self._fail(outcome)
@@ -259,6 +263,7 @@ class WorkerSlot(Generic[V]):
             await self._return_unreadable(client)
         while not self._worker.is_stopping:
             if self.batches:
+                self._start_clock(client)
                 return True
             await self._worker.fill(client, self)
         await self.leave(None)
@@ -266,15 +271,21 @@ class WorkerSlot(Generic[V]):
 
     async def leave(self, error: BaseException | None) -> None:
         """Return all items; with `error`, this counts as an attempt for those of the call."""
+        self._end_clock()
         while self.batches:
             items = [item for item in self.batches[-1] if not item.finished]
             await _give_back(items, DECLINED if error is None else failure_outcome(error))
             self.batches.pop()
             error = None
 
-    def _deadline(self) -> Deadline | None:
-        at_most_s = self._worker.builder.at_most_s
-        return Deadline(at_most_s) if at_most_s else None
+    def _start_clock(self, client: AsyncClient) -> None:
+        if at_most_s := self._worker.builder.at_most_s:
+            self._deadline = Deadline(at_most_s)
+            self._extender = ClaimExtender(client, self._deadline, self.batches)
+
+    def _end_clock(self) -> None:
+        if self._extender is not None:
+            self._extender.close()
 
     def _returned(self, result: Any) -> None:
         items = self.batches[-1]
