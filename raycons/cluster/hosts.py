@@ -13,7 +13,6 @@ import platform
 import shutil
 import time
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -39,6 +38,7 @@ from raycons.cluster.store_holders import (
 )
 from raycons.compatibility.constructors import with_new_fields
 from raycons.errors import ClusterError, StoreError, StoreFormatMismatch, StoreLocked
+from raycons.green_threads import Executor
 from raycons.member.runtime.lookup import call_in_thread, ray_connection_id
 from raycons.store import directory
 from raycons.store.clones import has_stores, host_id_location, renew_host_id
@@ -49,7 +49,7 @@ log = logging.getLogger(__name__)
 TASK_S = 30.0  # a node that has not run a short task by then is left out
 INSTALL_S = 300.0  # for a node that has only Ray to install what raycons needs
 CONNECT_S = 2.0  # a host that accepts no connection within this time is cut off, or down
-_HERE = ThreadPoolExecutor(1, "look-here")  # a hung disk blocks only this one thread
+_HERE = Executor(1, "look-here")  # a hung disk blocks only this one thread
 UNLOCK_S = 5.0  # how long a process that is ending may still hold a store
 
 

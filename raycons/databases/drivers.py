@@ -10,13 +10,13 @@ import os
 import socket
 import sys
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 
 import psycopg
 from psycopg import pq
 
 from raycons.databases.libpq import as_connection_lost, execute
+from raycons.green_threads import Executor
 
 
 class CommandResult(NamedTuple):
@@ -58,7 +58,7 @@ def _is_psycopg2(connection: Any) -> bool:
 
 
 async def _run_in_thread(connection: Any, commands: Sequence[str]) -> list[CommandResult]:
-    thread = ThreadPoolExecutor(1, "raycons-psycopg2")  # one each: a silent server delays no other
+    thread = Executor(1, "raycons-psycopg2")  # one each: a silent server delays no other
     waiting = asyncio.get_running_loop().run_in_executor(thread, _run, connection, commands)
     try:
         return await waiting

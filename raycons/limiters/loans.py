@@ -28,7 +28,7 @@ from raycons.calling.deadlines import clock_stopped
 from raycons.client.background import AwaitedCall, background
 from raycons.client.timers import ResettableTimer
 from raycons.exit_hooks import before_ray_ends, is_ending
-from raycons.green_threads import new_lock
+from raycons.green_threads import new_lock, new_mailbox
 from raycons.limiters.permit_pool import (
     POSTPONED_S,
     RETRY_S,
@@ -133,7 +133,7 @@ class PermitPools:
         if taken is not None:
             return taken
         background().check_wait()
-        woken: queue.SimpleQueue[None] = queue.SimpleQueue()
+        woken = new_mailbox()
         call = PermitWaiter(request.permits, boottime(), request.waits, partial(woken.put, None))
         deadline = call.since + request.wait_s
         # A C function, so its effect comes before an interrupt: see `interrupts`.
