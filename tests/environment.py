@@ -10,9 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.cluster.runtime.isolation import isolated_environment
-
-# Also Ray's other settings: the tests expect its defaults.
+# More than `raycons.cluster.runtime.isolation` hides: the tests expect all defaults.
 _HIDDEN = (
     "AWS_", "AZURE_", "CLOUDSDK_", "ETCD", "GOOGLE_", "KUBE", "MINIO_", "PATRONI_", "PG", "RAY_",
     "RAYCONS_", "SLURM_", "XDG_",
@@ -22,7 +20,6 @@ _ROOT = pytest.StashKey[Path]()
 
 def suite_environment(root: Path, given: Mapping[str, str]) -> dict[str, str]:
     """`given` with `root` as the home, and as the place in which Ray looks for a running head."""
-    kept = {name: value for name, value in given.items() if not name.startswith(_HIDDEN)}
     home = Path(given.get("HOME", "/"))
     # Some tests install packages, or read this clone's history.
     tools = {
@@ -32,9 +29,9 @@ def suite_environment(root: Path, given: Mapping[str, str]) -> dict[str, str]:
     }
     return {
         **{name: str(path) for name, path in tools.items() if path.exists()},
-        **isolated_environment(root / "data", kept),
+        **{name: value for name, value in given.items() if not name.startswith(_HIDDEN)},
         "AWS_EC2_METADATA_DISABLED": "true",
-        "HOME": str(root),
+        "HOME": str(root),  # and with it the default data root
         "RAY_TMPDIR": str(root),
         "RAY_USAGE_STATS_ENABLED": "0",
     }
