@@ -71,13 +71,14 @@ def build_batch_spec(
             '`if __name__ == "__main__":`'
         )
     check_quoted("a batch", name, MAX_NAME)
-    parallel = None if parallel is None else _check_count("parallel", parallel)
+    parallel = None if parallel is None else check_count("parallel", parallel)
     attempts = checked_attempts(attempts) or NEVER
     delay_s, *later_delays_s = [each / 1e6 for each in checked_delays_us(delay)] or [0.0]
-    remote = unwrap_remote(function).with_attempts(attempts)
+    remote = function if isinstance(function, RemoteCode) else unwrap_remote(function)
+    remote = remote.with_attempts(attempts)
     code, is_class = remote.code, is_callable_class(remote.code)
     subject = code if subject is None else subject
-    concurrency = _concurrency(concurrency, remote.options)
+    concurrency = concurrency_of(concurrency, remote.options)
     options = remote.options
     if concurrency > 1 and not is_class:
         options = _options_of_actors(options)
@@ -93,10 +94,10 @@ def build_batch_spec(
         options=dumps(options) if options else b"",
         environment=job_environment(),
         is_class=is_class,
-        batch_size=0 if batch_size is None else _check_count("batch_size", batch_size),
+        batch_size=0 if batch_size is None else check_count("batch_size", batch_size),
         concurrency=concurrency,
         at_most_s=0.0 if at_most is None else check_seconds("at_most", at_most),
-        max_failed=0 if max_failed is None else _check_count("max_failed", max_failed),
+        max_failed=0 if max_failed is None else check_count("max_failed", max_failed),
         function_name=_name_of(subject),
     )
     with reading_once():
@@ -147,19 +148,20 @@ def _level_of_caller() -> int:
     return level
 
 
-def _check_count(what: str, given: Any) -> int:
+def check_count(what: str, given: Any) -> int:
+    """The argument with this name as a whole number from 1 on; raises BadArgument."""
     count = whole_number(given)
     if count is None or not 1 <= count < 1 << 63:
         raise BadArgument(f"{what} is {given!r}; give a whole number from 1 on")
     return count
 
 
-def _concurrency(given: Any, options: dict[str, Any]) -> int:
+def concurrency_of(given: Any, options: dict[str, Any]) -> int:
     """The argument `concurrency`, or else Ray's option of the same meaning."""
     of_ray = int(options.get("max_concurrency") or 0)
     if given is None:
         return of_ray or 1
-    count = _check_count("concurrency", given)
+    count = check_count("concurrency", given)
     if of_ray and of_ray != count:
         raise BadArgument(
             f"concurrency={count} contradicts Ray's option max_concurrency={of_ray}, which means "

@@ -108,6 +108,8 @@ class TerminalDisplay:
         from rich.text import Text
 
         console, words = Console(file=self._stream), format_progress(progress)
+        if cell_len(name) + BAR_CELLS + cell_len(words) + 3 > console.width:
+            words = words.removesuffix(f", to {printable(progress.output)}")
         columns = console.width - 1  # a line that is folded could not be written again
         cells = min(BAR_CELLS, columns - cell_len(name) - cell_len(words) - 2)
         bar = ProgressBar(total=1.0, completed=_fraction_done(progress), width=cells)
@@ -175,7 +177,13 @@ class LogDisplay:
     def draw(self, name: str, progress: Progress) -> None:
         """See Display."""
         counts = progress.done, progress.failed
-        news = counts, progress.trouble, progress.reading, bool(progress.straggler)
+        news = (
+            counts,
+            progress.trouble,
+            progress.reading,
+            progress.finishing,
+            bool(progress.straggler),
+        )
         if news != self._last:
             print(f"{name}: {format_progress(progress)}", file=self._stream, flush=True)
         self._last = news
@@ -186,7 +194,13 @@ class LogDisplay:
     unhide = persist = hide
 
 
+def _is_total_unknown(progress: Progress) -> bool:
+    return progress.estimated and progress.done + progress.failed == progress.total
+
+
 def _fraction_done(progress: Progress) -> float:
+    if _is_total_unknown(progress):
+        return 0.0
     return (progress.done + progress.failed) / progress.total if progress.total else 1.0
 
 
@@ -195,8 +209,14 @@ def format_progress(progress: Progress) -> str:
 
     >>> format_progress(Progress(1200, 3, 5000, per_second=41.7, left_s=91.2))
     '1,200 of 5,000, 3 failed, 42 a second, 1:31 left'
+    >>> format_progress(Progress(1200, 0, 5000, output="/out", estimated=True))
+    '1,200 of about 5,000 rows, to /out'
     """
-    parts = [f"{progress.done:,} of {progress.total:,}"]
+    total = f" of {'about ' * progress.estimated}{progress.total:,}"
+    rows = " rows" * bool(progress.output)
+    parts = [f"{progress.done:,}{'' if _is_total_unknown(progress) else total}{rows}"]
+    if progress.finishing:
+        parts.append("finishing")
     if progress.reading:
         parts.append("reading inputs")
     if progress.failed:
@@ -211,6 +231,8 @@ def format_progress(progress: Progress) -> str:
         parts.append("cancelled")
     if progress.trouble:
         parts.append(f"waits: {printable(progress.trouble)}")
+    if progress.output:  # last: a narrow terminal leaves it out
+        parts.append(f"to {printable(progress.output)}")
     return ", ".join(parts)
 
 

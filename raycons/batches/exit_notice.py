@@ -129,9 +129,7 @@ def _submit(
 async def _is_unfinished(records: BatchRecords) -> bool:
     try:
         _, spec = await records.read_spec()
-        return not spec.is_stopped and bool(
-            await records.results.missing(await records.scheduled(spec))
-        )
+        return not spec.is_stopped and await records.has_work(spec)
     except BatchDeleted:
         return False
 

@@ -47,7 +47,7 @@ async def retry_failures(
     """Have the failed units run again; returns the number of inputs whose unit this is."""
     pages = await records.results.pages()
     count = sum((each.failed & selection.pages.get(n, 0)).bit_count() for n, each in pages.items())
-    if count:
+    if count or await _may_have_failed_rows(records):
         until = await records.revision()
         # First of all: the scheduler goes on with the release if this program ends in it.
         await batches.update(
@@ -55,6 +55,12 @@ async def retry_failures(
         )
         await clear_failures(records, until)
     return count
+
+
+async def _may_have_failed_rows(records: BatchRecords) -> bool:
+    """Units that have not ended may have some."""
+    _, spec = await records.read_spec()
+    return await records.rows.awaits_last_step(spec)
 
 
 async def clear_failures(records: BatchRecords, until: int) -> None:

@@ -37,9 +37,11 @@ class LivenessCheck:
         Logs why no unit can run, if there is a reason.
         """
         _, spec = await self._records.read_spec()
-        if spec.selection != self._known:
+        if spec.selection != self._known and not spec.has_rows:  # whose handles follow each start
             await self._check_spec(spec)
-        if spec.is_stopped and (spec.is_open or await self._missing()):
+        if spec.is_stopped and (
+            spec.is_open or await self._missing() or await self._records.rows.awaits_last_step(spec)
+        ):
             await check_not_stopped(self._records, spec)
         if self._on_spec is not None:
             await self._on_spec(spec)

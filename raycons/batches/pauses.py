@@ -18,13 +18,15 @@ from raycons.errors import BatchPaused
 async def pause(
     client: AsyncClient, id: str, spec: BatchSpec, reason: str, failure: bytes = b""
 ) -> None:
-    """Run no more units, unless the batch has other code than `spec` by now, or was retried.
+    """Run no more units, unless the batch has other code than `spec` by now, or goes on anew.
 
     `failure` is the error behind the reason, from `encode_failure`. Raises BatchDeleted.
     """
 
     def paused(now: BatchSpec) -> BatchSpec:
-        is_same = (now.code, now.retried) == (spec.code, spec.retried)
+        is_same = all(
+            getattr(now, name) == getattr(spec, name) for name in ("code", "retried", "last_step")
+        )
         return msgspec.structs.replace(now, paused=reason) if is_same else now
 
     if failure:

@@ -9,7 +9,9 @@ from typing import Any, NamedTuple, Self
 
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.row_records import RowTotals
 from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.storage.spec import BatchSpec
 from raycons.batches.summing import count_results
 
 # The rate is that of the last seconds, or of the last runs if these took longer.
@@ -45,6 +47,9 @@ class Progress(_ProgressFields):
     # A further field is one more line here. It needs a default, which older pickles get.
     reading: bool = False  # whether more inputs will follow the `total` so far
     straggler: str = ""  # names a unit that has run far longer than most took; "": there is none
+    output: str = ""  # the folder of a `map_batches`, whose counts and rate are of input rows
+    estimated: bool = False  # whether the `total` is a guess, as for the rows of text files
+    finishing: bool = False  # all rows are counted, and the output is not yet complete
 
     def __new__(cls, *values: Any, **named: Any) -> Self:
         """Takes the fields in their order, or by name."""
@@ -58,7 +63,8 @@ class Progress(_ProgressFields):
     @property
     def finished(self) -> bool:
         """Whether every unit has a result, or has failed."""
-        return self.done + self.failed == self.total and not self.reading
+        is_open = self.reading or self.estimated or self.finishing
+        return self.done + self.failed == self.total and not is_open
 
     def _asdict(self) -> dict[str, Any]:
         return {name: getattr(self, name) for name in _SIGNATURE.parameters}
@@ -120,7 +126,13 @@ async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progr
         count_results(records, selection), records.throughput()
     )
     recorded, failed, spec = results.recorded, results.failed, results.spec
-    counts = Progress(recorded - failed, failed, selection.total)
+    counts, per_second = (
+        Progress(recorded - failed, failed, selection.total),
+        throughput.units_per_s,
+    )
+    if spec.has_rows:
+        totals = await records.rows.totals(spec)
+        counts, per_second = _in_rows(spec, totals), totals.per_second
     if counts.finished:
         return counts._replace(left_s=0.0)
     if spec.is_cancelled:
@@ -130,8 +142,8 @@ async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progr
         blocked_reason = NO_WAITER
     if blocked_reason:
         return counts._replace(trouble=blocked_reason)
-    per_second = throughput.units_per_s
-    left_s = (counts.total - recorded) / per_second if per_second else None
+    left = counts.total - counts.done - counts.failed
+    left_s = left / per_second if per_second and left else None
     unit, age_s = throughput.straggler or (0, 0.0)
     if not age_s or not selection.units_in(unit // PAGE) >> unit % PAGE & 1:
         return counts._replace(per_second=per_second, left_s=left_s)
@@ -139,6 +151,14 @@ async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progr
     left_s = left_s if left_s is not None and left_s > age_s else None
     straggler = f"unit {selection.position(unit):,} has run for {format_duration(age_s)}"
     return counts._replace(per_second=per_second, left_s=left_s, straggler=straggler)
+
+
+def _in_rows(spec: BatchSpec, totals: RowTotals) -> Progress:
+    done, failed, total, is_estimate = totals.counts
+    finishing = done + failed == total and not (totals.has_ended or is_estimate)
+    return Progress(
+        done, failed, total, output=spec.output, estimated=is_estimate, finishing=finishing
+    )
 
 
 def format_duration(seconds: float) -> str:

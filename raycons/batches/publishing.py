@@ -160,7 +160,7 @@ class Publisher:
 
         `selection` has the units that are wanted; None: some of them have no result.
         """
-        if selection is not None and not await records.results.missing(selection):
+        if not (selection is None or spec.last_step or await records.results.missing(selection)):
             return replace(spec, job=before.job)
         is_mended = spec.has_other_workers(before) or spec.has_other_code(before)
         if not is_mended and await runs_elsewhere(records, before, spec.job):

@@ -126,6 +126,8 @@ class BatchStarter:
 
     def publish_from(self, first_s: float) -> None:
         """Publish the inputs after this time and then regularly, also while none is added."""
+        if self._wanted.has_rows:  # its counts and its last step are about the whole list
+            return
         self._due_at = time.monotonic() + first_s
         self._timer = asyncio.create_task(self._keep_publishing())
 

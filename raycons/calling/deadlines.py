@@ -53,6 +53,11 @@ class Deadline:
             self._ends_at = self._stopped_at + self.limit_s
             self.grace_until, self.has_cancelled, self.children = 0.0, False, Children()
 
+    def expire(self) -> None:
+        """Make the call overdue now."""
+        with self._lock:
+            self._ends_at = self._stopped_at = time.monotonic()
+
     @contextmanager
     def stopped(self) -> Iterator[None]:
         """The time in this block does not count. Several threads or tasks may be in one."""

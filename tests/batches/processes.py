@@ -33,6 +33,7 @@ from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.keys import DATA, DRAFTS
 from raycons.batches.storage.outcomes import decode_failure, decode_result, encode_failure
 from raycons.batches.storage.records import BatchRecords, inline_value, inlined_value
+from raycons.batches.storage.row_records import Ending
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.retrying import retry_until_served
 from raycons.client.settings import ClientSettings
@@ -146,6 +147,9 @@ class ProcessExecutor:
 
     def ask_for(self, slots: int, spec: BatchSpec) -> None:
         """There is no autoscaler."""
+
+    async def finish(self, spec: BatchSpec) -> Ending:
+        raise AssertionError("these batches have no last step")
 
     def has_begun(self, run: Run) -> None:
         """Each worker has one run."""

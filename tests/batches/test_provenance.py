@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import pickle
 from collections.abc import Iterable, Iterator
 from functools import partial
@@ -341,7 +342,9 @@ def test_checkpoints_of_other_code_are_kept_refused_or_deleted_for_good(program:
     async def worker(records: BatchRecords) -> Checkpoints:
         fence = CodeVersionFence(records)
         await fence.function()
-        return Checkpoints(records, Run(1, 0, 1, {}), BatchSpec("a", 1), fence, set())
+        return Checkpoints(
+            records, Run(1, 0, 1, {}), BatchSpec("a", 1), fence, set(), asyncio.sleep
+        )
 
     program.start("a", [0])
     old = program.call(worker)

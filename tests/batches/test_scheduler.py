@@ -22,6 +22,7 @@ from raycons.batches.running.worker import BatchWorker
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.plans import StoredPlans
 from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.row_records import Ending
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, Deleted
 from raycons.client.blocking import BlockingClient
@@ -58,6 +59,9 @@ class Threads:
 
     def ask_for(self, slots: int, spec: BatchSpec) -> None:
         """There is no autoscaler."""
+
+    async def finish(self, spec: BatchSpec) -> Ending:
+        raise AssertionError("these batches have no last step")
 
     def has_begun(self, run: Run) -> None:
         """Each run has its thread."""

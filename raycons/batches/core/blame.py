@@ -59,6 +59,8 @@ class AttemptHistory:
     given_up: dict[int, str] = field(default_factory=dict)  # see `Run`
     suspects: dict[int, int] = field(default_factory=dict)  # sets, by the most units of their runs
     alone: int = 0  # units that run only while no other one does
+    # The run, cause and reason, for units that look for the cause among their rows
+    last_deaths: dict[int, tuple[int, DeathCause, str]] = field(default_factory=dict)
 
     def count_try(self, offset: int) -> int:
         """An attempt has failed; returns how many have."""
@@ -72,11 +74,11 @@ class AttemptHistory:
 
     def blame(self, offset: int, death: WorkerDeath, *, attempts: int, max_deaths: int) -> None:
         """Count the death of a worker in which only this unit of the run can have been running."""
+        if death.saved >> offset & 1:
+            return
         if death.cause is DeathCause.OVERDUE:
             if self.count_try(offset) >= attempts:
                 self.given_up[offset] = OVERDUE
-        elif death.saved >> offset & 1:
-            return
         elif death.cause is not DeathCause.LOST:
             self._count_death(offset, death, max_deaths or max(attempts, MIN_DEATHS))
         elif self.losses[offset] >= MAX_LOSSES:
@@ -107,7 +109,13 @@ class AttemptHistory:
 
     def keep(self, units: int) -> None:
         """Forget all other units: one that `retry` releases begins like any other."""
-        for counts in (self.tries, self.shared_deaths, self.losses, self.given_up):
+        for counts in (
+            self.tries,
+            self.shared_deaths,
+            self.losses,
+            self.given_up,
+            self.last_deaths,
+        ):
             for offset in [each for each in counts if not units >> each & 1]:
                 del counts[offset]
         self._keep_suspects(units)
@@ -132,19 +140,27 @@ class AttemptHistory:
         """The stored form.
 
         >>> history = AttemptHistory(tries={3: 1}, suspects={16: 1 << 999}, alone=8)
+        >>> history.last_deaths[3] = 1 << 70, DeathCause.LOST, "preempted"
         >>> AttemptHistory.decode(history.encode()) == history
         True
         """
         suspects = {size: to_bytes(units) for size, units in self.suspects.items()}
         counts = self.tries, self.shared_deaths, self.losses
-        return msgspec.msgpack.encode((counts, self.given_up, suspects, to_bytes(self.alone)))
+        deaths = [
+            (offset, to_bytes(run), cause.name, reason)
+            for offset, (run, cause, reason) in self.last_deaths.items()
+        ]
+        parts = counts, self.given_up, suspects, to_bytes(self.alone)
+        return msgspec.msgpack.encode((*parts, *deaths))
 
     @classmethod
     def decode(cls, data: bytes) -> AttemptHistory:
         """The history with this stored form."""
-        (tries, shared_deaths, losses), given_up, stored, alone = msgspec.msgpack.decode(data)
+        counts, given_up, stored, alone, *deaths = msgspec.msgpack.decode(data)
+        tries, shared_deaths, losses = counts
+        last = {at: (from_bytes(run), DeathCause[cause], why) for at, run, cause, why in deaths}
         suspects = {size: from_bytes(units) for size, units in stored.items()}
-        return cls(tries, shared_deaths, losses, given_up, suspects, from_bytes(alone))
+        return cls(tries, shared_deaths, losses, given_up, suspects, from_bytes(alone), last)
 
 
 def _count(counts: dict[int, int], offset: int) -> int:

@@ -251,7 +251,9 @@ class RunExecution:
     def abandon(self, call: Call, failure: UnitResult, now: float) -> None:
         """An overdue call goes on. The run then has no end but that of its process."""
         self._is_stuck = True
-        if len(call.offsets) == 1:
+        if self._options.has_rows:  # the unit has noted which of its rows are to blame
+            self.postponed(call, 0.0, now)
+        elif len(call.offsets) == 1:
             self.raised(call, failure, now)
         elif self._end(call, now):
             self._overdue += call.offsets

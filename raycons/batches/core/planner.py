@@ -316,6 +316,8 @@ class RunPlanner:
         if offset is not None and not run.given_up:
             unit = 1 << offset
             history.blame(offset, death, attempts=options.attempts, max_deaths=options.max_deaths)
+            if options.has_rows:
+                history.last_deaths[offset] = run.number, death.cause, death.reason
             is_delayed = death.cause is not DeathCause.LOST and offset not in history.given_up
             delay_s = self._delay_after(history.tries.get(offset, 1)) if is_delayed else 0.0
             if history.alone & unit:

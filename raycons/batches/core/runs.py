@@ -36,6 +36,7 @@ class RunOptions(NamedTuple):
     batch_size: int = 0
     concurrency: int = 1
     at_most_s: float = 0.0
+    has_rows: bool = False
 
     @property
     def units_per_call(self) -> int:

@@ -5,6 +5,7 @@ jobs              why each Ray job has such an actor
 dispatcher        which batches one of them schedules
 prints            shows the output of another job's workers
 scheduler         hands out the units of one batch
+rows              sums their rows, and runs the last step, if the batch has an output
 tasks             runs them in Ray tasks or actors
 instances         the actors for a class, or for `concurrency`
 pending_workers   workers that Ray has not started yet
@@ -21,4 +22,5 @@ cpus              frees the CPU of a task while a unit waits for raycons
 cpu_loans         lends that of an actor to other batches
 permits           recalls the permits that workers have in stock, before they are killed
 checkpoints       `current_unit()`
+row_unit          the same for a unit of many rows, with a fence
 """

@@ -9,6 +9,7 @@ checkpoint in the transaction that stores the unit's result.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from functools import partial
 from typing import Any
@@ -18,7 +19,7 @@ import msgspec
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.checkpoint import after_save
 from raycons.batches.core.planner import Run
-from raycons.batches.provenance import CodeVersionFence
+from raycons.batches.provenance import CodeVersion, CodeVersionFence
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
@@ -50,11 +51,18 @@ class Checkpoints:
         spec: BatchSpec,
         fence: CodeVersionFence,
         present: set[int],
+        check: Callable[[bool], Awaitable[None]],
     ) -> None:
-        """`present` are the units that had one at first."""
+        """`present` are the units that had one at first; see `Monitor` for `check`."""
         self.records, self.run, self.spec = records, run, spec
         self.present = present
+        self.check = check
         self._fence = fence
+
+    @property
+    def version(self) -> CodeVersion:
+        """That of the function which the worker has loaded."""
+        return self._fence.version
 
     async def load(self, unit: int) -> bytes | None:
         """The pickled checkpoint of a unit; None: it has none."""
@@ -64,7 +72,7 @@ class Checkpoints:
     async def save(self, unit: int, value: bytes) -> None:
         """Store a checkpoint, unless a later run has. Can be repeated; raises CodeChanged."""
         self.present.add(unit)
-        version = msgspec.msgpack.encode(self._fence.version)
+        version = msgspec.msgpack.encode(self.version)
         while True:
             revision, before = await self.records.checkpoints.get(unit)
             after = after_save(before, value, self.run.number, version)
@@ -172,6 +180,8 @@ def current_call() -> tuple[BlockingClient, Checkpoints, int]:
             "thread that was called: pass the unit to other threads"
         )
     client, checkpoints, offsets = found
+    if checkpoints.spec.has_rows:
+        raise BadArgument("current_unit() is for map: map_batches saves the progress by itself")
     if checkpoints.spec.batch_size:
         raise BadArgument(
             "current_unit() contradicts batch_size, with which a call has many units: leave out one"

@@ -83,7 +83,7 @@ class Dispatcher:
                 with suppress(BadArgument):  # it was deleted, or has other inputs
                     if spec.is_growing and await records.has_reader():
                         return True
-                    if await records.results.missing(await records.scheduled(spec)):
+                    if await records.has_work(spec):
                         return True
         return False
 

@@ -14,10 +14,13 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+import msgspec
+
 from raycons.batches.code.functions import PROGRAM_VARIABLE
 from raycons.batches.storage.spec import BatchSpec
 from raycons.cluster.runtime.shipping import worker_runtime_env
 from raycons.forks import without_ray
+from raycons.serialization.pickles import dumps
 
 # The parts of a job's runtime environment that Ray can make again at any time.
 _PERSISTENT_FIELDS = ("pip", "uv", "conda", "image_uri", "container", "env_vars")
@@ -28,6 +31,13 @@ _INHERITED_VARIABLE = "RAYCONS_INHERITED"
 _OF_ONE_JOB = ("__RAY", PROGRAM_VARIABLE, _INHERITED_VARIABLE)  # how such variables begin
 _CREDENTIAL = re.compile(
     "(AWS|AZURE|GOOGLE)_.*(KEY|SECRET|TOKEN|CREDENTIAL|ACCOUNT$|CONNECTION_STR)|RAY_AUTH_TOKEN$"
+)
+_PLACEMENT = (
+    "runtime_env",
+    "resources",
+    "label_selector",
+    "scheduling_strategy",
+    "placement_group",
 )
 _WITHHELD = "withheld"  # beside the fields of a runtime environment
 # Ray reads it in the process that submits a task. The coordinator has to hear of each such death.
@@ -95,6 +105,14 @@ class RayOptions:
     def version(self, spec: BatchSpec) -> object:
         """A value that changes when workers need other options than they have."""
         return spec.program, spec.options, spec.environment
+
+
+def for_last_step(spec: BatchSpec) -> BatchSpec:
+    """The spec with the options of a task that runs where the workers do, without their GPUs."""
+    options = pickle.loads(spec.options) if spec.options else {}
+    kept = {name: value for name, value in options.items() if name.startswith(_PLACEMENT)}
+    kept["num_cpus"] = min(options.get("num_cpus", 1), 1)
+    return msgspec.structs.replace(spec, options=dumps(kept))
 
 
 def lost_upload(options: Mapping[str, Any]) -> str:

@@ -64,6 +64,11 @@ def unwrap_remote(function: Any) -> RemoteCode:
     """Take apart a function, a class, a Ray task or a Ray actor class; raises BadArgument."""
     code, given = without_remote(function)
     check_function(code, "a batch")
+    return remote_code(code, given)
+
+
+def remote_code(code: Any, given: dict[str, Any]) -> RemoteCode:
+    """A function or a class with these options of `ray.remote`; raises BadArgument."""
     is_class = is_callable_class(code)
     for name, value in given.items():
         if reason := _unsupported_reason(name, value, given, is_class=is_class):

@@ -26,10 +26,12 @@ from raycons.batches.pauses import pause
 from raycons.batches.progress import RateMeter
 from raycons.batches.provenance import CodeVersion, Provenance, finish_code_change
 from raycons.batches.running.checkpoints import saved_in
+from raycons.batches.running.rows import RowScheduler
 from raycons.batches.running.worker import InitFailed
 from raycons.batches.running_units import straggler_age_s
 from raycons.batches.storage.plans import StoredPlans
 from raycons.batches.storage.records import BatchRecords, Throughput
+from raycons.batches.storage.row_records import Ending
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
 from raycons.batches.summing import Summarizer
@@ -92,6 +94,9 @@ class Executor(Protocol):
         Raises WorkerDied, WorkerKilled, BatchDeleted, or what kept the run from beginning.
         """
 
+    async def finish(self, spec: BatchSpec) -> Ending:
+        """Carry out the batch's last step, where its units could run; raises what that raises."""
+
     def has_begun(self, run: Run) -> None:
         """All units of this run have begun, so its worker may have room for another one."""
 
@@ -116,6 +121,7 @@ class BatchScheduler:
         self._executor = executor
         self._plans = StoredPlans(self._records, job)
         self._summarizer = Summarizer(self._records)
+        self._rows = RowScheduler(client, self._records)
         self._planner: RunPlanner | None = None  # while there is work
         self._interrupted: RunPlanner | None = None  # by a pause or a cancel, and not yet stored
         self._has_planned = False  # then the stored runs are this scheduler's, which it has ended
@@ -157,10 +163,12 @@ class BatchScheduler:
                     await self._store_interrupted(spec)
                     if not spec.is_stopped:
                         await self._run_until_done(spec)
+                        await self._finish(spec)
                 except BatchDeleted:
                     break
                 except Exception as error:  # noqa: BLE001  the disks are full, for example
-                    await self._wait_before_retry(error)
+                    if self._spec is spec:  # otherwise the last step may have been ended for that
+                        await self._wait_before_retry(error)
                 else:
                     # Workers keep their models for the next inputs.
                     if self._spec is spec and not spec.is_growing:
@@ -218,7 +226,15 @@ class BatchScheduler:
                 await self._plans.store(planner, spec)
                 await self._put_throughput(Throughput(durations=self._durations))
                 return
-            await self._dispatch_runs(planner, spec)
+            with self._rows.supervising(spec, selection):
+                await self._dispatch_runs(planner, spec)
+
+    async def _finish(self, spec: BatchSpec) -> None:
+        """Carry out the last step, if one is due."""
+        is_due = await retry_until_served(partial(self._records.rows.awaits_last_step, spec))
+        if is_due and self._is_current(spec):
+            self._stop()  # its workers may have the room that the step needs
+            await self._rows.finish(spec, partial(self._executor.finish, spec))
 
     async def _begin_planning(self, missing: dict[int, int], spec: BatchSpec) -> None:
         """Make a planner that knows what the last one has stored, unless there is no work."""
@@ -245,7 +261,7 @@ class BatchScheduler:
         while not planner.is_done:
             planner.slots = await self._executor.slots(spec)
             planner.has_single_calls = self._executor.has_single_calls
-            if 0 < spec.max_failed <= self._failures:
+            if 0 < spec.max_failed <= self._failures and not spec.has_rows:
                 await self._pause_for_failures(spec)
             if not self._is_current(spec):
                 return
@@ -326,7 +342,12 @@ class BatchScheduler:
             planner.died(run, recorded, WorkerDeath(str(end), end.cause, saved), time.monotonic())
         elif isinstance(end, WorkerKilled) and self._live.was_silent(run):
             cause = DeathCause.SHARED if end.is_shared else DeathCause.OVERDUE
-            planner.died(run, recorded, WorkerDeath("it was silent", cause), time.monotonic())
+            saved = 0  # `at_most` limits the whole attempt, unless the unit times its own calls
+            if self._spec.has_rows:
+                saved = await retry_until_served(partial(saved_in, self._records, run))
+            planner.died(
+                run, recorded, WorkerDeath("it was silent", cause, saved), time.monotonic()
+            )
         else:  # the status has the unit that was overdue, and the others are not to blame
             planner.finished(run, NOTHING_RAN._replace(recorded=recorded), time.monotonic())
 

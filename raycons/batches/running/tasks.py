@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import os
+import pickle
 import socket
 import time
 from asyncio import Future
@@ -30,6 +31,7 @@ from raycons.batches.running.permits import recall_permits
 from raycons.batches.running.ray_options import (
     RayOptions,
     drop_inherited_variables,
+    for_last_step,
     job_environment,
     lost_upload,
     missing_resources,
@@ -44,6 +46,7 @@ from raycons.batches.running.scheduler import (
     WorkerLost,
 )
 from raycons.batches.running.worker import BatchWorker, CannotRun
+from raycons.batches.storage.row_records import Ending
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
@@ -78,6 +81,13 @@ def carry_out(cluster: str, id: str, attempts: int, code: int, run: Run) -> RunR
 def load(cluster: str, id: str, attempts: int, code: int) -> None:
     """Load the function in this process."""
     _with_worker(cluster, id, attempts, code, BatchWorker.load)
+
+
+def finish(cluster: str, id: str, spec: BatchSpec) -> Ending:
+    """Carry out the batch's last step in this process."""
+    drop_inherited_variables()
+    step: Callable[[BlockingClient, str, BatchSpec], Ending] = pickle.loads(spec.last_step)
+    return with_client(cluster, lambda client: step(client, id, spec))
 
 
 def _with_worker(
@@ -224,6 +234,13 @@ class RayExecutor:
             self.starts.pop(run.number, None)
         self._loaded = spec.code
         return report
+
+    async def finish(self, spec: BatchSpec) -> Ending:
+        """See Executor."""
+        await self._check_uploads(spec)
+        arguments, light = (self._cluster, self._id, spec), for_last_step(spec)
+        ending: Ending = await self._run_in_task(finish, arguments, light, _RunLocation())
+        return ending
 
     async def _check_uploads(self, spec: BatchSpec) -> None:
         """Raise CannotRun if files are gone. Ray would remember a failed task for ten minutes."""

@@ -43,7 +43,7 @@ class Watchdog:
         now = time.monotonic()
         with monitor.lock:
             overdue = monitor.execution.overdue(now)
-            stuck = [(call, it) for call in overdue if (it := call.deadline) and _is_stuck(it, now)]
+            stuck = [(call, it) for call in overdue if (it := call.deadline) and is_stuck(it, now)]
             for call, deadline in stuck:
                 failure = encode_failure(deadline.error())
                 monitor.execution.abandon(call, UnitResult(inline_value(failure), failed=True), now)
@@ -73,7 +73,7 @@ class Watchdog:
             os._exit(1)
 
 
-def _is_stuck(deadline: Deadline, now: float) -> bool:
+def is_stuck(deadline: Deadline, now: float) -> bool:
     """Whether only the end of the process stops an overdue call."""
     late_s, runner = -deadline.left_s(now), deadline.runner
     if late_s < 0:  # its clock was restarted just now

@@ -184,8 +184,8 @@ class BatchWorker:
             now=time.monotonic(),
             record_bytes=records.record_bytes,
         )
-        checkpoints = Checkpoints(records, run, spec, loaded.fence, saved)
         check = partial(_check_before_storing, loaded.references)
+        checkpoints = Checkpoints(records, run, spec, loaded.fence, saved, check)
         monitor = Monitor(execution, page, checkpoints, loaded.fence, check, self._watchdog.look)
         self._watchdog.monitors.add(monitor)
         if spec.at_most_s:  # the scheduler times a run from its first status on
@@ -214,7 +214,7 @@ def _instance_of(kind: Any, loop: SharedEventLoop) -> Any:
     try:
         return instance_of(kind, loop)
     except BaseException as error:  # the user's code may raise anything
-        if _is_worker_exit(error):
+        if is_worker_exit(error):
             raise
         raise InitFailed(repr(error)[:REASON_CHARS], encode_failure(error)) from error
 
@@ -245,9 +245,9 @@ async def _check_before_storing(references: list[Any], has_failures: bool) -> No
 
 def _is_fatal(error: BaseException) -> bool:
     """Whether an error is the worker's, and no unit's."""
-    return isinstance(error, CannotRun) or _is_worker_exit(error)
+    return isinstance(error, CannotRun) or is_worker_exit(error)
 
 
-def _is_worker_exit(error: BaseException) -> bool:
+def is_worker_exit(error: BaseException) -> bool:
     """Whether Ray has raised this, to end the process. A user's `sys.exit()` does not."""
     return isinstance(error, SystemExit) and hasattr(error, "ray_terminate_msg")

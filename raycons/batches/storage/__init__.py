@@ -3,11 +3,12 @@
 catalogue            the batches of a cluster, by name
 spec                 the function and the options of a batch
 keys                 the keys of its data
-records              reads and writes them, with the next four
+records              reads and writes them, with the next five
 input_records        its inputs
 result_records       its results
 run_records          the plans and statuses of its runs
 checkpoint_records   the checkpoints of its units
+row_records          the rows of its units, and its end, if it has an output
 encoding             the stored form of inputs and results
 outcomes             what a unit returned or raised, as bytes
 selection            the units that a list of inputs selects

@@ -15,6 +15,8 @@ raycons/batches/data/ID/plans/PAGE   the attempts, deaths and runs of a page; se
 raycons/batches/data/ID/ended        the last Ray job whose program has ended its Ray; see `plans`
 raycons/batches/data/ID/runs/NUMBER  the status of a run that is not over quickly; see `runs`
 raycons/batches/data/ID/saved/UNIT   the checkpoint of a unit; see `checkpoints`
+raycons/batches/data/ID/rows/UNIT    the rows of a unit, if the batch has an output; see `rows`
+raycons/batches/data/ID/totals, end  their sums; and those that the last step has found
 raycons/batches/data/ID/long/TOKEN/N a part of a value that exceeds the limit
 raycons/batches/readers/ID/LEASE     a program reads more inputs; see `leased_keys`
 raycons/batches/waiters/ID/LEASE     a program waits for it, and it is not detached

@@ -25,7 +25,7 @@ def encode_failure(error: BaseException) -> bytes:
     KeyError('page')
     """
     text = "".join(traceback.format_exception(error))
-    return pickle.dumps((_pickle_error(error), _type_and_message(error), text))
+    return pickle.dumps((_pickle_error(error), type_and_message(error), text))
 
 
 def decode_failure(data: bytes) -> Exception:
@@ -42,7 +42,7 @@ def decode_failure(data: bytes) -> Exception:
 def describe_failure(error: BaseException) -> tuple[str, str]:
     """What `decode_failure` has returned, in one line, and its traceback in the worker."""
     cause = error.__cause__
-    return _type_and_message(error), cause.args[0] if isinstance(cause, _RemoteTraceback) else ""
+    return type_and_message(error), cause.args[0] if isinstance(cause, _RemoteTraceback) else ""
 
 
 def _pickle_error(error: BaseException) -> bytes:
@@ -67,16 +67,16 @@ def _unpickle_error(pickled: bytes) -> Exception | None:
     return error if is_error else None
 
 
-def _type_and_message(error: BaseException) -> str:
+def type_and_message(error: BaseException) -> str:
     """The name of the exception's class, and its message.
 
-    >>> _type_and_message(SystemExit(2)), _type_and_message(KeyboardInterrupt())
+    >>> type_and_message(SystemExit(2)), type_and_message(KeyboardInterrupt())
     ('SystemExit: 2', 'KeyboardInterrupt')
-    >>> _type_and_message(ExceptionGroup("unhandled errors in a TaskGroup", [KeyError(1)] * 2))
+    >>> type_and_message(ExceptionGroup("unhandled errors in a TaskGroup", [KeyError(1)] * 2))
     'KeyError: 1'
     """
     if isinstance(error, BaseExceptionGroup):  # its own message names no cause
-        return "; ".join(dict.fromkeys(map(_type_and_message, causes(error))))
+        return "; ".join(dict.fromkeys(map(type_and_message, causes(error))))
     name = type(error).__name__
     try:
         message = str(error)
@@ -89,7 +89,7 @@ def unreadable_result(number: int, batch: str, error: Exception) -> UnitFailed:
     """What stands for a result on which `decode_result` has raised this error."""
     failure = UnitFailed(
         f"unit {number} of batch {batch!r} has a result that this program cannot unpickle: "
-        f"{_type_and_message(error)}"
+        f"{type_and_message(error)}"
     )
     failure.__cause__ = error
     return failure

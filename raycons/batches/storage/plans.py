@@ -55,12 +55,8 @@ class StoredPlans:
             stored = msgspec.msgpack.decode(data, type=_StoredDeaths)
             if stored.version == _version(spec):
                 is_explained = bool(stored.runs) and await self._is_explained(stored.job)
-                runs = [
-                    Run(from_bytes(number), page, from_bytes(units), {}, careful, given_up)
-                    for number, units, careful, given_up in stored.runs
-                    if not is_explained
-                ]
-                found[page] = PagePlan(AttemptHistory.decode(stored.history), runs)
+                plan = _plan_of(stored, page)
+                found[page] = plan._replace(runs=[]) if is_explained else plan
         return found
 
     async def _is_explained(self, job: str) -> bool:
@@ -83,6 +79,21 @@ class StoredPlans:
                     planner.changed.update(pages)
                     raise
                 self.ended.difference_update(ended)
+
+
+async def read_plan(records: BatchRecords, page: int) -> PagePlan:
+    """The stored plan of a page, for a worker."""
+    if (data := await records.runs.plan(page)) is None:
+        return PagePlan(AttemptHistory(), [])
+    return _plan_of(msgspec.msgpack.decode(data, type=_StoredDeaths), page)
+
+
+def _plan_of(stored: _StoredDeaths, page: int) -> PagePlan:
+    runs = [
+        Run(from_bytes(number), page, from_bytes(units), {}, careful, given_up)
+        for number, units, careful, given_up in stored.runs
+    ]
+    return PagePlan(AttemptHistory.decode(stored.history), runs)
 
 
 def _encode(plan: PagePlan, spec: BatchSpec, job: str) -> bytes | None:

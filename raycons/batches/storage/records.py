@@ -1,6 +1,6 @@
 """The data of a batch: its spec, its function, its speed, and values of any length.
 
-`keys` lists all keys. Inputs, results, runs and checkpoints have a file each.
+`keys` lists all keys. Inputs, results, runs, checkpoints and rows have a file each.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from raycons.batches.storage.checkpoint_records import CheckpointRecords
 from raycons.batches.storage.input_records import InputRecords
 from raycons.batches.storage.keys import READERS, WAITERS, BatchKeys
 from raycons.batches.storage.result_records import ResultRecords
+from raycons.batches.storage.row_records import RowRecords
 from raycons.batches.storage.run_records import RunRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, inputs_replaced_error
@@ -55,6 +56,7 @@ class BatchRecords:
         keys = self._keys = BatchKeys(client, id, is_draft=is_draft)
         self.inputs, self.results = InputRecords(keys), ResultRecords(keys)
         self.runs, self.checkpoints = RunRecords(keys), CheckpointRecords(keys)
+        self.rows = RowRecords(keys)
         self._kv = keys.kv
         self._part_bytes = client.settings.max_value_bytes
         # Inputs and results are stored together as soon as they have so many bytes. A longer one is
@@ -166,6 +168,11 @@ class BatchRecords:
         first, end = spec.ahead
         selection = await self.selection(spec)
         return selection.joined(UnitSelection([(first, end - first)])) if end else selection
+
+    async def has_work(self, spec: BatchSpec) -> bool:
+        """Whether some units have no result, or the last step has not ended."""
+        missing = await self.results.missing(await self.scheduled(spec))
+        return bool(missing) or await self.rows.awaits_last_step(spec)
 
     async def wait_for_spec(self, revision: int) -> bool:
         """Wait until it is stored after this revision; False: some seconds have passed without."""

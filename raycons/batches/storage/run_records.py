@@ -41,6 +41,10 @@ class RunRecords:
         found = await self._kv.range(prefix=self._keys.data + b"plans/")
         return {unit_of_key(entry.key): entry.value or b"" for entry in found}
 
+    async def plan(self, page: int) -> bytes | None:
+        """The stored plan of one page."""
+        return await self._kv.get(self._keys.unit_key("plans", page))
+
     async def put_ended(self, job: str) -> None:
         """The program of this job is about to end its Ray, and with it all runs."""
         await self._keys.write([self._kv.op.put(self._keys.data + b"ended", job.encode())])

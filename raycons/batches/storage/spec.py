@@ -2,10 +2,22 @@
 
 from __future__ import annotations
 
+from hashlib import blake2b
+from typing import NamedTuple
+
 import msgspec
 
 from raycons.batches.core.runs import RunOptions
 from raycons.errors import BadArgument, BatchCancelled, BatchDeleted
+
+
+class RowCounts(NamedTuple):
+    """The rows of a batch with an `output`."""
+
+    done: int = 0
+    failed: int = 0
+    total: int = 0
+    is_estimate: bool = False  # the total
 
 
 class BatchSpec(msgspec.Struct, frozen=True):
@@ -43,6 +55,10 @@ class BatchSpec(msgspec.Struct, frozen=True):
     job: str = ""  # the Ray job of its units; see `jobs`
     is_detached: bool = True  # whether it runs while no program waits for it
     modules_fingerprint: str = ""  # of what workers get besides; see `snapshot`
+    # Each unit of `map_batches` has many rows; see `running.rows` and `running.row_unit`.
+    output: str = ""  # the address of the results; "": they are in the cluster
+    rows: RowCounts = RowCounts()  # at the start; those that are done belong to no selected unit
+    last_step: bytes = b""  # pickled; other bytes at each start
 
     def has_other_code(self, before: BatchSpec) -> bool:
         """Whether the function has changed since that spec."""
@@ -61,6 +77,21 @@ class BatchSpec(msgspec.Struct, frozen=True):
         return self.delay_s, *self.later_delays_s
 
     @property
+    def has_rows(self) -> bool:
+        """Whether its units count rows, time their own calls, and blame their own deaths."""
+        return bool(self.output)
+
+    @property
+    def tries(self) -> bytes:
+        """A digest that changes whenever failures get another try."""
+        return _digest(self.source, self.fingerprint, self.modules_fingerprint, self.retried)
+
+    @property
+    def round(self) -> bytes:
+        """A digest that changes whenever the last step has to run again."""
+        return _digest(self.last_step, self.retried, self.redone)
+
+    @property
     def run_options(self) -> RunOptions:
         """What planner and worker need of it."""
         return RunOptions(*(getattr(self, name) for name in RunOptions._fields))
@@ -74,6 +105,10 @@ class BatchSpec(msgspec.Struct, frozen=True):
     def is_stopped(self) -> bool:
         """Whether no unit may run."""
         return self.is_cancelled or bool(self.paused)
+
+
+def _digest(*parts: object) -> bytes:
+    return blake2b(msgspec.msgpack.encode(parts), digest_size=8).digest()
 
 
 def in_same_ray(job: str, other: str) -> bool:

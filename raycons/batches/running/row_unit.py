@@ -1,0 +1,92 @@
+"""The running unit of a batch with an `output`, for the function that `map_batches` gives it.
+
+Such a unit has many rows, and makes many calls of the user's function. So it finds the row that is
+to blame for a death by itself, and it writes outside the cluster, for which it needs a fence.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TypeVar
+
+from raycons.batches.core.blame import DeathCause
+from raycons.batches.provenance import CodeVersion
+from raycons.batches.running.checkpoints import Unit, running
+from raycons.batches.running.monitor import retry_while_full
+from raycons.batches.storage.plans import read_plan
+from raycons.batches.storage.row_records import UnitRows
+
+T = TypeVar("T")
+
+ERROR_CHARS = 1000
+
+
+class Superseded(Exception):
+    """The batch no longer wants a result from this run."""
+
+
+class RowUnit(Unit):
+    """The unit that runs. Its methods block, and work in any thread."""
+
+    @classmethod
+    def current(cls) -> RowUnit:
+        """The unit that has called this."""
+        found = running.get()
+        assert found is not None
+        client, checkpoints, (offset,) = found
+        return cls(client, checkpoints, offset)
+
+    @property
+    def run(self) -> int:
+        """The number of its run, which is greater than that of any earlier one."""
+        return self._checkpoints.run.number
+
+    @property
+    def version(self) -> CodeVersion:
+        """That of the function which this worker has loaded."""
+        return self._checkpoints.version
+
+    @property
+    def retry(self) -> str:
+        """Identifies the last `retry` of the batch, among those of all batches; "": none."""
+        retried = self._checkpoints.spec.retried
+        return f"{self._checkpoints.records.id}/{retried}" if retried else ""
+
+    @property
+    def max_failed(self) -> int:
+        """See `BatchSpec`."""
+        return self._checkpoints.spec.max_failed
+
+    def last_death(self) -> tuple[int, DeathCause, str] | None:
+        """The run, the cause and the reason of the last death that was certainly this unit's."""
+        records, page = self._checkpoints.records, self._checkpoints.run.page
+        return self._wait(partial(read_plan, records, page)).history.last_deaths.get(self._offset)
+
+    def count(self, done: int, failed: int, error: str = "", *, is_last: bool = False) -> None:
+        """Report its rows so far; `error` is the traceback of a call that has failed."""
+        rows = UnitRows(done, failed, is_last, self._checkpoints.spec.tries, error[-ERROR_CHARS:])
+        self._wait(partial(self._checkpoints.records.rows.put, self._unit, rows))
+
+    def fence(self, *, has_failures: bool) -> None:
+        """Raise Superseded unless the unit is selected, has no result, and this is its last run.
+
+        `save` is no such fence: it returns in silence when it is late. Raises CannotRun if the
+        function has lost an object or an actor, which may have caused its failures.
+        """
+        self._wait(partial(self._checkpoints.check, has_failures))
+        if not self._wait(self._is_wanted):
+            raise Superseded(f"unit {self._unit} has another run, or needs none")
+
+    async def _is_wanted(self) -> bool:
+        records, run = self._checkpoints.records, self._checkpoints.run
+        plan, page, spec = await asyncio.gather(
+            read_plan(records, run.page), records.results.page(run.page), records.read_full_spec()
+        )
+        units = sum(each.units for each in plan.runs if each.number == run.number)
+        units &= (await records.scheduled(spec)).units_in(run.page) & ~page.bitmap.recorded
+        return bool(units >> self._offset & 1)
+
+    def _wait(self, call: Callable[[], Awaitable[T]]) -> T:
+        return self._client.run(lambda _: retry_while_full(call))

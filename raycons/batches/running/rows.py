@@ -1,0 +1,173 @@
+"""What a scheduler does besides for a batch with an `output`: sums its rows, and ends it.
+
+The units report their rows. Their sums are the batch's progress, and decide about a pause. After
+the last unit, a last step completes the output, and may send units back. It is repeated until its
+end is stored, and again after each start or `retry`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+
+from msgspec.structs import replace
+
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.failures import remove_results
+from raycons.batches.pauses import pause
+from raycons.batches.progress import RateMeter
+from raycons.batches.storage.catalogue import BatchCatalog
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.row_records import Ending, RowTotals, UnitRows
+from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.storage.spec import BatchSpec, RowCounts
+from raycons.client.retrying import retry_until_served
+from raycons.client.shell import AsyncClient
+from raycons.errors import BadArgument, BatchDeleted, RayconsError
+
+EVERY_S = 0.5  # between two sums
+# Without `max_failed`, a batch pauses if so many calls have failed, and no row has succeeded in any
+# worker for so long after that.
+FIRST_FAILURES, FIRST_FAILURES_S = 10, 5.0
+
+
+class RowSums:
+    """The sums of the selected units' rows under one spec, without clock and I/O."""
+
+    def __init__(self, spec: BatchSpec, selection: UnitSelection) -> None:
+        self._spec, self._selection = spec, selection
+        self._tries = spec.tries
+        self._units: dict[int, UnitRows] = {}
+        self.done = self._failed = 0
+        self._ended_units = self._ended_rows = 0
+        self._failures = 0  # of the present code, since the last `retry`
+        self._failed_calls = 0  # those of them in units whose function has failed
+        self._error = ""
+        self._failing_since = math.inf
+
+    def take(self, unit: int, rows: UnitRows, now: float) -> None:
+        """A unit has these rows now."""
+        if not self._selection.units_in(unit // PAGE) >> unit % PAGE & 1:
+            return
+        if unit in self._units:
+            self._add(self._units[unit], -1)
+        self._units[unit] = rows
+        self._add(rows, 1)
+        if self._failed_calls >= FIRST_FAILURES:
+            self._failing_since = min(self._failing_since, now)
+
+    def _add(self, rows: UnitRows, sign: int) -> None:
+        self.done += sign * rows.done
+        self._failed += sign * rows.failed
+        self._ended_units += sign * rows.is_last
+        self._ended_rows += sign * rows.is_last * (rows.done + rows.failed)
+        if rows.tried_in == self._tries:
+            self._failures += sign * rows.failed
+            self._failed_calls += sign * rows.failed * bool(rows.error)
+            self._error = self._error or rows.error
+
+    @property
+    def counts(self) -> RowCounts:
+        """With the rows that were done before the batch had units for the others."""
+        before = self._spec.rows
+        done, total = before.done + self.done, before.total
+        if before.is_estimate and self._ended_units:
+            total = before.done + self._ended_rows * self._selection.total // self._ended_units
+        return RowCounts(done, self._failed, max(total, done + self._failed), before.is_estimate)
+
+    def reason_to_pause(self, now: float) -> str:
+        """Why the batch should not go on; "": it should."""
+        limit = self._spec.max_failed
+        if 0 < limit <= self._failures:
+            return (
+                f"{self._failures:,} rows have failed, and max_failed is {limit:,}: failed() has "
+                "the errors, and retry() goes on"
+            )
+        if limit or self.done or now - self._failing_since < FIRST_FAILURES_S:
+            return ""
+        return (
+            f"its first {self._failures:,} rows have all failed. Mend the function, and call "
+            f"map_batches again; if these rows are to blame, pass a max_failed.\n{self._error}"
+        )
+
+
+class RowScheduler:
+    """Looks after the rows and the last step of one batch."""
+
+    def __init__(self, client: AsyncClient, records: BatchRecords) -> None:
+        self._client, self._records = client, records
+
+    @contextmanager
+    def supervising(self, spec: BatchSpec, selection: UnitSelection) -> Iterator[None]:
+        """During the block, store the sums, and pause the batch if they say so."""
+        task = asyncio.create_task(self._keep_supervising(spec, selection))
+        try:
+            yield
+        finally:
+            task.cancel()
+
+    async def _keep_supervising(self, spec: BatchSpec, selection: UnitSelection) -> None:
+        while spec.has_rows:
+            with suppress(RayconsError):  # the runs report it, too
+                await self._supervise(spec, RowSums(spec, selection))
+            await asyncio.sleep(EVERY_S)
+
+    async def _supervise(self, spec: BatchSpec, sums: RowSums) -> None:
+        def take(unit: int, rows: UnitRows) -> None:
+            sums.take(unit, rows, time.monotonic())
+
+        records = self._records
+        revision, counted = await records.rows.all()
+        for unit, rows in counted.items():
+            take(unit, rows)
+        following = asyncio.create_task(records.rows.follow(revision, take))
+        rate, done, stored = RateMeter(time.monotonic()), sums.done, None
+        try:
+            while not following.done():
+                now = time.monotonic()
+                if sums.done > done:  # rows that are repeated after a death count once
+                    rate.record(sums.done - done, now)
+                    done = sums.done
+                totals, reason = (
+                    RowTotals(sums.counts, rate.units_per_s(now)),
+                    sums.reason_to_pause(now),
+                )
+                if totals != stored:
+                    await records.rows.put_totals(spec, stored := totals)
+                if reason:
+                    await pause(self._client, records.id, spec, reason)
+                await asyncio.sleep(EVERY_S)
+            following.result()
+        finally:
+            following.cancel()
+
+    async def finish(self, spec: BatchSpec, last_step: Callable[[], Awaitable[Ending]]) -> None:
+        """Carry out the last step, and store what follows from it. Raises what keeps it."""
+        records = self._records
+        try:
+            done, failed, again = await last_step()
+        except BatchDeleted:
+            raise
+        except BadArgument as error:  # no further try would mend it
+            await retry_until_served(partial(pause, self._client, records.id, spec, str(error)))
+            return
+        if again:
+            await retry_until_served(partial(self._release, again))
+        else:
+            totals = RowTotals(RowCounts(done, failed, done + failed), has_ended=True)
+            await retry_until_served(partial(records.rows.put_totals, spec, totals))
+
+    async def _release(self, units: Sequence[int]) -> None:
+        records, by_page = self._records, defaultdict[int, int](int)
+        for unit in units:
+            by_page[unit // PAGE] |= 1 << unit % PAGE
+        condition = records.has_code((await records.code_record())[0])
+        for page, released in by_page.items():
+            await remove_results(records, page, released, condition)
+        revision = await records.revision()  # a new spec has the scheduler look for units again
+        await BatchCatalog(self._client).update(records.id, partial(replace, redone=revision))

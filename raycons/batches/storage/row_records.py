@@ -1,0 +1,97 @@
+"""What a batch with an `output` stores besides: the counts of its rows, and its end."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+import msgspec
+
+from raycons.batches.storage.encoding import unit_of_key
+from raycons.batches.storage.keys import BatchKeys
+from raycons.batches.storage.spec import BatchSpec, RowCounts
+from raycons.errors import Compacted
+
+
+class UnitRows(msgspec.Struct, frozen=True, array_like=True):
+    """The rows of one unit, as its worker has last reported them."""
+
+    done: int
+    failed: int
+    is_last: bool  # whether the unit has no more rows
+    tried_in: bytes  # see `BatchSpec.tries`; failures of other tries are about to run again
+    error: str = ""  # the traceback of a call that has failed
+
+
+class Ending(NamedTuple):
+    """What the last step of a batch returns."""
+
+    done: int  # rows
+    failed: int
+    again: Sequence[int] = ()  # units that have to run again; the last step then follows again
+
+
+class RowTotals(msgspec.Struct, frozen=True):
+    """The rows of all units."""
+
+    counts: RowCounts
+    per_second: float = 0.0
+    has_ended: bool = False
+
+
+class _Stored(msgspec.Struct, frozen=True):
+    totals: RowTotals
+    last_step: bytes  # tells one start from another
+    round: bytes  # see `BatchSpec`
+
+
+class RowRecords:
+    """The rows of one batch."""
+
+    def __init__(self, keys: BatchKeys) -> None:
+        self._keys, self._kv = keys, keys.kv
+
+    async def put(self, unit: int, rows: UnitRows) -> None:
+        """Store the counts of a unit."""
+        key = self._keys.unit_key("rows", unit)
+        await self._keys.write([self._kv.op.put(key, msgspec.msgpack.encode(rows))])
+
+    async def all(self) -> tuple[int, dict[int, UnitRows]]:
+        """The counts of all units, after the revision at which they were read."""
+        found = await self._kv.range(prefix=self._keys.data + b"rows/")
+        return found.revision, {unit_of_key(each.key): _unit_rows(each.value) for each in found}
+
+    async def follow(self, after: int, take: Callable[[int, UnitRows], None]) -> None:
+        """Call `take` for each count after this revision; returns if the history lacks some."""
+        with suppress(Compacted):
+            async for change in self._kv.watch(self._keys.data + b"rows/", after=after):
+                if change.value is not None:
+                    take(unit_of_key(change.key), _unit_rows(change.value))
+
+    async def put_totals(self, spec: BatchSpec, totals: RowTotals) -> None:
+        """Store the sums. The end has a key of its own, which no late sum replaces."""
+        key = self._keys.data + (b"end" if totals.has_ended else b"totals")
+        value = msgspec.msgpack.encode(_Stored(totals, spec.last_step, spec.round))
+        await self._keys.write([self._kv.op.put(key, value)])
+
+    async def totals(self, spec: BatchSpec) -> RowTotals:
+        """The sums under this spec."""
+        if not spec.last_step:
+            return RowTotals(spec.rows, has_ended=True)
+        for name in (b"end", b"totals"):
+            if (data := await self._kv.get(self._keys.data + name)) is not None:
+                totals, last_step, round = msgspec.structs.astuple(
+                    msgspec.msgpack.decode(data, type=_Stored)
+                )
+                if round == spec.round if totals.has_ended else last_step == spec.last_step:
+                    return totals  # type: ignore[no-any-return]
+        return RowTotals(spec.rows)
+
+    async def awaits_last_step(self, spec: BatchSpec) -> bool:
+        """Whether the batch has a last step, which has not ended under this spec."""
+        return not (await self.totals(spec)).has_ended
+
+
+def _unit_rows(data: bytes | None) -> UnitRows:
+    return msgspec.msgpack.decode(data or b"", type=UnitRows)
