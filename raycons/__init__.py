@@ -14,6 +14,7 @@ A job needs these names; the methods of `Cluster` lead to each feature:
 
     the cluster:     start, connect, stop, Cluster
     parallel maps:   Batch, Progress, FailedUnit, Unit, current_unit, files, File
+    tables:          FileBatch, FailedRow
     retries:         GiveUp, RetryAfter
     queues:          Queue, Item
     coordination:    Lock, Limiter
@@ -91,6 +92,7 @@ from raycons.errors import (
     NotApplied,
     NotHeld,
     OutcomeUnknown,
+    OutputUnreachable,
     Overloaded,
     PartlyCommitted,
     ProtocolMismatch,
@@ -100,6 +102,7 @@ from raycons.errors import (
     Refused,
     ResultGone,
     RetryAfter,
+    RowsFailed,
     SessionExpired,
     StoreCorrupt,
     StoreError,
@@ -163,6 +166,8 @@ if TYPE_CHECKING:
     from raycons.queues.steps import QueueSteps
     from raycons.serialization.codecs import ValueCodec
     from raycons.serialization.unreadable import Unreadable
+    from raycons.shards.blocking import FileBatch
+    from raycons.shards.core.format import FailedRow
     from raycons.sources.file import File
     from raycons.sources.listing import Files, files
     from raycons.steps.blocking import Once
@@ -213,8 +218,10 @@ __all__ = [
     "Entry",
     "EtcdSettings",
     "FailedItem",
+    "FailedRow",
     "FailedUnit",
     "File",
+    "FileBatch",
     "FileChanged",
     "FileDamaged",
     "FileUnreachable",
@@ -251,6 +258,7 @@ __all__ = [
     "Once",
     "Outcome",
     "OutcomeUnknown",
+    "OutputUnreachable",
     "Overloaded",
     "Participant",
     "PartlyCommitted",
@@ -276,6 +284,7 @@ __all__ = [
     "RetryAfter",
     "RoleChange",
     "Roles",
+    "RowsFailed",
     "RunningUnit",
     "RwLock",
     "Schedule",
@@ -349,6 +358,8 @@ _LATE = {
     "raycons.batches.handle": ("FailedUnit",),
     "raycons.api.blocking": ("Cluster", "clusters", "connect", "restore", "start", "stop"),
     "raycons.batches.blocking": ("Batch",),
+    "raycons.shards.blocking": ("FileBatch",),
+    "raycons.shards.core.format": ("FailedRow",),
     "raycons.sources.file": ("File",),
     "raycons.sources.listing": ("Files", "files"),
     "raycons.steps.blocking": ("Once",),

@@ -59,6 +59,7 @@ if TYPE_CHECKING:
     from raycons.batches.handle import AsyncBatch
     from raycons.batches.running.checkpoints import AsyncUnit
     from raycons.databases.transaction import AsyncTransaction as AsyncTransaction  # noqa: PLC0414
+    from raycons.shards.handle import AsyncFileBatch
 
 T = TypeVar("T")
 
@@ -68,6 +69,7 @@ __all__ = [
     "AsyncBatch",
     "AsyncCluster",
     "AsyncElection",
+    "AsyncFileBatch",
     "AsyncItem",
     "AsyncItems",
     "AsyncKv",
@@ -99,6 +101,7 @@ __all__ = [
 # These names are imported at their first use, since only some programs need their modules.
 _MODULE_OF = {
     "AsyncBatch": "raycons.batches.handle",
+    "AsyncFileBatch": "raycons.shards.handle",
     "AsyncUnit": "raycons.batches.running.checkpoints",
     "AsyncTransaction": "raycons.databases.transaction",
 }

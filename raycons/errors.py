@@ -178,6 +178,14 @@ class UnitFailed(RayconsError):
     """An input of a parallel map killed its workers, or raised what this program cannot read."""
 
 
+class RowsFailed(RayconsError):
+    """A `map_batches` has written all rows but some, which its `failed()` lists."""
+
+
+class OutputUnreachable(RayconsError):
+    """The file system or the bucket of an output has failed or refused. It may work later."""
+
+
 class FileChanged(RayconsError):
     """An input file was changed or deleted after it was listed. The next run lists it anew."""
 

@@ -4,6 +4,7 @@ blocking            `raycons.start`, `connect`, `restore` and `stop`, and `Clust
 blocking_features   its locks, queues, steps and batches
 handle              `AsyncCluster`: keys, backups, pickling and closing
 features            its locks, queues, steps and batches
+file_batches        `map_batches` of both
 monitoring          its status and statistics
 members             its changes of members and leader
 base                what these parts share

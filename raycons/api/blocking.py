@@ -21,6 +21,7 @@ from raycons.api.arguments import (
     settings_of_start,
 )
 from raycons.api.blocking_features import Coordination
+from raycons.api.file_batches import FileBatches
 from raycons.api.handle import AsyncCluster, connect_cluster, open_handles
 from raycons.api.lifecycle import restore_backup, start_cluster, stop_cluster, stop_without_ray
 from raycons.api.references import unpickler_for
@@ -59,7 +60,7 @@ T = TypeVar("T")
 V = TypeVar("V")
 
 
-class Cluster(Coordination, Limiters):
+class Cluster(Coordination, FileBatches, Limiters):
     """A running cluster, made by `raycons.start` or `raycons.connect`. Threads can share it."""
 
     def __init__(self, cluster: AsyncCluster) -> None:

@@ -208,21 +208,24 @@ class Coordination:
         bar: bool = True,
         timeout: float | None = None,
     ) -> Batch[Any]:
-        from raycons.batches.blocking import Batch
         from raycons.batches.handle import ResultOptions, find_batch
+        from raycons.shards.blocking import class_for
 
         self._cluster.check_open()
         reader = ResultOptions(ordered, errors, bar, timeout).checked()
         found = self._client.run(lambda client: find_batch(client, self._cluster.name, name))
-        return Batch(self._client, self._cluster.name, *found, reader)
+        return class_for(found[1])(self._client, self._cluster.name, *found, reader)
 
     def batches(self, *, timeout: float | None = None) -> list[Batch[Any]]:
-        from raycons.batches.blocking import Batch
         from raycons.batches.handle import ResultOptions, all_batches
+        from raycons.shards.blocking import class_for
 
         self._cluster.check_open()
         found = self._client.run(lambda client: all_batches(client, timeout))
-        return [Batch(self._client, self._cluster.name, *each, ResultOptions()) for each in found]
+        return [
+            class_for(each[1])(self._client, self._cluster.name, *each, ResultOptions())
+            for each in found
+        ]
 
     def locks(
         self, prefix: str = "", *, limit: int = 0, timeout: float | None = None

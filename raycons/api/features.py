@@ -312,24 +312,28 @@ class AsyncCoordination:
     ) -> AsyncBatch[Any]:
         """The batch that a program has started with `map`, which explains the arguments.
 
+        For one of `map_batches`, it is what that has returned.
+
         Raises BadArgument if there is none.
         """
-        from raycons.batches.handle import AsyncBatch, ResultOptions, find_batch
+        from raycons.batches.handle import ResultOptions, find_batch
+        from raycons.shards.handle import class_for
 
         self.check_open()
         reader = ResultOptions(ordered, errors, bar, timeout).checked()
         found = await find_batch(self.client, self.cluster_spec.name, name)
-        batch: AsyncBatch[Any] = AsyncBatch(self.client, self.cluster_spec.name, *found, reader)
+        batch = class_for(found[1])(self.client, self.cluster_spec.name, *found, reader)
         batch.holder = self
         return batch
 
     async def batches(self, *, timeout: float | None = None) -> list[AsyncBatch[Any]]:
         """All batches, by name."""
-        from raycons.batches.handle import AsyncBatch, ResultOptions, all_batches
+        from raycons.batches.handle import ResultOptions, all_batches
+        from raycons.shards.handle import class_for
 
         self.check_open()
         batches: list[AsyncBatch[Any]] = [
-            AsyncBatch(self.client, self.cluster_spec.name, *found, ResultOptions())
+            class_for(found[1])(self.client, self.cluster_spec.name, *found, ResultOptions())
             for found in await all_batches(self.client, timeout)
         ]
         for batch in batches:

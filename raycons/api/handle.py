@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
 from raycons.api.features import AsyncCoordination
+from raycons.api.file_batches import AsyncFileBatches
 from raycons.api.members import AsyncMembership
 from raycons.api.monitoring import AsyncMonitoring
 from raycons.api.references import ClusterReference, HandleUnpickler, unpickler_for
@@ -44,7 +45,9 @@ def open_handles(name: str) -> list[AsyncCluster]:
     return [handle for handle in list(_open) if handle.name == name]
 
 
-class AsyncCluster(AsyncMonitoring, AsyncMembership, AsyncCoordination, AsyncLimiters):
+class AsyncCluster(
+    AsyncMonitoring, AsyncMembership, AsyncFileBatches, AsyncCoordination, AsyncLimiters
+):
     """A running cluster, made by `raycons.aio.start` or `raycons.aio.connect`.
 
     A handle that is garbage-collected without `close` closes its connections, with a

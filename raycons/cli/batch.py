@@ -172,7 +172,13 @@ def _table(found: Sequence[BatchJson]) -> RenderableType:
 
 def _failures(batch: Batch[Any]) -> list[FailedUnitJson]:
     from raycons.batches.storage.outcomes import describe_failure
+    from raycons.shards.blocking import FileBatch
 
+    if isinstance(batch, FileBatch):
+        return [
+            FailedUnitJson(row.number or 0, row.file, row.error, row.traceback)
+            for row in batch.failed()
+        ]
     return [
         FailedUnitJson(each.number, _shortened(each.input), *describe_failure(each.error))
         for each in batch.failed()

@@ -84,9 +84,16 @@ class Cloud(Prefetching):
         return ArchiveError(f"the archive {self.url} cannot be {what}: {cause_of(error)}")
 
 
-def open_store(url: str) -> Any:
-    """The store of obstore for an address, with the settings of the environment. May block."""
-    options: dict[str, Any] = {"client_options": {**TIMEOUTS}, "retry_config": RETRIES}
+def open_store(url: str, timeout: timedelta = TIMEOUTS["timeout"], **config: Any) -> Any:
+    """The store of obstore for an address, with the settings of the environment. May block.
+
+    `timeout` limits each request, and `config` has further settings of obstore.
+    """
+    options = {
+        "client_options": {**TIMEOUTS, "timeout": timeout},
+        "retry_config": RETRIES,
+        **config,
+    }
     if url.startswith("s3:"):
         _add_for_s3(options)
     return from_url(url, **options)

@@ -1,0 +1,224 @@
+"""Turns what a user passes to `map_batches` into the spec and the function of a batch."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Mapping
+from functools import partial
+from typing import Any, NamedTuple, get_args
+
+import pyarrow as pa
+from msgspec.structs import replace
+
+from raycons.batches.arguments import build_batch_spec, check_count, concurrency_of
+from raycons.batches.core.blame import MIN_DEATHS
+from raycons.batches.core.planner import NEVER
+from raycons.batches.provenance import IfChanged
+from raycons.batches.running.remote_code import RemoteCode, remote_code
+from raycons.batches.storage.spec import BatchSpec
+from raycons.calling.kinds import is_callable_class, without_remote
+from raycons.cluster.settings import check_seconds
+from raycons.errors import BadArgument, FileUnreachable
+from raycons.formatting import brief
+from raycons.numeric import real_number
+from raycons.queues.builder import checked_attempts, checked_delays_us
+from raycons.shards.core.blame import Limits
+from raycons.shards.core.runs import IfVanished
+from raycons.shards.output.parquet import as_stored
+from raycons.shards.running.calls import CallOptions
+from raycons.shards.running.conversion import BatchFormat
+from raycons.shards.running.worker import ShardWorker, WorkerOptions
+from raycons.sources.listing import address
+from raycons.sources.tables.reading import with_column_types
+from raycons.sources.tables.shards import ReadPlan
+
+# For a shard as a whole: an input that is out of reach, and deaths before its first checkpoint.
+SHARD_ATTEMPTS = 5
+SHARD_DELAYS_S = (0.0, 2.0, 10.0, 30.0)
+
+
+class Arguments(NamedTuple):
+    """The arguments of `map_batches`, unchecked."""
+
+    name: str
+    function: Any
+    inputs: Any
+    output: Any
+    batch_size: Any
+    batch_format: Any
+    zero_copy_batch: Any
+    columns: Any
+    column_types: Any
+    schema: Any
+    fn_args: Any
+    fn_kwargs: Any
+    fn_constructor_args: Any
+    fn_constructor_kwargs: Any
+    num_cpus: Any
+    num_gpus: Any
+    memory: Any
+    resources: Any
+    parallel: Any
+    concurrency: Any
+    at_most: Any
+    attempts: Any
+    delay: Any
+    max_failed: Any
+    if_changed: Any
+    if_vanished: Any
+    detached: Any
+
+    @classmethod
+    def of(cls, variables: Mapping[str, Any]) -> Arguments:
+        """Those among the local variables of the method."""
+        return cls(*(variables[name] for name in cls._fields))
+
+
+class Job(NamedTuple):
+    """What the arguments ask for."""
+
+    spec: BatchSpec  # without its inputs, rows and last step
+    code: bytes
+    schema: bytes
+
+
+def build_job(given: Arguments) -> Job:
+    """Raises BadArgument for invalid arguments. It runs code of the user, as pickling does."""
+    check_choice("if_changed", given.if_changed, get_args(IfChanged))
+    check_choice("if_vanished", given.if_vanished, get_args(IfVanished))
+    check_choice("detached", given.detached, (True, False))
+    user = _user_code(given)
+    options = _worker_options(given, user)
+    is_class = is_callable_class(user.code)
+    workers = {name: it for name, it in user.options.items() if name != "max_concurrency"}
+    wrapper = RemoteCode(
+        partial(ShardWorker, user.code, options) if is_class else ShardWorker(user.code, options),
+        {"num_cpus": 1} | workers,  # an actor would take none, and have no limit but the memory
+        attempts=SHARD_ATTEMPTS,
+        retry_on=(FileUnreachable,),
+        max_deaths=SHARD_ATTEMPTS,
+    )
+    calls = options.calls
+    types = {name: str(kind) for name, kind in (options.column_types or {}).items()}
+    decisive = calls.fn_args, calls.fn_kwargs, calls.batch_format, options.columns, types
+    spec, code = build_batch_spec(
+        given.name,
+        wrapper,
+        given.parallel,
+        1,
+        SHARD_DELAYS_S,
+        at_most=given.at_most,
+        max_failed=given.max_failed,
+        subject=partial(user.code, *decisive),
+    )
+    parallel = 0 if given.parallel is None else spec.parallel
+    return Job(replace(spec, parallel=parallel, output=options.output), code, calls.schema)
+
+
+def check_choice(name: str, value: object, choices: tuple[object, ...]) -> None:
+    """Raise BadArgument unless an argument is one of these."""
+    if not isinstance(value, str | bool) or value not in choices:
+        *others, last = (f'"{each}"' if isinstance(each, str) else f"{each}" for each in choices)
+        raise BadArgument(f"{name} is {brief(value)}; give {', '.join(others)} or {last}")
+
+
+def _user_code(given: Arguments) -> RemoteCode:
+    """The function, or the class with its arguments, and the options of its workers."""
+    code, options = without_remote(given.function)
+    if not callable(code):
+        raise BadArgument(f"map_batches needs a function or a class, not {brief(given.function)}")
+    for name in ("num_cpus", "num_gpus", "memory"):
+        if (value := getattr(given, name)) is not None:
+            if (number := real_number(value)) is None or not 0 <= number < float("inf"):
+                raise BadArgument(f"{name} is {brief(value)}; give a number from 0 on")
+            options[name] = number
+    if resources := _mapping("resources", given.resources):
+        options["resources"] = resources
+    arguments = _values("fn_constructor_args", given.fn_constructor_args)
+    named = _mapping("fn_constructor_kwargs", given.fn_constructor_kwargs)
+    if arguments or named:
+        if not is_callable_class(code):
+            raise BadArgument(
+                "fn_constructor_args and fn_constructor_kwargs are for a class with __call__: a "
+                "function takes fn_args and fn_kwargs"
+            )
+        code = partial(code, *arguments, **named)
+    return remote_code(code, options).with_attempts(checked_attempts(given.attempts) or NEVER)
+
+
+def _worker_options(given: Arguments, user: RemoteCode) -> WorkerOptions:
+    batch_format: Any = "numpy" if given.batch_format == "default" else given.batch_format
+    check_choice("batch_format", batch_format, get_args(BatchFormat))
+    at_most_s = 0.0 if given.at_most is None else check_seconds("at_most", given.at_most)
+    calls = CallOptions(
+        _values("fn_args", given.fn_args),
+        _mapping("fn_kwargs", given.fn_kwargs),
+        batch_format,
+        bool(given.zero_copy_batch),
+        _schema(given.schema),
+        concurrency_of(given.concurrency, user.options),
+        at_most_s,
+        user.retry_on,
+    )
+    limits = Limits(
+        user.attempts,
+        user.max_deaths or max(user.attempts, MIN_DEATHS),
+        f"TimeoutError: the attempt took longer than at_most={at_most_s:g} s, in a call that held "
+        "Python's GIL",
+    )
+    column_types = _mapping("column_types", given.column_types) or None
+    with_column_types(ReadPlan(1), column_types)  # raises BadArgument for what is no type
+    return WorkerOptions(
+        _output(given.output),
+        calls,
+        check_count("batch_size", given.batch_size),
+        limits,
+        (*(each / 1e6 for each in checked_delays_us(given.delay)),) or (0.0,),
+        _columns(given.columns),
+        column_types,
+    )
+
+
+def _output(output: object) -> str:
+    if not isinstance(output, str | os.PathLike) or not str(output).strip() or "*" in str(output):
+        raise BadArgument(
+            f"output is {brief(output)}; give a folder, or an address such as s3://bucket/path"
+        )
+    return address(output)
+
+
+def _columns(columns: object) -> tuple[str, ...] | None:
+    if columns is None:
+        return None
+    names = _values("columns", columns)
+    if not names or not all(isinstance(each, str) for each in names):
+        raise BadArgument(f"columns is {brief(columns)}; give a list of names, or None for all")
+    return (*dict.fromkeys(names),)
+
+
+def _schema(schema: object) -> bytes:
+    if schema is None:
+        return b""
+    try:
+        fields = [*pa.schema(schema)]
+    except (TypeError, ValueError, AttributeError) as error:
+        raise BadArgument(
+            f'schema is {brief(schema)}; give a pyarrow.Schema, or a dict such as {{"id": "int64"}}'
+        ) from error
+    return as_stored(pa.schema({each.name: each.type for each in fields}))
+
+
+def _values(name: str, values: object) -> tuple[Any, ...]:
+    if values is None:
+        return ()
+    if isinstance(values, str | bytes | Mapping) or not isinstance(values, Iterable):
+        raise BadArgument(f"{name} is {brief(values)}; give a list or a tuple")
+    return (*values,)
+
+
+def _mapping(name: str, values: object) -> dict[str, Any]:
+    if values is None:
+        return {}
+    if not isinstance(values, Mapping) or not all(isinstance(key, str) for key in values):
+        raise BadArgument(f"{name} is {brief(values)}; give a dict whose keys are names")
+    return dict(values)

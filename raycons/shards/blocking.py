@@ -1,0 +1,55 @@
+"""A job over files, for blocking code: `cluster.map_batches`."""
+
+# ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
+
+from __future__ import annotations
+
+from typing import Any, NoReturn
+
+from raycons.batches.blocking import Batch
+from raycons.batches.progress import Progress
+from raycons.batches.storage.spec import BatchSpec
+from raycons.client.blocking import inherit_docstrings
+from raycons.client.shell import AsyncClient
+from raycons.shards.core.format import FailedRow
+from raycons.shards.handle import AsyncFileBatch, no_results
+
+
+@inherit_docstrings(AsyncFileBatch)
+class FileBatch(Batch[None]):
+    """A job over files, made by `cluster.map_batches`. Its results are in `output`.
+
+    Its progress is in input rows. `running`, `durations` and `errors` are about its units, the
+    shards. `delete` keeps the files, and the same `map_batches` takes them over.
+    """
+
+    def __repr__(self) -> str:
+        return f"<FileBatch {self.name!r} to {self.output}>"
+
+    @property
+    def output(self) -> str:
+        """The absolute path, or the address, of the folder with the results."""
+        return self._parts[2].output
+
+    def __iter__(self) -> NoReturn:
+        raise no_results(self.name, self.output)
+
+    def watch(self, *, timeout: float | None = None) -> Progress:
+        end = super().watch(timeout=timeout)
+        return self._client.run(lambda client: self._with(client)._checked(end))
+
+    def failed(self, *, timeout: float | None = None) -> list[FailedRow]:  # type: ignore[override]
+        return self._client.run(lambda client: self._with(client).failed(timeout=timeout))
+
+    def retry(self, *, timeout: float | None = None) -> int:
+        return self._client.run(lambda client: self._with(client).retry(timeout=timeout))
+
+    def _with(self, client: AsyncClient) -> AsyncFileBatch:
+        if not isinstance(self._batch, AsyncFileBatch) or self._batch._client is not client:
+            self._batch = AsyncFileBatch(client, *self._parts)
+        return self._batch
+
+
+def class_for(spec: BatchSpec) -> type[Batch[Any]]:
+    """The class of the handles of a batch."""
+    return FileBatch if spec.output else Batch

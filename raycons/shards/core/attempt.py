@@ -1,0 +1,333 @@
+"""One attempt of a shard: reads its rows, calls the function, and publishes the shard's file.
+
+Rules of this file
+- The data file alone commits. It is the shard's result, whoever wrote it, so an attempt looks for
+  it first. If its failed rows get another try, the next generation has its rows and the new ones.
+- A part says which rows it has, and needs no record in the cluster. An attempt goes on with parts
+  that have no row in common, whoever wrote them. They are deleted only after the data file exists.
+- A batch on which the function raises is halved until the bad row is alone. `blame` does the same
+  for rows that end their worker.
+- An attempt that finds its assumptions broken raises Overtaken, and the next one looks again.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import deque
+from collections.abc import Iterator
+from functools import partial
+from itertools import count
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from raycons.batches.core.blame import MIN_DEATHS
+from raycons.errors import UnitFailed
+from raycons.shards.core.batching import Batch, batches_of
+from raycons.shards.core.blame import Blame, Limits, Step
+from raycons.shards.core.contract import (
+    Calls,
+    Input,
+    Outcome,
+    Postponed,
+    Raised,
+    Returned,
+    Stuck,
+    Unit,
+)
+from raycons.shards.core.format import Failure, Footer, Round, file_name, parts_folder
+from raycons.shards.core.output import Output, Piece
+from raycons.shards.core.ranges import EVERYTHING, Range, Ranges, merged, singles, size, without
+from raycons.sources.tables.shards import BadRow, Shard
+
+COUNT_S = 1.0  # between two reports of the rows
+MAX_DELAYED = 64  # batches, beyond those of the calls; the reader waits for them
+MAX_TRACEBACKS = 100  # in one footer
+FIRST_FAILURES = 10  # are written at once if no row has succeeded, so that the job can pause early
+
+
+class CallStuck(Exception):
+    """All is saved, and the process has to end, because a call does not."""
+
+
+class Rules(NamedTuple):
+    """The options that an attempt follows."""
+
+    round: Round
+    batch_size: int
+    concurrency: int = 1
+    limits: Limits = Limits()
+    delays_s: tuple[float, ...] = (0.0,)
+    max_failed: int = 0
+    schema: bytes = b""  # that the user has given
+    part_s: float = 10.0  # results wait in memory for so long at most
+    part_bytes: int = 96 << 20
+
+
+class ShardAttempt:
+    """Call `run` once. It raises Overtaken, CallStuck, and the errors of input and output."""
+
+    def __init__(
+        self, shard: Shard, rules: Rules, source: Input, output: Output, calls: Calls, unit: Unit
+    ) -> None:
+        self._shard, self._rules = shard, rules
+        self._source, self._output, self._calls, self._unit = source, output, calls, unit
+        self._blame = self._saved_blame = Blame(rules.round)
+        self._record = output.record_for(shard.file, [rules.round.code], may_be_old=True)
+        # What is durable:
+        self._pieces: list[Piece] = []
+        self._done: Ranges = ()
+        self._failures: dict[int, Failure] = {}
+        # What the next part gets:
+        self._results: list[tuple[int, Any]] = []  # each after the first row of its call
+        self._results_bytes = 0
+        self._new_done: list[Range] = []
+        self._new_failures: dict[int, Failure] = {}
+        # The batches that were read:
+        self._ready: deque[Batch] = deque()
+        self._delayed: list[tuple[float, int, Batch]] = []  # a heap, by time and `_numbers`
+        self._numbers = count()
+        self._running: dict[Batch, None] = {}
+        self._error = ""  # of the first call that has failed for good
+        self._part_at = self._count_at = calls.now()
+
+    def run(self) -> Footer:
+        """Bring the shard to its end; returns the footer of its data file."""
+        self._take_blame()
+        before = self._output.piece(file_name(self._shard))
+        base = before if before is not None and self._is_usable(before.footer) else None
+        if base is not None and self._is_final(base.footer):
+            return self._end(base.footer)
+        self._resume(base)
+        if self._blame.suspects:
+            self._try_suspects()
+        wanted = EVERYTHING if base is None else singles(f.position for f in base.footer.failures)
+        self._work(wanted, self._rules.batch_size, self._rules.concurrency)
+        return self._end(self._publish(before))
+
+    # --- what earlier attempts have left ----------------------------------------------------------
+
+    def _take_blame(self) -> None:
+        saved, death = self._unit.load(), self._unit.last_death
+        if saved is not None and self._rules.round.accepts(saved.round):
+            self._blame = self._saved_blame = saved
+        self._blame = self._blame.after(death, self._rules.limits)
+        if self._blame.step_deaths >= MIN_DEATHS:
+            raise UnitFailed(
+                f"{self._shard.file}: its workers died too often while {self._blame.step}"
+                + (f"; the last one: {death.reason}" if death else "")
+            )
+        self._announce("reading")
+
+    def _is_usable(self, footer: Footer) -> bool:
+        is_own = (footer.input, footer.shard, footer.shards) == self._shard
+        return is_own and self._record.accepts(footer.code)
+
+    def _is_final(self, footer: Footer) -> bool:
+        return not footer.failures or self._rules.round.accepts(footer.round)
+
+    def _resume(self, base: Piece | None) -> None:
+        parts = self._output.parts(parts_folder(self._shard))
+        parts.sort(key=lambda each: each.footer.done[:1])
+        for piece in parts if base is None else [base, *parts]:
+            footer = piece.footer
+            if self._is_usable(footer) and without(footer.done, self._done) == footer.done:
+                self._pieces.append(piece)
+                self._done = merged((*self._done, *footer.done))
+                if self._rules.round.accepts(footer.round):
+                    self._failures |= {each.position: each for each in footer.failures}
+        # One worker may have failed in a row in which another one has succeeded.
+        left = without(singles(self._failures), self._done)
+        self._failures = {at: self._failures[at] for rows in left for at in range(*rows)}
+
+    def _try_suspects(self) -> None:
+        blame, rules = self._blame, self._rules
+        if blame.verdict is not None and self._left(blame.suspects):
+            self._fail(blame.verdict)
+        per_call = min(rules.batch_size, blame.rows_at_once)
+        self._work(blame.suspects, per_call, min(rules.concurrency, blame.rows_at_once // per_call))
+        self._write_part()
+        self._blame = self._blame.without_suspects()
+
+    def _announce(self, step: Step) -> None:
+        """Save the blame if it has changed; a careful attempt also saves what is under way."""
+        if self._blame.is_careful:
+            in_calls = merged(rows for batch in self._running for rows in batch.positions)
+            step = "reading" if in_calls else step  # the calls get the blame, whatever the step
+            self._blame = replace(
+                self._blame, run=str(self._unit.run), step=step, in_calls=in_calls
+            )
+        if self._blame != self._saved_blame:
+            self._unit.save(self._blame)
+            self._saved_blame = self._blame
+
+    # --- calls ------------------------------------------------------------------------------------
+
+    def _left(self, rows: Ranges) -> Ranges:
+        failed = singles([*self._failures, *self._new_failures])
+        return without(rows, merged((*self._done, *self._new_done, *failed)))
+
+    def _work(self, rows: Ranges, per_call: int, concurrency: int) -> None:
+        """Give each of these rows a result or a failure."""
+        if not (rows := self._left(rows)):
+            return
+        unread = batches_of(self._source.read(rows[0][0]), rows, per_call, self._reject)
+        while True:
+            while len(self._running) < concurrency and self._has_ready(unread):
+                if self._blame.suspects:  # the next death must not cost the acquitted ones
+                    self._write_part()
+                batch = self._ready.popleft()
+                self._running[batch] = None
+                self._announce("reading")
+                self._calls.start(batch)
+            if not (self._running or self._delayed):
+                return
+            # While the calls run, so that a GPU does not wait for the files.
+            if self._is_part_due():
+                self._write_part()
+            if not self._blame.is_careful:
+                self._has_ready(unread)
+            self._await_calls(has_room=len(self._running) < concurrency)
+
+    def _has_ready(self, unread: Iterator[Batch]) -> bool:
+        """Whether a batch can be called now; reads one if necessary."""
+        while self._delayed and self._delayed[0][0] <= self._calls.now():
+            self._ready.append(heapq.heappop(self._delayed)[2])
+        if not self._ready and len(self._delayed) < self._rules.concurrency + MAX_DELAYED:
+            self._announce("reading")
+            if (batch := next(unread, None)) is not None:
+                self._ready.append(batch)
+        return bool(self._ready)
+
+    def _await_calls(self, *, has_room: bool) -> None:
+        now, timeout_s = self._calls.now(), COUNT_S
+        if now - self._count_at >= COUNT_S:
+            self._count()
+        if has_room and (self._ready or self._delayed):
+            timeout_s = 0.0 if self._ready else min(timeout_s, max(self._delayed[0][0] - now, 0.0))
+        ended = self._calls.wait(timeout_s)
+        for batch, outcome in ended:
+            del self._running[batch]
+            self._take(batch, outcome)
+        if any(isinstance(outcome, Stuck) for _, outcome in ended):
+            self._write_part()
+            self._announce("reading")
+            raise CallStuck
+
+    def _take(self, batch: Batch, outcome: Outcome) -> None:
+        attempts, delays_s = self._rules.limits.attempts, self._rules.delays_s
+        match outcome:
+            case Returned(results, size_bytes):
+                self._results += [(batch.first, each) for each in results]
+                self._results_bytes += size_bytes
+                self._new_done += batch.positions
+            case Postponed(delay_s):
+                self._delay(batch, delay_s)
+            case Raised() if batch.size > 1:
+                self._ready.extendleft(reversed(batch.halves()))
+            case Raised(error, traceback, is_final):
+                batch.tries += 1
+                if is_final or batch.tries >= attempts:
+                    self._fail(Failure(batch.first, error, traceback))
+                else:
+                    self._delay(batch, delays_s[min(batch.tries, len(delays_s)) - 1])
+            case Stuck(error, traceback):
+                self._blame = self._blame.suspecting(batch.positions, attempts, error, traceback)
+                if self._blame.verdict is not None:
+                    self._fail(self._blame.verdict)
+
+    def _delay(self, batch: Batch, delay_s: float) -> None:
+        heapq.heappush(self._delayed, (self._calls.now() + delay_s, next(self._numbers), batch))
+
+    def _fail(self, failure: Failure) -> None:
+        self._error = self._error or failure.traceback or failure.error
+        if len(self._failures) + len(self._new_failures) >= MAX_TRACEBACKS:
+            failure = replace(failure, traceback="")
+        self._new_failures[failure.position] = failure
+
+    def _reject(self, row: BadRow) -> None:
+        error = f"FileDamaged: {row.cause}: {row.text}"
+        self._new_failures[row.position] = Failure(row.position, error)
+
+    def _count(self) -> None:
+        # Only the failures in parts: `failed()` lists each one that has paused the job.
+        self._count_at = self._calls.now()
+        self._unit.count(size((*self._done, *self._new_done)), len(self._failures), self._error)
+
+    # --- files ------------------------------------------------------------------------------------
+
+    def _is_part_due(self) -> bool:
+        rules, failed = self._rules, len(self._failures)
+        limits = rules.max_failed, 0 if self._done or self._new_done else FIRST_FAILURES
+        return (
+            self._results_bytes >= rules.part_bytes
+            or self._calls.now() - self._part_at >= rules.part_s
+            or any(failed < limit <= failed + len(self._new_failures) for limit in limits)
+        )
+
+    def _write_part(self) -> None:
+        if not (self._new_done or self._new_failures):
+            return
+        self._announce("writing")
+        if self._new_failures:  # the cause may be no row, but that the batch has lost its program
+            self._unit.fence()
+        footer = self._footer([], self._new_failures)
+        part = self._output.write_part(self._shard, self._sorted(), self._schema([]), footer)
+        self._pieces.append(part)
+        self._done = merged((*self._done, *footer.done))
+        self._failures |= self._new_failures
+        self._results, self._results_bytes, self._new_done, self._new_failures = [], 0, [], {}
+        self._blame, self._part_at = self._blame.after_progress(), self._calls.now()
+        self._count()
+
+    def _publish(self, before: Piece | None) -> Footer:
+        self._announce("writing")
+        footer = self._footer(self._pieces, self._failures | self._new_failures)
+        if footer.failures:
+            numbers = self._source.locate([each.position for each in footer.failures])
+            located = zip(footer.failures, numbers, strict=True)
+            footer = replace(footer, failures=(*(replace(f, number=n) for f, n in located),))
+        if before is not None:
+            footer = replace(footer, generation=before.footer.generation + 1)
+        pieces = [each for each in self._pieces if each.footer.done]
+        self._output.publish(
+            self._shard,
+            pieces,
+            self._sorted(),
+            self._schema(pieces),
+            footer,
+            before=before,
+            fence=partial(self._fence, footer),
+        )
+        return footer
+
+    def _fence(self, footer: Footer) -> None:
+        self._unit.fence()
+        # A run changes the folder before the cluster hears of it, which may also forget that.
+        self._output.record_for(footer.input, footer.code, may_be_old=False)
+
+    def _end(self, footer: Footer) -> Footer:
+        # Parts beside failed rows may be those of a later retry. The job's last step removes them.
+        if not footer.failures:
+            self._output.store.delete([each.name for each in self._pieces if "/" in each.name])
+        self._unit.count(size(footer.done), len(footer.failures), self._error, is_last=True)
+        return footer
+
+    def _sorted(self) -> list[Any]:
+        return [result for _, result in sorted(self._results, key=lambda each: each[0])]
+
+    def _schema(self, pieces: list[Piece]) -> bytes:
+        """That of a file with these pieces and the results in memory."""
+        if self._rules.schema:
+            return self._rules.schema
+        own = self._output.codec.unify([each.schema for each in pieces], self._sorted())
+        return self._output.common_schema(own)
+
+    def _footer(self, pieces: list[Piece], failures: dict[int, Failure]) -> Footer:
+        """That of a file with these pieces and the results in memory."""
+        round, footers = self._rules.round, [each.footer for each in pieces]
+        done = merged([*self._new_done, *(rows for each in footers for rows in each.done)])
+        code = [version for each in footers for version in each.code]
+        code += [round.code] if self._new_done else []
+        listed = (*(failures[at] for at in sorted(failures)),)
+        return Footer(*self._shard, done, (*dict.fromkeys(code),), listed, round)

@@ -1,0 +1,72 @@
+"""Cuts the rows that are left into the batches of the calls. Rows are anything with slices."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from raycons.shards.core.ranges import Ranges, merged, within
+from raycons.sources.tables.shards import BadRow, Rows
+
+
+class Batch:
+    """The rows of one call, which need not be consecutive."""
+
+    def __init__(self, pieces: list[Rows]) -> None:
+        self.pieces = pieces
+        self.size = sum(len(each.table) for each in pieces)
+        self.first = pieces[0].first
+        self.tries = 0  # of a single row, that have failed
+
+    @property
+    def positions(self) -> Ranges:
+        """Those of its rows in the shard."""
+        return merged((first, first + len(table)) for first, table in self.pieces)
+
+    def halves(self) -> tuple[Batch, Batch]:
+        """Its first half and its second; it has at least two rows."""
+        first, second = _cut(self.pieces, (self.size + 1) // 2)
+        return first, second
+
+
+def batches_of(
+    read: Iterable[Rows | BadRow], wanted: Ranges, size: int, on_bad: Callable[[BadRow], None]
+) -> Iterator[Batch]:
+    """The wanted rows, in batches of this size. It reads no further than the last of them.
+
+    >>> read = [Rows(0, "abcd"), BadRow(4, "torn", ""), Rows(5, "fgh")]
+    >>> [each.positions for each in batches_of(read, ((1, 4), (5, 7)), 2, print)]
+    [((1, 3),), ((3, 4), (5, 6)), ((6, 7),)]
+    """
+    return _cut(_wanted_rows(read, wanted, on_bad), size)
+
+
+def _wanted_rows(
+    read: Iterable[Rows | BadRow], wanted: Ranges, on_bad: Callable[[BadRow], None]
+) -> Iterator[Rows]:
+    for piece in read:
+        if isinstance(piece, BadRow):
+            end = piece.position + 1
+            if within(wanted, piece.position, end):
+                on_bad(piece)
+        else:
+            end = piece.first + len(piece.table)
+            for start, stop in within(wanted, piece.first, end):
+                yield Rows(start, piece.table[start - piece.first : stop - piece.first])
+        if end >= wanted[-1][1]:
+            return
+
+
+def _cut(pieces: Iterable[Rows], size: int) -> Iterator[Batch]:
+    taken: list[Rows] = []
+    room = size
+    for first, table in pieces:
+        at = 0
+        while at < len(table):
+            count = min(room, len(table) - at)
+            taken.append(Rows(first + at, table[at : at + count]))
+            at, room = at + count, room - count
+            if not room:
+                yield Batch(taken)
+                taken, room = [], size
+    if taken:
+        yield Batch(taken)

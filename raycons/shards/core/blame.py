@@ -1,0 +1,98 @@
+"""Finds the row, or the step, that ends the workers of a shard. A `Blame` is its checkpoint.
+
+Rules of this file
+- A shard whose workers live saves nothing. After a death it is *careful*: it saves what it is about
+  to do before each step. The next death then shows what was under way.
+- Rows that were in calls at a death are suspects. They run first, a few at a time, until a row was
+  alone. Only then does a death count for it.
+- A death without a call counts for its step. So a join that runs out of memory ends, too.
+- The loss of a host costs nothing, unless it repeats and the shard gets no further.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from raycons.batches.core.blame import LOSSES_IN_COMPANY, MIN_DEATHS, DeathCause
+from raycons.shards.core.format import Failure, Round
+from raycons.shards.core.ranges import Ranges, size
+
+Step = Literal["reading", "writing"]
+
+# Each death costs the start of a worker with its model, and a small call costs little. So suspects
+# are split in more parts than the two for an exception.
+SPLIT = 16
+
+
+class Death(NamedTuple):
+    """The end of a worker in the middle of an attempt."""
+
+    run: int
+    cause: DeathCause
+    reason: str
+
+
+class Limits(NamedTuple):
+    """When a row is given up."""
+
+    attempts: int = 1  # that raise, or exceed `at_most`
+    deaths: int = MIN_DEATHS
+    timeout: str = ""  # the error for a call that has held the GIL beyond `at_most`
+
+
+class Blame(msgspec.Struct, frozen=True):
+    """What the attempts of a shard have learned from the deaths of their workers."""
+
+    round: Round  # in another one, all is forgiven
+    is_careful: bool = False
+    counted: str = ""  # the run of the last death that was counted; too long for msgpack's numbers
+    # What was under way:
+    run: str = ""
+    step: Step = "reading"
+    in_calls: Ranges = ()
+    # What follows from the deaths:
+    suspects: Ranges = ()
+    deaths: int = 0  # of the only suspect
+    verdict: Failure | None = None  # about the only suspect
+    step_deaths: int = 0  # since the last part
+    losses: int = 0  # since the last part
+
+    @property
+    def rows_at_once(self) -> int:
+        """How many of the suspects may be in calls at the same time."""
+        return -(-size(self.suspects) // SPLIT)
+
+    def after(self, death: Death | None, limits: Limits) -> Blame:
+        """With this death, unless it is counted."""
+        if death is None or str(death.run) == self.counted:
+            return self
+        blame = replace(self, counted=str(death.run))
+        if death.cause is DeathCause.LOST and self.losses < LOSSES_IN_COMPANY:
+            return replace(blame, losses=self.losses + 1)
+        if not self.is_careful or self.run != str(death.run):  # nothing shows what was under way
+            return replace(blame, is_careful=True)
+        if not self.in_calls:
+            return replace(blame, step_deaths=self.step_deaths + 1)
+        if death.cause is DeathCause.OVERDUE:
+            return blame.suspecting(self.in_calls, limits.attempts, limits.timeout)
+        error = f"UnitFailed: its workers died too often; the last one: {death.reason}"
+        return blame.suspecting(self.in_calls, limits.deaths, error)
+
+    def suspecting(self, rows: Ranges, allowed: int, error: str, traceback: str = "") -> Blame:
+        """These rows were in the calls that have ended a process."""
+        if size(rows) > 1:
+            return replace(self, suspects=rows, deaths=0, verdict=None)
+        deaths = self.deaths + 1 if rows == self.suspects else 1
+        verdict = Failure(rows[0][0], error, traceback) if deaths >= allowed else None
+        return replace(self, suspects=rows, deaths=deaths, verdict=verdict)
+
+    def without_suspects(self) -> Blame:
+        """Each suspect has a result or a failure in a part."""
+        return replace(self, suspects=(), deaths=0, verdict=None)
+
+    def after_progress(self) -> Blame:
+        """The shard has written a part, so the earlier ends were no endless loop."""
+        return replace(self, step_deaths=0, losses=0)

@@ -1,0 +1,169 @@
+"""What the decisions need of the world. The real one and that of the tests' model provide it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager
+from typing import IO, Any, NamedTuple, Protocol
+
+from raycons.errors import BadArgument
+from raycons.shards.core.batching import Batch
+from raycons.shards.core.blame import Blame, Death
+from raycons.shards.core.format import Footer
+from raycons.sources.tables.shards import BadRow, Rows
+
+
+class Overtaken(Exception):
+    """Another worker, or another run of the job, has changed what this step relies on."""
+
+
+class Unwanted(Overtaken):
+    """The folder's record asks for other inputs or other code than the cluster has."""
+
+
+class SchemaConflict(BadArgument):
+    """A column has two types that no common one can hold."""
+
+
+# --- the output -----------------------------------------------------------------------------------
+
+
+class Staged(Protocol):
+    """A whole file without a name. Both methods return when the named file is durable."""
+
+    def create(self, name: str) -> None:
+        """Give it this name; raises Overtaken if the name is taken, or the file was revoked."""
+
+    def replace(self, name: str, tag: str) -> None:
+        """Replace the file that has this name and tag; raises Overtaken as `create` does."""
+
+
+class Store(Protocol):
+    """A folder, or a prefix in a bucket. All methods block, and raise OutputUnreachable."""
+
+    url: str
+
+    def make(self) -> None:
+        """Create it, unless it exists. Nothing else does: a missing folder may be a lost mount."""
+
+    def list(self) -> dict[str, str]:
+        """The tags of the files at its top, by name; "" for a folder. A tag names one content."""
+
+    def walk(self, folder: str) -> Sequence[str]:
+        """The names of all files below a folder."""
+
+    def open(self, name: str) -> AbstractContextManager[tuple[IO[bytes], str]]:
+        """A stream that can seek, and the file's tag; raises FileNotFoundError."""
+
+    def stage(
+        self, folder: str, write: Callable[[IO[bytes]], object]
+    ) -> AbstractContextManager[Staged]:
+        """Write a file for the time of the block. Deleting what is in `folder` revokes it.
+
+        All who may replace the same file use the same `folder`.
+        """
+
+    def delete(self, names: Sequence[str]) -> None:
+        """Delete these files, as far as they exist."""
+
+
+class Codec(Protocol):
+    """The format of the data files. A schema is bytes; b"": no columns are known."""
+
+    def describe(self, stream: IO[bytes], where: str) -> tuple[Footer, bytes] | None:
+        """The footer and the schema of a file; None: it is none of ours."""
+
+    def unify(self, schemas: Iterable[bytes], results: Iterable[Any] = ()) -> bytes:
+        """The schema that holds these and those of the results; raises SchemaConflict."""
+
+    def is_complete(self, schema: bytes) -> bool:
+        """Whether there are columns, and values have shown the type of each."""
+
+    def write(
+        self,
+        sink: IO[bytes],
+        files: Iterable[IO[bytes]],
+        results: Sequence[Any],
+        schema: bytes,
+        footer: Footer,
+    ) -> None:
+        """Write the rows of the files, and then the results; raises SchemaConflict."""
+
+
+# --- the input and the function -------------------------------------------------------------------
+
+
+class Input(Protocol):
+    """The rows of one shard. All methods raise the errors of `File.open`."""
+
+    def read(self, start: int) -> Iterator[Rows | BadRow]:
+        """The rows from this position on."""
+
+    def locate(self, positions: Sequence[int]) -> Sequence[int]:
+        """The numbers of these rows in the file."""
+
+
+class Returned(NamedTuple):
+    """A call has ended, with all that it has returned or yielded."""
+
+    results: Sequence[Any]
+    size_bytes: int
+
+
+class Raised(NamedTuple):
+    """A call has raised. What it has yielded before is dropped."""
+
+    error: str
+    traceback: str
+    is_final: bool = False  # no attempt would mend it
+
+
+class Postponed(NamedTuple):
+    """A call has raised RetryAfter."""
+
+    delay_s: float
+
+
+class Stuck(NamedTuple):
+    """A call has exceeded `at_most`, and only the end of the process stops it."""
+
+    error: str
+    traceback: str
+
+
+Outcome = Returned | Raised | Postponed | Stuck
+
+
+class Calls(Protocol):
+    """Calls the user's function, in other threads than that of the attempt."""
+
+    def now(self) -> float:
+        """The seconds on a monotonic clock."""
+
+    def start(self, batch: Batch) -> None:
+        """Begin a call, with a form of the rows that is its own."""
+
+    def wait(self, timeout_s: float) -> Sequence[tuple[Batch, Outcome]]:
+        """The calls that have ended, as soon as there are some, or after this time."""
+
+
+# --- the cluster ----------------------------------------------------------------------------------
+
+
+class Unit(Protocol):
+    """The unit of the batch that a shard is."""
+
+    run: int  # the number of this attempt's run
+    last_death: Death | None  # of the unit's workers
+
+    def load(self) -> Blame | None:
+        """The last checkpoint."""
+
+    def save(self, blame: Blame) -> None:
+        """Store a checkpoint, unless a later attempt has."""
+
+    def count(self, done: int, failed: int, error: str, *, is_last: bool = False) -> None:
+        """Report the rows so far. `error` is the traceback of a call that has failed, or ""."""
+
+    def fence(self) -> None:
+        """Raise Overtaken unless the batch still wants this attempt's result."""

@@ -1,0 +1,156 @@
+"""The names and records of an output folder. Later versions must open it.
+
+    NAME-DIGEST-00003.parquet       the rows of one shard; whole or absent, with a `Footer`
+    _raycons.json                   an `OutputRecord`
+    _SUCCESS                        a `Success`, while every row is there
+    _failed/NAME-DIGEST-00003.jsonl a `FailedRow` on each line; derived from the footers
+    _parts/SHARD.VERSION/*.part     rows of a shard that still runs, each with a `Footer`
+    _parts/*/*.tmp                  files that have no name yet
+    _schema                         the first complete schema of a file
+    _index                          a cache of the footers
+
+Readers of Parquet skip names that begin with `_`. DuckDB's `**/*.parquet` does not, so nothing
+there ends with `.parquet`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from hashlib import blake2b
+from typing import NamedTuple, TypeVar
+
+import msgspec
+
+from raycons.batches.provenance import CodeVersion
+from raycons.errors import StoreFormatMismatch
+from raycons.shards.core.ranges import Ranges
+from raycons.sources.file import File
+from raycons.sources.tables.shards import ReadPlan, Shard
+
+T = TypeVar("T")
+
+FORMAT = 1
+
+RECORD, SUCCESS, SCHEMA, INDEX = "_raycons.json", "_SUCCESS", "_schema", "_index"
+PARTS, FAILED = "_parts", "_failed"
+PART_SUFFIX, STAGED_SUFFIX = ".part", ".tmp"
+
+_STEM_CHARS = 40  # of up to four bytes, in a name of up to 255
+
+
+class Round(msgspec.Struct, frozen=True):
+    """The circumstances of a failure. In others, the row gets another try."""
+
+    code: CodeVersion
+    retry: str = ""  # identifies the last `retry` of the batch; "": there was none
+
+    def accepts(self, earlier: Round) -> bool:
+        """Whether the failures of that round stand. A new cluster is no reason for another try."""
+        return self.code.matches(earlier.code) and self.retry in ("", earlier.retry)
+
+
+class Failure(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A row without a result."""
+
+    position: int  # in its shard
+    error: str  # the name of the exception's class, and its message
+    traceback: str = ""
+    number: int | None = None  # in its file; see `FailedRow`. Parts have none.
+
+
+class Footer(msgspec.Struct, frozen=True):
+    """What a data file or a part says about itself."""
+
+    input: File
+    shard: int
+    shards: int  # of the input
+    done: Ranges  # the input rows whose results it has
+    code: tuple[CodeVersion, ...]  # all that have computed some of them
+    failures: tuple[Failure, ...]
+    round: Round  # of the failures
+    generation: int = 0  # how often the shard's file was replaced
+    format: int = FORMAT
+
+
+class OutputRecord(msgspec.Struct, frozen=True):
+    """Whose folder this is, how its inputs are cut, and what the last run has asked for."""
+
+    job: str
+    id: str  # random: a folder that was deleted and made anew has another one
+    plan: ReadPlan  # never changes
+    run: int = 0  # grows whenever a run changes one of the next fields
+    inputs: tuple[File, ...] = ()
+    only_code: CodeVersion | None = None  # rows of other code must be computed again
+    if_vanished: str = "raise"
+    schema: bytes = b""  # that the user has given, in Arrow's form
+    format: int = FORMAT
+
+    def accepts(self, code: Iterable[CodeVersion]) -> bool:
+        """Whether rows that these versions have computed may stay."""
+        return self.only_code is None or all(map(self.only_code.matches, code))
+
+
+class Success(msgspec.Struct, frozen=True):
+    """The content of `_SUCCESS`."""
+
+    run: int  # of the `OutputRecord`
+    files: list[str]
+    format: int = FORMAT
+
+
+class FailedRow(NamedTuple):
+    """An input row that has failed in all its attempts.
+
+    Attributes:
+        file: the path or address of the input file.
+        number: the row in a Parquet file, from 0, or the line in a text file, from 1. None: the
+            file, or a range of its rows, has failed as a whole.
+        error: the name of the exception's class, and its message.
+        traceback: that in the worker; only the first 100 failures of a shard have one.
+    """
+
+    file: str
+    number: int | None
+    error: str
+    traceback: str
+
+
+class _Versioned(msgspec.Struct):
+    format: int
+
+
+def decode(data: bytes, kind: type[T], where: str) -> T:
+    """Read a record; raises StoreFormatMismatch for a newer one, and msgspec.DecodeError."""
+    found = msgspec.json.decode(data, type=_Versioned).format
+    if found > FORMAT:
+        raise StoreFormatMismatch(
+            f"{where} has format {found}, and this raycons reads up to {FORMAT}: upgrade it"
+        )
+    return msgspec.json.decode(data, type=kind)
+
+
+def file_name(shard: Shard) -> str:
+    """The one name of a shard's data file. The digest keeps inputs of the same name apart.
+
+    >>> file_name(Shard(File("s3://in/day=1/_all [new].csv.gz", 0, ""), 3, 8))
+    'all_new-9e3e493161370e4d-00003.parquet'
+    """
+    words = re.findall(r"[^\W_]+(?:-[^\W_]+)*", shard.file.name.partition(".")[0])
+    stem = "_".join(words)[:_STEM_CHARS] or "input"
+    return f"{stem}-{_digest(shard.file.path)}-{shard.number:05}.parquet"
+
+
+def parts_folder(shard: Shard) -> str:
+    """The folder for a shard's parts. Each version of the input has its own."""
+    version = _digest(f"{shard.file.size} {shard.file.version}")
+    return f"{PARTS}/{file_name(shard).removesuffix('.parquet')}.{version}"
+
+
+def failures_name(name: str) -> str:
+    """The file that lists the failed rows of the data file with this name."""
+    return f"{FAILED}/{name.removesuffix('.parquet')}.jsonl"
+
+
+def _digest(text: str) -> str:
+    return blake2b(text.encode(errors="surrogateescape"), digest_size=8).hexdigest()

@@ -1,0 +1,320 @@
+"""The first step of a job, which finds the work, and the last one, which writes `_SUCCESS`.
+
+The folder says what is done, and the cluster gets only the shards that are not. So a new cluster
+goes on where a lost one has ended, and a finished job starts no worker.
+
+Rules of this file
+- A run writes what it wants into the folder's record, then removes `_SUCCESS`, and only then
+  changes anything else. The last step of an earlier run finds the record changed, and stops.
+- All files of an input's old version go before the cluster hears of the new one, whose rows may be
+  cut in other places.
+- Only files with a footer of ours are deleted, and those of vanished inputs only on request.
+- Both steps can be repeated, and any of their writes can be the last.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Literal, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from raycons.batches.provenance import CodeVersion, IfChanged
+from raycons.errors import BadArgument
+from raycons.shards.core.contract import Overtaken, SchemaConflict, Unwanted
+from raycons.shards.core.format import (
+    FAILED,
+    PARTS,
+    RECORD,
+    SCHEMA,
+    SUCCESS,
+    FailedRow,
+    Footer,
+    OutputRecord,
+    Success,
+    failures_name,
+    file_name,
+    parts_folder,
+)
+from raycons.shards.core.output import Fence, Output, Summary, staging_folder
+from raycons.sources.file import File
+from raycons.sources.tables.shards import ReadPlan, Shard
+
+IfVanished = Literal["raise", "keep", "delete"]
+
+
+class Request(NamedTuple):
+    """What one call of `map_batches` asks for."""
+
+    job: str
+    inputs: Sequence[File]
+    code: CodeVersion
+    if_changed: IfChanged = "keep"
+    if_vanished: IfVanished = "raise"
+    schema: bytes = b""
+
+
+class Work(NamedTuple):
+    """What the first step has found."""
+
+    record: OutputRecord
+    earlier: Sequence[File]  # the inputs of the run before
+    shards: list[Shard]  # without a file, or with failed rows
+    before: dict[str, Summary]  # the data files that there were
+    kept: dict[str, Summary]  # those of them that stay, and belong to the inputs
+    is_complete: bool  # `_SUCCESS` holds, so there is no last step either
+
+
+class UnitEnd(NamedTuple):
+    """What the cluster has stored for a shard."""
+
+    has_failed_rows: bool = False
+    failure: FailedRow | None = None  # of the shard as a whole
+
+
+class Ending(NamedTuple):
+    """What the last step has found."""
+
+    done: int = 0  # input rows
+    failed: int = 0
+    again: Sequence[str] = ()  # the names of shards whose stored end does not fit the folder
+
+
+# --- the first step -------------------------------------------------------------------------------
+
+
+def begin_run(output: Output, request: Request, make_plan: Callable[[], ReadPlan]) -> Work:
+    """Prepare the folder. Raises BadArgument before it changes anything, and Overtaken."""
+    stored, tag = output.record()
+    if stored is None:
+        _check_unused(output)
+    elif stored.job != request.job:
+        raise BadArgument(
+            f"the output {output.store.url} belongs to the job {stored.job!r}: use that name, or "
+            "another folder"
+        )
+    record = replace(
+        stored or OutputRecord(request.job, secrets.token_hex(8), make_plan()),
+        inputs=(*sorted(request.inputs),),
+        only_code=request.code if request.if_changed == "redo" else None,
+        if_vanished=request.if_vanished,
+        schema=request.schema,
+    )
+    shards, before = shards_of(record), output.summaries() if stored else {}
+    earlier = stored.inputs if stored else ()
+    _check_vanished(output, record, before)
+    kept = _current(record, shards, before)
+    if request.if_changed == "raise" and (rows := rows_of_other_code(kept.values(), request.code)):
+        raise BadArgument(
+            f"{describe_other_code(request.job, rows)}. Choose another name and output, or pass "
+            'if_changed="redo" to compute them again, or "keep" to accept them'
+        )
+    if record != stored:
+        record = replace(record, run=record.run + 1)
+        output.store.make()
+        output.write(RECORD, msgspec.json.encode(record), tag)
+    elif len(kept) == len(shards) and output.read(SUCCESS)[0] == _success(record, before):
+        if not any(each.failed for each in kept.values()):
+            return Work(record, earlier, [], before, kept, is_complete=True)
+    output.store.delete(output.store.walk(staging_folder(SUCCESS)))
+    output.store.delete([SUCCESS])
+    present, outdated = _sort_out(output, record, shards)
+    _delete(output, outdated, partial(_check_run, output, record.id, record.run))
+    if not present:
+        output.store.delete([SCHEMA])
+    kept = _current(record, shards, present)
+    left = [shard for name, shard in shards.items() if name not in kept or kept[name].failed]
+    return Work(record, earlier, left, before, kept, is_complete=False)
+
+
+def shards_of(record: OutputRecord) -> dict[str, Shard]:
+    """The shards of the inputs, by the names of their files."""
+    return {file_name(shard): shard for file in record.inputs for shard in record.plan.cut(file)}
+
+
+def rows_of_other_code(files: Iterable[Summary], code: CodeVersion) -> int:
+    """The input rows in the files that other code has worked on."""
+    return sum(each.done for each in files if not all(map(code.matches, each.code)))
+
+
+def describe_other_code(job: str, rows: int) -> str:
+    """The beginning of a warning or an error."""
+    return f"the function of job {job!r} has changed: other code has computed up to {rows:,} rows"
+
+
+def vanished_inputs(record: OutputRecord, files: Mapping[str, Summary]) -> list[str]:
+    """The paths of the inputs that have output, and are no inputs any more."""
+    paths = {each.path for each in record.inputs}
+    return sorted({each.input.path for each in files.values()} - paths)
+
+
+def _check_unused(output: Output) -> None:
+    names = output.store.list()
+    if RECORD in names:
+        raise Overtaken("another program has just begun the same job")
+    for name in sorted(names):
+        if name != PARTS and not name.startswith("."):
+            raise output.foreign_error(name)
+
+
+def _check_vanished(output: Output, record: OutputRecord, files: Mapping[str, Summary]) -> None:
+    if record.if_vanished == "raise" and (paths := vanished_inputs(record, files)):
+        others = f" and {len(paths) - 1:,} more" * (len(paths) > 1)
+        raise BadArgument(
+            f"the output {output.store.url} has rows of {paths[0]}{others}, which the inputs no "
+            'longer include. Pass if_vanished="delete" to remove these rows, as after a rename, or '
+            '"keep" to leave them'
+        )
+
+
+def _current(
+    record: OutputRecord, shards: Mapping[str, Shard], files: Mapping[str, Summary]
+) -> dict[str, Summary]:
+    """The files that have the rows which the record asks for."""
+    return {
+        name: each
+        for name, each in files.items()
+        if name in shards and each.input == shards[name].file and record.accepts(each.code)
+    }
+
+
+def _sort_out(
+    output: Output, record: OutputRecord, shards: Mapping[str, Shard]
+) -> tuple[dict[str, Summary], list[str]]:
+    """The files that may stay, and the names of the others, to which no worker can add one."""
+    # First the staged files, and then the listing: see `output`.
+    parts = _parts(output, except_of=shards.values())
+    _delete(output, parts, partial(_check_run, output, record.id, record.run))
+    files = output.summaries()
+    current = _current(record, shards, files)
+    kept = set(vanished_inputs(record, files) if record.if_vanished != "delete" else ())
+    staying = {n: each for n, each in files.items() if n in current or each.input.path in kept}
+    return staying, sorted(files.keys() - staying.keys())
+
+
+def _parts(output: Output, *, except_of: Iterable[Shard]) -> list[str]:
+    """The parts and the staged files of shards."""
+    names = [name for name in output.store.walk(PARTS) if not name.startswith(f"{PARTS}/_")]
+    folders = set(map(parts_folder, except_of)) if names else set()
+    return [name for name in names if name.rpartition("/")[0] not in folders]
+
+
+def _delete(output: Output, names: Sequence[str], fence: Fence) -> None:
+    if names:
+        fence()
+        output.store.delete(names)
+
+
+def _check_run(output: Output, id: str, run: int) -> OutputRecord:
+    record, _ = output.record()
+    if record is None or (record.id, record.run) != (id, run):
+        raise Unwanted(f"the output {output.store.url} was deleted, or another run has begun")
+    return record
+
+
+def _success(record: OutputRecord, names: Iterable[str]) -> bytes:
+    return msgspec.json.encode(Success(record.run, sorted(names)))
+
+
+# --- the last step --------------------------------------------------------------------------------
+
+
+def finish_run(
+    output: Output, id: str, run: int, ends: Mapping[str, UnitEnd], check_batch: Fence
+) -> Ending:
+    """Complete the folder after all units have ended; `id` and `run` are those of its record.
+
+    `check_batch` raises Overtaken if the units may have other `ends` by now. Raises Overtaken, and
+    BadArgument for what only the user can mend.
+    """
+
+    def fence() -> None:
+        _check_run(output, id, run)
+        check_batch()
+
+    record = _check_run(output, id, run)
+    shards = shards_of(record)
+    files, outdated = _sort_out(output, record, shards)
+    # A shard replaces the file that has its name, on condition.
+    _delete(output, [name for name in outdated if name not in shards], fence)
+    _check_vanished(output, record, files)
+    if again := [name for name in shards if not _fits(files.get(name), ends.get(name, UnitEnd()))]:
+        if lost := [name for name in again if name not in ends]:
+            raise Unwanted(f"{output.store.url}/{lost[0]} has changed while the job ran")
+        return Ending(again=again)
+    _unify_schemas(output, record, files, fence)
+    broken = {n: row for n, end in ends.items() if (row := end.failure) and n not in files}
+    _write_failures(output, files, broken, fence)
+    _delete(output, _parts(output, except_of=[shards[name] for name in broken]), fence)
+    output.summaries()
+    output.write_index()
+    failed = len(broken) + sum(files[name].failed for name in shards if name in files)
+    if not failed:
+        _write_success(output, record, files, fence)
+    return Ending(sum(files[name].done for name in shards if name in files), failed)
+
+
+def _fits(file: Summary | None, end: UnitEnd) -> bool:
+    if end.failure is not None:
+        return True
+    # Only a unit that has failed can be retried.
+    return file is not None and (end.has_failed_rows or not file.failed)
+
+
+def _unify_schemas(
+    output: Output, record: OutputRecord, files: Mapping[str, Summary], fence: Fence
+) -> None:
+    """Rewrite the files whose schema is not the common one."""
+    schema = record.schema
+    for own, source in () if schema else {e.schema: e.input for e in files.values()}.items():
+        try:
+            schema = output.codec.unify([schema, own])
+        except SchemaConflict as conflict:
+            raise SchemaConflict(f"{source}: {conflict}") from None
+    for name, each in files.items():
+        if each.schema != schema:
+            if (piece := output.piece(name)) is None or piece.tag != each.tag:
+                raise Overtaken(f"{output.store.url}/{name} has changed")
+            footer = replace(piece.footer, generation=piece.footer.generation + 1)
+            shard = Shard(footer.input, footer.shard, footer.shards)
+            try:
+                output.publish(shard, [piece], (), schema, footer, before=piece, fence=fence)
+            except SchemaConflict as conflict:
+                raise SchemaConflict(f"{each.input}: {conflict}") from None
+
+
+def failed_rows(footer: Footer) -> list[FailedRow]:
+    """The failures in the footer of a data file."""
+    return [FailedRow(footer.input.path, f.number, f.error, f.traceback) for f in footer.failures]
+
+
+def _write_failures(
+    output: Output, files: Mapping[str, Summary], broken: Mapping[str, FailedRow], fence: Fence
+) -> None:
+    def write(name: str) -> None:
+        piece = None if name in broken else output.piece(name)
+        rows = [broken[name]] if name in broken else failed_rows(piece.footer) if piece else []
+        lines = (msgspec.json.encode(row._asdict()) + b"\n" for row in rows)
+        output.overwrite(failures_name(name), b"".join(lines), fence)
+
+    staged = [name for name in output.store.walk(PARTS) if name.startswith(staging_folder(FAILED))]
+    _delete(output, staged, fence)  # of an earlier last step
+    names = [*broken, *(name for name, each in files.items() if each.failed)]
+    [*output.map_in_parallel(write, names)]
+    _delete(output, sorted({*output.store.walk(FAILED)} - {*map(failures_name, names)}), fence)
+
+
+def _write_success(
+    output: Output, record: OutputRecord, names: Iterable[str], fence: Fence
+) -> None:
+    content = _success(record, names)
+    output.overwrite(SUCCESS, content, fence)
+    try:  # a bucket cannot revoke a request that is on its way
+        _check_run(output, record.id, record.run)
+    except Overtaken:
+        if output.read(SUCCESS)[0] == content:
+            output.store.delete([SUCCESS])
+        raise

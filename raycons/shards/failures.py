@@ -1,0 +1,45 @@
+"""Lists the failed rows of a job, from the footers in its output."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+
+from raycons.errors import FileChanged
+from raycons.shards.core.format import PARTS, FailedRow, Footer, parts_folder
+from raycons.shards.core.output import Output
+from raycons.shards.core.ranges import merged, within
+from raycons.shards.core.runs import UnitEnd, failed_rows, shards_of
+from raycons.sources.tables.reading import locate
+from raycons.sources.tables.shards import ReadPlan, Shard
+
+
+def list_failed_rows(output: Output, ends: Mapping[str, UnitEnd]) -> list[FailedRow]:
+    """Those of the shards with these names, also of unfinished ones, in order. It blocks."""
+    record, _ = output.record()
+    if record is None:
+        return []
+    shards = {name: shard for name, shard in shards_of(record).items() if name in ends}
+    parts: defaultdict[str, list[Footer]] = defaultdict(list)
+    for part in output.parts(PARTS):  # first: a shard deletes them after it has its file
+        parts[part.name.rpartition("/")[0]].append(part.footer)
+    files, found = output.summaries(), list[FailedRow]()
+    for name, shard in shards.items():
+        if name in files:
+            piece = output.piece(name) if files[name].failed else None
+            found += failed_rows(piece.footer) if piece else []
+        elif failure := ends[name].failure:
+            found.append(failure)
+        else:
+            found += _in_parts(shard, record.plan, parts[parts_folder(shard)])
+    return found
+
+
+def _in_parts(shard: Shard, plan: ReadPlan, parts: list[Footer]) -> Iterator[FailedRow]:
+    done = merged(rows for each in parts for rows in each.done)
+    failures = {each.position: each for part in parts for each in part.failures}
+    if positions := [at for at in sorted(failures) if not within(done, at, at + 1)]:
+        with suppress(FileChanged):
+            for at, (_, number) in zip(positions, locate(shard, plan, positions), strict=True):
+                yield FailedRow(shard.file.path, number, failures[at].error, failures[at].traceback)

@@ -1,0 +1,40 @@
+"""The output folder as it really is: Parquet files, in a folder or in a bucket.
+
+parquet   the data files, with their footers
+schemas   the one schema for results of several
+folder    a folder, usually on a file system that several hosts share
+bucket    S3, GCS and Azure, through obstore
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from raycons.archive.settings import is_in_cloud
+from raycons.errors import Unsupported
+from raycons.shards.core.output import Output
+from raycons.shards.output.folder import FolderStore
+from raycons.shards.output.parquet import ParquetCodec
+
+PARALLEL_REQUESTS = 32
+
+
+def open_output(url: str) -> Output:
+    """The output at a `sources.listing.address`. May block; raises OutputUnreachable."""
+    if not is_in_cloud(url):
+        return Output(FolderStore(url), ParquetCodec())
+    try:
+        from raycons.shards.output.bucket import BucketStore
+    except ImportError as error:
+        raise Unsupported(
+            f"the output {url} needs {error.name}: pip install 'raycons[data]', also on Ray's nodes"
+        ) from error
+    return Output(BucketStore(url), ParquetCodec(), map_in_threads)
+
+
+def map_in_threads(function: Callable[[Any], Any], values: Iterable[Any]) -> list[Any]:
+    """As `map`, for a function that waits for a server."""
+    with ThreadPoolExecutor(PARALLEL_REQUESTS, "raycons-files") as pool:
+        return [*pool.map(function, values)]

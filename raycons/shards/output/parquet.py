@@ -1,0 +1,113 @@
+"""The data files: Parquet, with a `Footer` as JSON in its metadata."""
+
+from __future__ import annotations
+
+import functools
+import io
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from typing import IO
+
+import msgspec
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from raycons.shards.core.contract import SchemaConflict
+from raycons.shards.core.format import Footer, decode
+from raycons.shards.output import schemas
+
+KEY = b"raycons"
+ROW_GROUP_BYTES = 32 << 20
+# DuckDB refuses a file without columns.
+_NO_COLUMNS = pa.schema({"_empty": pa.null()})
+
+
+class ParquetCodec:
+    """A `Codec` whose results are Arrow tables."""
+
+    def describe(self, stream: IO[bytes], where: str) -> tuple[Footer, bytes] | None:
+        """See Codec."""
+        try:
+            file = pq.ParquetFile(stream)
+            data = (file.metadata.metadata or {}).get(KEY, b"")
+            return decode(data, Footer, where), _encode(file.schema_arrow)
+        except (pa.ArrowInvalid, msgspec.DecodeError):
+            return None
+
+    def unify(self, encoded: Iterable[bytes], results: Iterable[pa.Table] = ()) -> bytes:
+        """See Codec."""
+        own = dict.fromkeys(each.schema.serialize().to_pybytes() for each in results)
+        return _unified(*filter(None, dict.fromkeys(encoded) | own))
+
+    def is_complete(self, schema: bytes) -> bool:
+        """See Codec."""
+        return bool(schema) and not any(map(schemas.has_null, decode_schema(schema).types))
+
+    def write(
+        self,
+        sink: IO[bytes],
+        files: Iterable[IO[bytes]],
+        results: Sequence[pa.Table],
+        schema: bytes,
+        footer: Footer,
+    ) -> None:
+        """See Codec."""
+        wanted = decode_schema(schema)
+        # Dictionaries and statistics for the numbers of a vector cost much, and gain nothing.
+        flat = [each.name for each in wanted if not _has_many_values(each.type)]
+        tables = chain(chain.from_iterable(map(_row_groups, files)), results)
+        with pq.ParquetWriter(sink, wanted, use_dictionary=flat, write_statistics=flat) as writer:
+            for group in _in_groups(schemas.conform(each, wanted) for each in tables if len(each)):
+                writer.write_table(group)
+            writer.add_key_value_metadata({KEY: msgspec.json.encode(footer)})
+
+
+def as_stored(schema: pa.Schema) -> bytes:
+    """The schema that a file with this one has when it is read; raises SchemaConflict."""
+    if not schema.names:
+        return b""
+    sink = io.BytesIO()
+    try:
+        pq.ParquetWriter(sink, schema).close()
+    except pa.ArrowException as error:
+        raise SchemaConflict(f"Parquet cannot store these columns: {error}") from None
+    return _encode(pq.read_schema(sink))
+
+
+@functools.lru_cache(maxsize=64)
+def decode_schema(encoded: bytes) -> pa.Schema:
+    """The schema with this stored form."""
+    return pa.ipc.read_schema(pa.py_buffer(encoded)) if encoded else _NO_COLUMNS
+
+
+def _encode(schema: pa.Schema) -> bytes:
+    if schema.equals(_NO_COLUMNS):
+        return b""
+    return bytes(schema.remove_metadata().serialize().to_pybytes())
+
+
+@functools.lru_cache(maxsize=64)
+def _unified(*encoded: bytes) -> bytes:
+    return as_stored(schemas.unify(map(decode_schema, encoded)))
+
+
+def _has_many_values(kind: pa.DataType) -> bool:
+    return bool(pa.types.is_nested(getattr(kind, "storage_type", kind)))
+
+
+def _row_groups(stream: IO[bytes]) -> Iterator[pa.Table]:
+    file = pq.ParquetFile(stream)
+    for number in range(file.num_row_groups):
+        yield file.read_row_group(number, use_threads=False)
+
+
+def _in_groups(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
+    group: list[pa.Table] = []
+    size_bytes = 0
+    for table in tables:
+        group.append(table)
+        if (size_bytes := size_bytes + table.nbytes) >= ROW_GROUP_BYTES:
+            yield pa.concat_tables(group)
+            group, size_bytes = [], 0
+    if group:
+        yield pa.concat_tables(group)

@@ -1,0 +1,7 @@
+"""The parts of `map_batches` that run in Ray's workers.
+
+worker       the function of the batch: runs an attempt of a shard with the real world
+calls        calls the user's function, while the attempt goes on in another thread
+conversion   gives it the rows in its `batch_format`, and takes what it returns
+last_step    completes the output folder after all units
+"""

@@ -1,0 +1,245 @@
+"""Calls the user's function for an attempt, which runs in a thread of its own.
+
+The unit's thread makes the calls, or runs their event loop: it has made the instance, and Ray knows
+its task. The attempt meanwhile reads the next rows, writes parts, and finds a call that is stuck.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import threading
+import time
+import traceback
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from queue import Empty, SimpleQueue
+from types import AsyncGeneratorType
+from typing import Any, NamedTuple, TypeVar
+
+import pyarrow as pa
+
+from raycons.batches.running.watchdog import is_stuck
+from raycons.batches.running.worker import is_worker_exit
+from raycons.batches.storage.outcomes import type_and_message
+from raycons.calling.deadlines import Deadline, current_deadline, within
+from raycons.calling.failures import decisive
+from raycons.calling.kinds import is_coroutine_function
+from raycons.calling.loops import SharedEventLoop
+from raycons.errors import GiveUp, RetryAfter
+from raycons.shards.core.batching import Batch
+from raycons.shards.core.contract import (
+    Outcome,
+    Overtaken,
+    Postponed,
+    Raised,
+    Returned,
+    SchemaConflict,
+    Stuck,
+)
+from raycons.shards.output.parquet import decode_schema
+from raycons.shards.output.schemas import conform
+from raycons.shards.running.conversion import BatchFormat, from_batch, to_batch
+
+T = TypeVar("T")
+
+LOOK_S = 0.1  # between two looks at the clocks of the calls
+ERROR_CHARS, TRACEBACK_CHARS = 500, 4000
+COLUMN_BYTES = 1000  # of memory, for a column of one result besides its values
+
+
+class CallOptions(NamedTuple):
+    """How the function is called."""
+
+    fn_args: tuple[Any, ...] = ()
+    fn_kwargs: dict[str, Any] = {}  # noqa: RUF012  never changed
+    batch_format: BatchFormat = "numpy"
+    zero_copy_batch: bool = True
+    schema: bytes = b""
+    concurrency: int = 1
+    at_most_s: float = 0.0
+    retry_on: tuple[type[BaseException], ...] = ()  # only these get more attempts; (): all
+
+
+class FunctionCalls:
+    """The `Calls` of one attempt."""
+
+    def __init__(
+        self,
+        function: Callable[..., Any],
+        options: CallOptions,
+        loop: SharedEventLoop,
+        threads: ThreadPoolExecutor,
+    ) -> None:
+        self.has_raised = False
+        self._function, self._options = function, options
+        self._loop, self._threads = loop, threads
+        self._running_loop: asyncio.AbstractEventLoop | None = None
+        self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()  # of the unit's thread
+        self._ended: SimpleQueue[tuple[Batch, Outcome] | BaseException] = SimpleQueue()
+        self._running: dict[Batch, Future[None] | None] = {}  # with the future of a coroutine
+        self._deadlines: dict[Batch, Deadline] = {}
+
+    # --- in the unit's thread ---------------------------------------------------------------------
+
+    def serve(self, attempt: Callable[[], T]) -> T:
+        """Make the calls of `attempt` until it returns or raises."""
+        try:
+            if is_coroutine_function(self._function):
+                result: T = self._loop.run(self._serve_on_loop(attempt))
+                return result
+            outcome = _in_thread(attempt)
+            outcome.add_done_callback(lambda _: self._jobs.put(None))
+            while job := self._jobs.get():
+                job()
+            return outcome.result()
+        finally:
+            self._ended.put(Overtaken("the worker was interrupted"))
+
+    async def _serve_on_loop(self, attempt: Callable[[], T]) -> T:
+        self._running_loop = asyncio.get_running_loop()
+        outcome = _in_thread(attempt)
+        ended: Future[None] = Future()  # as the error of a task, SystemExit would end the loop
+        outcome.add_done_callback(lambda _: ended.set_result(None))
+        await asyncio.wrap_future(ended)
+        return outcome.result()
+
+    # --- in the attempt's thread ------------------------------------------------------------------
+
+    def now(self) -> float:
+        """See Calls."""
+        return time.monotonic()
+
+    def start(self, batch: Batch) -> None:
+        """See Calls."""
+        self._running[batch] = None
+        if self._running_loop is not None:
+            call = self._call_on_loop(batch)
+            self._running[batch] = asyncio.run_coroutine_threadsafe(call, self._running_loop)
+        elif self._options.concurrency == 1:
+            self._jobs.put(partial(contextvars.copy_context().run, self._call, batch))
+        else:
+            self._threads.submit(contextvars.copy_context().run, self._call, batch)
+
+    def wait(self, timeout_s: float) -> Sequence[tuple[Batch, Outcome]]:
+        """See Calls."""
+        timeout_s = min(timeout_s, LOOK_S) if self._options.at_most_s else timeout_s
+        ended: dict[Batch, Outcome] = {}
+        with suppress(Empty):
+            while True:
+                news = self._ended.get(timeout=0.0 if ended else timeout_s)
+                if isinstance(news, BaseException):
+                    self._running.clear()  # the process ends
+                    raise news
+                ended[news[0]] = news[1]
+        now = time.monotonic()
+        for batch, deadline in self._deadlines.copy().items():
+            if batch not in ended and is_stuck(deadline, now):
+                ended[batch] = Stuck(*_described(deadline.error()))
+        found = [(batch, outcome) for batch, outcome in ended.items() if batch in self._running]
+        for batch, _ in found:
+            del self._running[batch]
+        return found
+
+    def close(self) -> bool:
+        """End the calls of an attempt that has raised; returns False if one is stuck."""
+        for batch, coroutine in [*self._running.items()]:
+            if coroutine is not None and coroutine.cancel():
+                del self._running[batch]
+        while self._running:
+            if any(isinstance(outcome, Stuck) for _, outcome in self.wait(LOOK_S)):
+                return False
+        return True
+
+    # --- in the thread of a call ------------------------------------------------------------------
+
+    def _call(self, batch: Batch) -> None:
+        try:
+            deadline, rows, returned = self._begin(batch)
+            if isinstance(returned, Awaitable | AsyncGeneratorType):
+                tables = self._loop.run(within(deadline, self._awaited(returned, rows)))
+            else:
+                tables = self._tables(returned, rows)
+            self._returned(batch, tables)
+        except BaseException as error:  # noqa: BLE001  the user's code may raise anything
+            self._raised(batch, error)
+
+    async def _call_on_loop(self, batch: Batch) -> None:
+        try:
+            deadline, rows, returned = self._begin(batch)
+            self._returned(batch, await within(deadline, self._awaited(returned, rows)))
+        except BaseException as error:  # noqa: BLE001  the user's code may raise anything
+            self._raised(batch, error)
+
+    def _begin(self, batch: Batch) -> tuple[Deadline | None, pa.Table, Any]:
+        options, deadline = self._options, None
+        rows = pa.concat_tables([each.table for each in batch.pieces], promote_options="permissive")
+        argument = to_batch(rows, options.batch_format, is_writable=not options.zero_copy_batch)
+        if options.at_most_s:
+            deadline = self._deadlines[batch] = Deadline(options.at_most_s)
+        current_deadline.set(deadline)
+        return deadline, rows, self._function(argument, *options.fn_args, **options.fn_kwargs)
+
+    async def _awaited(self, returned: Any, rows: pa.Table) -> list[pa.Table]:
+        while isinstance(returned, Awaitable):
+            returned = await returned
+        if isinstance(returned, AsyncGeneratorType):
+            return [self._table(each, rows) async for each in returned]
+        return self._tables(returned, rows)
+
+    def _tables(self, returned: Any, rows: pa.Table) -> list[pa.Table]:
+        # Each at once: a generator may change the same arrays for its next result.
+        results = returned if isinstance(returned, Iterator) else [returned]
+        return [self._table(each, rows) for each in results]
+
+    def _table(self, result: Any, rows: pa.Table) -> pa.Table:
+        table, schema = from_batch(result, rows), self._options.schema
+        return conform(table, decode_schema(schema)) if schema else table
+
+    def _returned(self, batch: Batch, tables: list[pa.Table]) -> None:
+        self._deadlines.pop(batch, None)
+        size_bytes = sum(each.nbytes + COLUMN_BYTES * each.num_columns for each in tables)
+        self._ended.put((batch, Returned(tables, size_bytes)))
+
+    def _raised(self, batch: Batch, error: BaseException) -> None:
+        deadline, error = self._deadlines.pop(batch, None), decisive(error)
+        if is_worker_exit(error):
+            self._ended.put(error)
+        elif isinstance(error, RetryAfter):
+            self._ended.put((batch, Postponed(error.seconds)))
+        else:
+            self.has_raised = True
+            is_overdue = deadline is not None and deadline.left_s() <= 0
+            may_retry = is_overdue or isinstance(error, self._options.retry_on or BaseException)
+            is_final = isinstance(error, GiveUp | SchemaConflict) or not may_retry
+            # The traceback of a larger batch is never shown, and takes long to format.
+            texts = _described(error) if batch.size == 1 else ("", "")
+            self._ended.put((batch, Raised(*texts, is_final)))
+
+
+def _described(error: BaseException) -> tuple[str, str]:
+    """An error in one line, and its traceback; both short, and valid as UTF-8."""
+    line, text = type_and_message(error), "".join(traceback.format_exception(error))
+    if len(text) > TRACEBACK_CHARS:
+        text = f"{text[: TRACEBACK_CHARS // 2]}\n...\n{text[-TRACEBACK_CHARS // 2 :]}"
+    return _valid(line[:ERROR_CHARS]), _valid(text)
+
+
+def _valid(text: str) -> str:
+    return text.encode(errors="backslashreplace").decode()
+
+
+def _in_thread(call: Callable[[], T]) -> Future[T]:
+    outcome: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            outcome.set_result(call())
+        except BaseException as error:  # noqa: BLE001  the unit's thread raises it
+            outcome.set_exception(error)
+
+    context = contextvars.copy_context()
+    threading.Thread(target=context.run, args=(run,), name="raycons-shard", daemon=True).start()
+    return outcome

@@ -1,0 +1,172 @@
+"""Gives a function its rows in the `batch_format`, and takes what it returns, as Ray Data does."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Literal
+
+import numpy as np
+import pyarrow as pa
+
+from raycons.errors import GiveUp
+from raycons.formatting import brief
+
+BatchFormat = Literal["numpy", "pandas", "pyarrow"]
+
+
+def to_batch(table: pa.Table, batch_format: BatchFormat, *, is_writable: bool = False) -> Any:
+    """The rows for one call. What shares the table's memory is read-only, or `is_writable` copies.
+
+    >>> vectors = pa.array([[1, 2], [3, 4]], pa.list_(pa.int8(), 2))
+    >>> to_batch(pa.table({"vector": vectors}), "numpy")["vector"].shape
+    (2, 2)
+    """
+    if batch_format == "pyarrow":
+        return table
+    if batch_format == "pandas":
+        return _to_pandas(table, is_writable=is_writable)
+    return {name: _to_numpy(table[name], is_writable=is_writable) for name in table.column_names}
+
+
+def from_batch(returned: Any, given: pa.Table) -> pa.Table:
+    """What a call with the rows `given` has returned or yielded; raises GiveUp for a wrong kind."""
+    pandas: Any = sys.modules.get("pandas")
+    if isinstance(returned, pa.RecordBatch):
+        returned = pa.Table.from_batches([returned])
+    if isinstance(returned, pa.Table):
+        columns = [*zip(returned.column_names, returned.columns, strict=True)]
+    elif isinstance(returned, Mapping) or (pandas and isinstance(returned, pandas.DataFrame)):
+        columns = [
+            (str(name), _as_given(str(name), _to_arrow(name, values), given))
+            for name, values in returned.items()
+        ]
+    else:
+        raise GiveUp(
+            "the function of map_batches must return or yield a dict of columns, a DataFrame "
+            f'or an Arrow table, such as {{"result": values}}; it returned {brief(returned)}'
+        )
+    lengths = {name: len(values) for name, values in columns}
+    if len(lengths) < len(columns):
+        raise GiveUp(f"the result has two columns of one name: {[name for name, _ in columns]}")
+    if len({*lengths.values()}) > 1:
+        raise GiveUp(f"the columns of the result must have one length; they have {lengths}")
+    if not any(lengths.values()):  # numpy and pandas call such columns floats
+        return pa.table({name: pa.nulls(0) for name in lengths})
+    return pa.table(dict(columns))
+
+
+# --- for the function -----------------------------------------------------------------------------
+
+
+def _to_numpy(column: pa.ChunkedArray, *, is_writable: bool) -> np.ndarray[Any, Any]:
+    array = column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()
+    if pa.types.is_dictionary(array.type):
+        array = array.dictionary_decode()
+    found = _as_tensor(array)
+    if found is None:
+        found = array.to_numpy(zero_copy_only=False)
+    if not is_writable:
+        return found
+    if found.dtype == object:
+        for at, cell in enumerate(found):
+            found[at] = cell.copy() if isinstance(cell, np.ndarray) else cell
+    return found if found.flags.writeable else found.copy()
+
+
+def _as_tensor(array: pa.Array) -> np.ndarray[Any, Any] | None:
+    """The array with a dimension for each of a column's fixed lengths; None: it has none."""
+    if array.null_count:
+        return None
+    if isinstance(array, pa.FixedShapeTensorArray):
+        tensor: np.ndarray[Any, Any] = array.to_numpy_ndarray()
+        tensor.flags.writeable = False  # it shares the memory that the halves of a batch get
+        return tensor
+    shape, values = [len(array)], array
+    while pa.types.is_fixed_size_list(values.type) and not values.null_count:
+        shape.append(values.type.list_size)
+        values = values.flatten()
+    if len(shape) == 1 or pa.types.is_nested(values.type):
+        return None
+    return np.reshape(values.to_numpy(zero_copy_only=False), shape)
+
+
+def _to_pandas(table: pa.Table, *, is_writable: bool) -> Any:
+    frame = table.to_pandas(ignore_metadata=True, use_threads=False)
+    for name, kind in zip(table.column_names, table.schema.types, strict=True):
+        if isinstance(kind, pa.FixedShapeTensorType) or (is_writable and pa.types.is_nested(kind)):
+            frame[name] = [*_to_numpy(table[name], is_writable=is_writable)]
+    return frame
+
+
+# --- from the function ----------------------------------------------------------------------------
+
+
+def _to_arrow(name: object, values: Any) -> pa.Array | pa.ChunkedArray:
+    if isinstance(values, pa.Array | pa.ChunkedArray):
+        return values
+    is_series = hasattr(values, "iloc") and values.ndim == 1
+    if not is_series and hasattr(values, "__array__"):
+        values = _as_numpy(values)
+    if not (is_series or isinstance(values, list | tuple) or getattr(values, "ndim", 0)):
+        raise GiveUp(
+            f"the column {name!r} of the result must be a list or an array, with a value for each "
+            f"row; it is {brief(values)}"
+        )
+    try:
+        if isinstance(values, np.ndarray) and values.dtype != object:
+            return _from_numpy(values)
+        if is_series and values.dtype != object:
+            return pa.array(values)
+        if any(getattr(cell, "ndim", 0) or hasattr(cell, "detach") for cell in values):
+            values = [*map(_nested, values)]
+        return pa.array(values, from_pandas=is_series)
+    except (pa.ArrowException, OverflowError) as error:
+        raise GiveUp(f"the column {name!r} of the result cannot be stored: {error}") from None
+
+
+def _as_numpy(values: Any) -> np.ndarray[Any, Any]:
+    if hasattr(values, "detach"):  # a tensor of PyTorch, perhaps on a GPU
+        values = values.detach().cpu()
+    return np.asanyarray(values)
+
+
+def _from_numpy(values: np.ndarray[Any, Any]) -> pa.Array:
+    # Arrow would share the memory, and a function may fill one buffer again in each call.
+    values = values.copy(order="C")
+    if values.ndim == 1:
+        return pa.array(values)
+    if not values.size:
+        return pa.array(values.tolist())
+    rows = pa.FixedSizeListArray.from_arrays(pa.array(values.ravel()), values[0].size)
+    if values.ndim == 2:  # which every reader of Parquet understands
+        return rows
+    kind = pa.fixed_shape_tensor(rows.type.value_type, values.shape[1:])
+    return pa.ExtensionArray.from_storage(kind, rows)
+
+
+def _nested(cell: Any) -> Any:
+    """An array of any shape as lists of vectors, since the next row may have another shape."""
+    if not hasattr(cell, "__array__"):
+        return cell
+    cell = _as_numpy(cell)
+    return cell[()] if cell.ndim < 2 else [*map(_nested, cell)]
+
+
+def _as_given(name: str, column: Any, given: pa.Table) -> Any:
+    """Undo what numpy and pandas have done to a column that the function has passed on."""
+    if pa.types.is_floating(column.type) and column.null_count == len(column):
+        return pa.nulls(len(column))  # pandas has no type for it
+    if name not in given.column_names or (before := given[name]).type == column.type:
+        return column
+    with suppress(pa.ArrowException):
+        if pa.types.is_integer(before.type) and before.null_count and column.type == pa.float64():
+            floats = column.to_numpy(zero_copy_only=False)
+            if np.array_equal(floats, before.to_numpy(), equal_nan=True):
+                return before  # floats do not hold large ids exactly
+            return pa.array(floats, from_pandas=True).cast(before.type)
+        if pa.types.is_timestamp(before.type) and column.type == pa.timestamp(before.type.unit):
+            if (zoned := column.cast(before.type)).to_pylist() == before.to_pylist():
+                return zoned
+    return column

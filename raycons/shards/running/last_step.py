@@ -1,0 +1,81 @@
+"""Completes the output folder after all units, in a Ray task that the coordinator starts."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TypeVar
+
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.errors import first_errors
+from raycons.batches.running.worker import CannotRun
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.row_records import Ending
+from raycons.batches.storage.spec import BatchSpec
+from raycons.client.blocking import BlockingClient
+from raycons.client.retrying import retry_until_served
+from raycons.errors import OutputUnreachable, RowsFailed
+from raycons.serialization.pickles import loads
+from raycons.shards.core.contract import Overtaken, Unwanted
+from raycons.shards.core.format import FailedRow, file_name
+from raycons.shards.core.runs import UnitEnd, finish_run
+from raycons.shards.output import open_output
+from raycons.sources.tables.shards import Shard
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class LastStep:
+    """The `last_step` of a batch, for the run with this number of the folder with this identity."""
+
+    output: str
+    id: str
+    run: int
+    token: str = field(default_factory=secrets.token_hex)  # each start has its own last step
+
+    def __call__(self, client: BlockingClient, batch: str, spec: BatchSpec) -> Ending:
+        """Raises CannotRun, and BadArgument for what only the user can mend."""
+
+        def ask(read: Callable[[BatchRecords], Awaitable[T]]) -> T:
+            return client.run(lambda it: retry_until_served(partial(read, BatchRecords(it, batch))))
+
+        def check_batch() -> None:
+            if ask(BatchRecords.read_spec)[1].round != spec.round:
+                raise Overtaken("the job was started again, or retried")
+
+        ends = ask(unit_ends)
+        try:
+            check_batch()
+            output, by_name = open_output(self.output), {n: end for n, (_, end) in ends.items()}
+            done, failed, again = finish_run(output, self.id, self.run, by_name, check_batch)
+        except Unwanted as error:
+            raise CannotRun(f"{error}: call map_batches again") from error
+        except (Overtaken, OutputUnreachable) as error:
+            raise CannotRun(str(error)) from error
+        return Ending(done, failed, [ends[name][0] for name in again])
+
+
+async def unit_ends(records: BatchRecords) -> dict[str, tuple[int, UnitEnd]]:
+    """The number of each selected unit, and how it has ended if it has, by its file's name."""
+    selection = await records.selection(await records.read_full_spec())
+    errors = await first_errors(records, selection, selection.total)
+    failed = {selection.units[each.number]: each for each in errors}
+    found = {}
+    for page, units in sorted(selection.pages.items()):
+        first = page * PAGE
+        inputs = await records.inputs.between(first, first + units.bit_length())
+        for unit, packed in enumerate(inputs, first):
+            if units >> unit - first & 1:
+                shard: Shard = loads(await records.unpack(packed)).shard
+                if (error := failed.get(unit)) is None:
+                    end = UnitEnd()
+                elif error.error.startswith(f"{RowsFailed.__name__}:"):
+                    end = UnitEnd(has_failed_rows=True)
+                else:
+                    row = FailedRow(shard.file.path, None, error.error, error.traceback)
+                    end = UnitEnd(failure=row)
+                found[file_name(shard)] = unit, end
+    return found

@@ -1,0 +1,185 @@
+"""The function of a `map_batches` batch: runs an attempt of a shard with the real world."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import cached_property, partial
+from typing import Any, NamedTuple
+
+import msgspec
+
+from raycons.batches.running.row_unit import RowUnit, Superseded
+from raycons.batches.running.worker import CannotRun
+from raycons.calling.deadlines import clock_stopped, current_deadline
+from raycons.calling.kinds import instance_of, is_callable_class
+from raycons.calling.loops import SharedEventLoop
+from raycons.errors import (
+    FileChanged,
+    FileDamaged,
+    OutputUnreachable,
+    RetryAfter,
+    RowsFailed,
+    UnitFailed,
+)
+from raycons.serialization.classes import adopt_classes
+from raycons.shards.core.attempt import CallStuck, Rules, ShardAttempt
+from raycons.shards.core.blame import Blame, Death, Limits
+from raycons.shards.core.contract import Overtaken, SchemaConflict, Unwanted
+from raycons.shards.core.format import Footer, Round
+from raycons.shards.core.output import Output
+from raycons.shards.output import open_output
+from raycons.shards.running.calls import CallOptions, FunctionCalls
+from raycons.sources.tables.reading import locate, read_shard, with_column_types
+from raycons.sources.tables.shards import BadRow, ReadPlan, Rows, Shard
+
+OVERTAKEN_S = 0.5  # before a shard looks again at what others have done
+
+
+class ShardInput(NamedTuple):
+    """The input of a unit."""
+
+    shard: Shard
+    output: str  # the identity of the folder: one that was deleted and made anew gets other units
+
+
+class WorkerOptions(NamedTuple):
+    """All that the workers need of the arguments of `map_batches`."""
+
+    output: str
+    calls: CallOptions
+    batch_size: int
+    limits: Limits
+    delays_s: tuple[float, ...]
+    columns: tuple[str, ...] | None
+    column_types: dict[str, Any] | None
+
+
+class ShardWorker:
+    """Wraps the user's function, or an instance of the user's class, which it makes."""
+
+    def __init__(self, function: Callable[..., Any], options: WorkerOptions) -> None:
+        self._options = options
+        self._plans: dict[str, tuple[ReadPlan, Output]] = {}  # by the identity of the folder
+        self._function = function
+        if is_callable_class(function):  # then this is a worker, and not the program
+            self._adopt_classes()
+            self._function = instance_of(function, self._loop)
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        self._adopt_classes()
+
+    def _adopt_classes(self) -> None:
+        function = self._function
+        adopt_classes(function.func if isinstance(function, partial) else function)
+
+    # Made on demand, because the wrapper of a plain function is pickled.
+    @cached_property
+    def _loop(self) -> SharedEventLoop:
+        return SharedEventLoop()
+
+    @cached_property
+    def _threads(self) -> ThreadPoolExecutor:
+        return ThreadPoolExecutor(self._options.calls.concurrency, "raycons-unit")
+
+    def __call__(self, given: ShardInput) -> None:
+        """Bring a shard to its end. Raises RowsFailed if its file lacks rows."""
+        unit = RowUnit.current()
+        calls = FunctionCalls(self._function, self._options.calls, self._loop, self._threads)
+        try:
+            footer = calls.serve(partial(self._attempt, given, unit, calls))
+        except Unwanted as error:
+            raise CannotRun(f"{error}: call map_batches again") from error
+        except Overtaken:
+            raise RetryAfter(OVERTAKEN_S) from None
+        except OutputUnreachable as error:  # no shard is to blame, and each would fail alike
+            raise CannotRun(str(error)) from error
+        except (FileChanged, FileDamaged, SchemaConflict, UnitFailed) as error:
+            unit.count(0, 1, is_last=True)
+            if isinstance(error, SchemaConflict):
+                raise SchemaConflict(f"{given.shard.file}: {error}") from None
+            raise
+        if count := len(footer.failures):  # as a failed unit, it runs after `retry` or an edit
+            raise RowsFailed(
+                f"{count:,} row{'s' * (count > 1)} of {footer.input} failed, the first with "
+                f"{footer.failures[0].error}"
+            )
+
+    def _attempt(self, given: ShardInput, unit: RowUnit, calls: FunctionCalls) -> Footer:
+        with clock_stopped():  # `at_most` is for each call
+            try:
+                return self._begin(given, unit, calls).run()
+            except CallStuck:
+                pass
+            except BaseException:
+                if calls.close():
+                    raise
+        deadline = current_deadline.get()
+        assert deadline is not None
+        deadline.expire()
+        while True:  # until the worker's watchdog has ended this process
+            time.sleep(60)
+
+    def _begin(self, given: ShardInput, unit: RowUnit, calls: FunctionCalls) -> ShardAttempt:
+        options = self._options
+        plan, output = self._open(given.output)
+        rules = Rules(
+            Round(unit.version, unit.retry),
+            options.batch_size,
+            options.calls.concurrency,
+            options.limits,
+            options.delays_s,
+            unit.max_failed,
+            options.calls.schema,
+        )
+        source = _Input(given.shard, plan, options.columns)
+        return ShardAttempt(given.shard, rules, source, output, calls, _Unit(unit, calls))
+
+    def _open(self, id: str) -> tuple[ReadPlan, Output]:
+        if id not in self._plans:
+            output = open_output(self._options.output)
+            record, _ = output.record()
+            if record is None or record.id != id:
+                raise OutputUnreachable(
+                    f"the output {output.store.url} was deleted, or this host does not see it: "
+                    "call map_batches again"
+                )
+            self._plans[id] = with_column_types(record.plan, self._options.column_types), output
+        return self._plans[id]
+
+
+class _Input(NamedTuple):
+    shard: Shard
+    plan: ReadPlan
+    columns: tuple[str, ...] | None
+
+    def read(self, start: int) -> Iterator[Rows | BadRow]:
+        return read_shard(self.shard, self.plan, self.columns, start)
+
+    def locate(self, positions: Sequence[int]) -> Sequence[int]:
+        return [each.number for each in locate(self.shard, self.plan, positions)]
+
+
+class _Unit:
+    def __init__(self, unit: RowUnit, calls: FunctionCalls) -> None:
+        self._unit, self._calls = unit, calls
+        self.run = unit.run
+        self.last_death = None if (death := unit.last_death()) is None else Death(*death)
+
+    def load(self) -> Blame | None:
+        saved = self._unit.checkpoint
+        return None if saved is None else msgspec.msgpack.decode(saved, type=Blame)
+
+    def save(self, blame: Blame) -> None:
+        self._unit.save(msgspec.msgpack.encode(blame))
+
+    def count(self, done: int, failed: int, error: str, *, is_last: bool = False) -> None:
+        self._unit.count(done, failed, error, is_last=is_last)
+
+    def fence(self) -> None:
+        try:
+            self._unit.fence(has_failures=self._calls.has_raised)
+        except Superseded as error:
+            raise Overtaken(str(error)) from None

@@ -1,0 +1,188 @@
+"""Starts a job: prepares its output folder, and gives the cluster the shards that are left."""
+
+from __future__ import annotations
+
+import pickle
+import sys
+import warnings
+from collections import Counter, defaultdict
+from contextlib import suppress
+from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from raycons.batches.handle import StartOptions, begin_storing_inputs
+from raycons.batches.provenance import CodeVersion
+from raycons.batches.storage.catalogue import BatchCatalog
+from raycons.batches.storage.spec import BatchSpec, RowCounts
+from raycons.client.shell import AsyncClient
+from raycons.errors import BadArgument, FileChanged, FileDamaged, FileUnreachable, OutputUnreachable
+from raycons.shards.arguments import Arguments, Job
+from raycons.shards.core.contract import Overtaken
+from raycons.shards.core.format import file_name
+from raycons.shards.core.output import Summary
+from raycons.shards.core.runs import (
+    Request,
+    Work,
+    begin_run,
+    describe_other_code,
+    rows_of_other_code,
+    vanished_inputs,
+)
+from raycons.shards.output import map_in_threads, open_output
+from raycons.shards.running.last_step import LastStep
+from raycons.shards.running.worker import ShardInput
+from raycons.sources.file import File
+from raycons.sources.tables.formats import list_tables
+from raycons.sources.tables.reading import count_rows, plan_reading
+from raycons.sources.tables.shards import TARGET_SHARDS, Shard
+from raycons.sources.visibility import check_visible
+
+BEGIN_TRIES = 5  # while other programs start the same job
+SHARDS_PER_CPU = 4
+MAX_COUNTED = 1000  # input files whose footers are read; the rows of more are estimated
+
+
+class Prepared(NamedTuple):
+    """A job whose folder is ready."""
+
+    spec: BatchSpec
+    code: bytes
+    work: Work
+
+
+async def check_name(client: AsyncClient, name: str) -> None:
+    """Raise BadArgument if a `map` has this name, whose results the job would hide."""
+    found = await BatchCatalog(client).find(name)
+    if found is not None and not found[1].output:
+        raise BadArgument(
+            f"batch {name!r} was started by map: choose another name, or delete it with its "
+            f"results: cluster.batch({name!r}).delete()"
+        )
+
+
+def prepare(given: Arguments, job: Job) -> Prepared:
+    """List the inputs, and bring the folder in line with them. It blocks."""
+    spec, files = job.spec, list_tables(given.inputs)
+    if files.matches(f"{spec.output}/{file_name(Shard(files[0], 0, 1))}"):
+        raise BadArgument(
+            f"the output {spec.output} lies among the inputs, so the next run would read it: "
+            "choose a folder beside them"
+        )
+    for path in (each.path for each in files if not each.path.isascii()):
+        if path.encode(errors="replace").decode() != path:  # the footers are JSON
+            raise BadArgument(f"the name {path!r} is not valid UTF-8: rename the file")
+    check_visible(files, spec)
+    output = open_output(spec.output)
+    request = Request(
+        spec.name, files, CodeVersion.of(spec), given.if_changed, given.if_vanished, job.schema
+    )
+    make_plan = partial(plan_reading, files, max(TARGET_SHARDS, SHARDS_PER_CPU * _width(spec)))
+    for _ in range(BEGIN_TRIES):
+        with suppress(Overtaken):
+            work = begin_run(output, request, make_plan)
+            break
+    else:
+        raise OutputUnreachable(f"other programs keep changing the output {spec.output}")
+    if work.shards:
+        check_visible([spec.output], spec)
+    step = LastStep(spec.output, work.record.id, work.record.run)
+    last_step = b"" if work.is_complete else pickle.dumps(step)
+    return Prepared(replace(spec, rows=_count(work), last_step=last_step), job.code, work)
+
+
+async def start_job(
+    client: AsyncClient, cluster: str, given: Arguments, prepared: Prepared
+) -> tuple[str, BatchSpec]:
+    """Store the batch, and have it run; returns its identity and spec."""
+    spec, code, work = prepared
+    inputs = [ShardInput(shard, work.record.id) for shard in work.shards]
+    options = StartOptions(_key, given.if_changed, detached=given.detached)
+    starting = await begin_storing_inputs(client, cluster, spec, code, inputs, options)
+    try:
+        for each in inputs:
+            if starting.add(each):
+                await starting.flush()
+        return await starting.end()
+    finally:
+        await starting.close()
+
+
+def report(prepared: Prepared) -> None:
+    """Say what a repeated run has found, and warn the caller of `map_batches` of other code."""
+    spec, _, work = prepared
+    if work.earlier and sys.stderr is not None:
+        with suppress(OSError, ValueError):  # a daemon has closed the stream
+            sys.stderr.write(f"raycons: job {spec.name!r} has {describe_inputs(work)}\n")
+    if rows := rows_of_other_code(work.kept.values(), CodeVersion.of(spec)):
+        caller = sys._getframe(2)
+        warnings.warn_explicit(  # see `warn_of_code_change`
+            f"{describe_other_code(spec.name, rows)}. They stay, and the present function runs for "
+            'the others; if_changed="redo" computes them again',
+            RuntimeWarning,
+            caller.f_code.co_filename,
+            caller.f_lineno,
+            caller.f_globals.get("__name__", "<string>"),
+        )
+
+
+def describe_inputs(work: Work) -> str:
+    """How many of the input files are done, new and changed."""
+    earlier = {each.path: each for each in work.earlier}
+    unfinished = {each.file for each in work.shards if file_name(each) not in work.kept}
+    failing = {each.file for each in work.shards}
+
+    def state(file: File) -> str:
+        if file not in unfinished:
+            return "with failed rows" if file in failing else "done"
+        if file.path not in earlier:
+            return "new"
+        return "unfinished" if file == earlier[file.path] else "changed"
+
+    counts = Counter(map(state, work.record.inputs))
+    counts["vanished"] = len(vanished_inputs(work.record, work.before))
+    words = "done", "with failed rows", "unfinished", "new", "changed", "vanished"
+    always = "done", "new", "changed"
+    parts = [f"{counts[word]:,} {word}" for word in words if counts[word] or word in always]
+    total = len(work.record.inputs)
+    return f"{total:,} input file{'s' * (total != 1)}: {', '.join(parts)}"
+
+
+def _key(given: ShardInput) -> str:
+    return file_name(given.shard)
+
+
+def _width(spec: BatchSpec) -> int:
+    """How many workers the job may have, as far as is known now."""
+    ray = sys.modules.get("ray")
+    if spec.parallel or ray is None or not ray.is_initialized():
+        return spec.parallel
+    return int(ray.cluster_resources().get("CPU", 0))
+
+
+def _count(work: Work) -> RowCounts:
+    """The rows that are done outside the batch's units, and those of all inputs."""
+    left = set(map(file_name, work.shards))
+    done = sum(each.done for name, each in work.kept.items() if name not in left)
+    unfinished = sorted({each.file for each in work.shards if file_name(each) not in work.kept})
+    by_input: defaultdict[File, list[Summary]] = defaultdict(list)
+    for each in work.kept.values():
+        by_input[each.input].append(each)
+    for file in unfinished:
+        by_input.pop(file, None)
+    total = sum(each.done + each.failed for files in by_input.values() for each in files)
+    sample = unfinished[:: len(unfinished) // (MAX_COUNTED + 1) + 1]
+    counted = zip(sample, map_in_threads(_rows_of, sample), strict=True)
+    known = {file: rows for file, rows in counted if rows is not None}
+    if len(known) == len(unfinished):
+        return RowCounts(done, 0, total + sum(known.values()))
+    per_byte = sum(known.values()) / max(sum(each.size for each in known), 1)
+    total += round(per_byte * sum(each.size for each in unfinished))
+    return RowCounts(done, 0, max(total, done), is_estimate=True)
+
+
+def _rows_of(file: File) -> int | None:
+    with suppress(FileChanged, FileDamaged, FileUnreachable):  # its worker will report it
+        return count_rows(file) if file.size else 0
+    return None

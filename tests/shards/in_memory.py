@@ -1,0 +1,105 @@
+"""Whole jobs in this process: the real start, scheduler, worker and folder, without Ray."""
+
+from __future__ import annotations
+
+import asyncio
+import pickle
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+from unittest import mock
+
+from raycons.api.file_batches import FileBatches
+from raycons.batches.core.planner import Run, RunReport
+from raycons.batches.core.runs import RunStart
+from raycons.batches.running.dispatcher import Dispatcher
+from raycons.batches.running.scheduler import BatchScheduler, WorkerDied
+from raycons.batches.running.worker import BatchWorker
+from raycons.batches.storage.row_records import Ending
+from raycons.batches.storage.spec import BatchSpec
+from raycons.client.blocking import BlockingClient
+from raycons.client.shell import AsyncClient
+from tests.batches.in_memory import Killed, in_memory_client
+
+
+class Threads:
+    """An `Executor` with one worker, which is a thread. `Killed` ends it."""
+
+    shortage = ""
+    has_single_calls = False
+
+    def __init__(self, client: BlockingClient, id: str) -> None:
+        self.starts: dict[int, RunStart] = {}
+        self._client, self._id = client, id
+        self._workers: dict[int, BatchWorker] = {}  # by code
+        self._busy = asyncio.Lock()
+
+    async def slots(self, spec: BatchSpec) -> int:
+        return 1
+
+    async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
+        def work() -> RunReport:
+            if spec.code not in self._workers:
+                self._workers[spec.code] = BatchWorker(self._client, self._id)
+            try:
+                return self._workers[spec.code].execute(run)
+            except Killed:
+                del self._workers[spec.code]
+                raise WorkerDied("out of memory") from None
+
+        async with self._busy:
+            return await asyncio.to_thread(work)
+
+    async def finish(self, spec: BatchSpec) -> Ending:
+        return await asyncio.to_thread(pickle.loads(spec.last_step), self._client, self._id, spec)
+
+    def ask_for(self, slots: int, spec: BatchSpec) -> None:
+        """There is no autoscaler."""
+
+    def has_begun(self, run: Run) -> None:
+        """Each run has its thread."""
+
+    def kill(self, run: Run) -> None:
+        """Threads cannot be ended."""
+
+    def stop(self) -> None:
+        """Threads cannot be ended."""
+
+
+class MemoryCluster(FileBatches):
+    """What a `Cluster` offers for jobs over files."""
+
+    def __init__(self, client: BlockingClient) -> None:
+        self._client, self._cluster = client, mock.Mock()
+        self._cluster.name = ""  # see `BatchStarter`
+
+
+@contextmanager
+def memory_cluster() -> Iterator[MemoryCluster]:
+    """A new cluster with its coordinator."""
+
+    async def coordinate(own: AsyncClient) -> asyncio.Task[None]:
+        def scheduler(id: str, spec: BatchSpec) -> BatchScheduler:
+            return BatchScheduler(own, id, spec, Threads(client, id))
+
+        return asyncio.create_task(Dispatcher(own, "", scheduler, tuple).run())
+
+    async def end(_: Any) -> None:
+        coordinator.cancel()
+        await asyncio.wait([coordinator])
+
+    with (
+        in_memory_client() as client,
+        mock.patch("raycons.batches.code.functions._user_modules", tuple),
+        mock.patch("raycons.batches.handle.start_coordinator"),
+        mock.patch("raycons.batches.handle.ensure_coordinator"),
+        mock.patch("raycons.batches.handle.ensure_job_coordinator", return_value=""),
+        mock.patch("raycons.batches.handle.this_job", return_value=""),
+        mock.patch("raycons.batches.bar.LogDisplay.every_s", 0.005),
+        mock.patch("raycons.batches.running.rows.EVERY_S", 0.005),
+    ):
+        coordinator = client.run(coordinate)
+        try:
+            yield MemoryCluster(client)
+        finally:
+            client.run(end)

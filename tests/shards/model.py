@@ -1,0 +1,478 @@
+"""A model of a job over files: the real decisions, in processes that end, sleep and wake anywhere.
+
+The cluster is a few dictionaries that can lose their last writes, or all. After each step, a reader
+checks the output. `settle` then runs the job to its end, and compares it with the inputs.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import cache, partial
+from itertools import count
+from random import Random
+from typing import Any, NamedTuple
+
+import msgspec
+from greenlet import getcurrent, greenlet
+
+from raycons.batches.core.blame import DeathCause
+from raycons.batches.provenance import CodeVersion, IfChanged
+from raycons.errors import FileChanged, UnitFailed
+from raycons.shards.core.attempt import CallStuck, Rules, ShardAttempt
+from raycons.shards.core.blame import Blame, Death
+from raycons.shards.core.contract import Overtaken
+from raycons.shards.core.format import (
+    FAILED,
+    PARTS,
+    RECORD,
+    SUCCESS,
+    FailedRow,
+    OutputRecord,
+    Round,
+    Success,
+    file_name,
+)
+from raycons.shards.core.output import Output
+from raycons.shards.core.runs import IfVanished, Request, UnitEnd, begin_run, finish_run
+from raycons.sources.file import File
+from raycons.sources.tables.shards import Shard
+from tests.shards.model_world import (
+    PLAN,
+    Content,
+    Function,
+    JsonCodec,
+    MemoryCalls,
+    MemoryInput,
+    MemoryStore,
+    Row,
+    decode_content,
+)
+
+LAST_SECOND = 4  # writes that the archive may lack
+MAX_STEPS = 5000
+
+content_of = cache(decode_content)
+
+
+class UnitState(NamedTuple):
+    run: int = 0  # the one under way; 0: none
+    end: UnitEnd | None = None
+    saved: tuple[int, Blame] | None = None  # after the run that has saved it
+    last_death: Death | None = None
+
+
+class Cluster(NamedTuple):
+    """What the log has."""
+
+    id: int = 0
+    function: Function = Function("")
+    retry: str = ""
+    selected: tuple[Shard, ...] = ()
+    last_step: tuple[str, int, int] | None = None  # the record's id and run, and a token
+    ended: object = None  # the last one that has ended
+    units: dict[Shard, UnitState] = {}  # noqa: RUF012  replaced, and never changed
+
+
+@dataclass(eq=False)
+class Process:
+    kind: str
+    body: Any
+    shard: Shard | None = None
+    run: int = 0
+    is_asleep: bool = False  # given up for dead
+    next_step: str = ""
+
+    @property
+    def can_sleep(self) -> bool:
+        """No store deletes on condition, so a run's own steps must not sleep before a deletion."""
+        is_deleting = self.next_step == "delete"
+        return self.kind == "worker" or (self.kind == "last step" and not is_deleting)
+
+
+@dataclass
+class Model:
+    """One job. The fields up to `join_dies` are its settings."""
+
+    disk: dict[str, File]
+    function: Function = field(default_factory=lambda: Function("first"))
+    torn: set[Row] = field(default_factory=set)
+    if_changed: IfChanged = "keep"
+    if_vanished: IfVanished = "delete"
+    batch_size: int = 2
+    concurrency: int = 1
+    part_s: float = 2.0
+    join_dies: bool = False
+    cluster: Cluster = field(default_factory=Cluster)
+    called: list[Row] = field(default_factory=list)
+    processes: list[Process] = field(default_factory=list)
+    deaths: int = 0
+    saves: int = 0
+
+    def __post_init__(self) -> None:
+        self.store = MemoryStore(self._step)
+        self._main = getcurrent()
+        self._archive: deque[Cluster] = deque([self.cluster], LAST_SECOND)
+        self._numbers = count(1)
+        self._checked = 0
+        self._seen: dict[str, Content] = {}
+        self._tags: dict[str, str] = {}
+
+    # --- processes --------------------------------------------------------------------------------
+
+    def _step(self, name: str) -> None:
+        if getcurrent() is not self._main:
+            self._main.switch(name)
+
+    def _spawn(self, kind: str, body: Callable[[], None], *unit: Any) -> Process:
+        self.processes.append(process := Process(kind, greenlet(body), *unit))
+        return process
+
+    def advance(self, process: Process) -> None:
+        """Let a process take one step, and check the output."""
+        process.next_step = process.body.switch()
+        if isinstance(process.next_step, DeathCause):
+            self.kill(process, process.next_step)
+        elif process.body.dead:
+            self.processes.remove(process)
+        if self._checked != self.store.changes:
+            self._checked = self.store.changes
+            self.check()
+
+    def kill(self, process: Process, cause: DeathCause | None) -> None:
+        """End a process; without a `cause`, its scheduler has ended it."""
+        self.give_up(process, cause)
+        self.processes.remove(process)
+        process.body.throw()
+
+    def give_up(self, process: Process, cause: DeathCause | None = DeathCause.LOST) -> None:
+        """The cluster takes a process for dead. It can still be advanced."""
+        process.is_asleep = True
+        if process.shard is not None and self.unit(process.shard).run == process.run:
+            self.deaths += cause is not None
+            before = self.unit(process.shard).last_death
+            death = before if cause is None else Death(process.run, cause, "killed")
+            self._change(process.shard, run=0, last_death=death)
+
+    def awake(self, kind: str = "") -> list[Process]:
+        return [each for each in self.processes if not each.is_asleep and kind in ("", each.kind)]
+
+    # --- the cluster ------------------------------------------------------------------------------
+
+    def unit(self, shard: Shard) -> UnitState:
+        return self.cluster.units.get(shard, UnitState())
+
+    def _write(self, **changes: Any) -> None:
+        self._archive.append(self.cluster)
+        self.cluster = self.cluster._replace(**changes)
+
+    def _change(self, shard: Shard, **changes: Any) -> None:
+        self._write(units=self.cluster.units | {shard: self.unit(shard)._replace(**changes)})
+
+    def _release(self, is_released: Callable[[UnitEnd], bool], **changes: Any) -> None:
+        units = {
+            shard: UnitState() if unit.end and is_released(unit.end) else unit
+            for shard, unit in self.cluster.units.items()
+        }
+        self._write(units=units, **changes)
+
+    def lose(self, *, everything: bool) -> None:
+        """Ray ends, and the cluster loses its last writes, or all. Its processes may sleep on."""
+        self.cluster = Cluster(next(self._numbers)) if everything else self._archive[0]
+        for process in self.processes:
+            process.is_asleep = True
+        for process in [each for each in self.processes if not each.can_sleep]:
+            self.kill(process, None)
+        for shard, unit in self.cluster.units.items():
+            if unit.run:
+                self._change(shard, run=0, last_death=Death(unit.run, DeathCause.LOST, "lost"))
+        self._archive = deque([self.cluster], LAST_SECOND)
+
+    def edit_input(self, path: str, file: File | None) -> None:
+        self.disk.pop(path, None)
+        self.disk |= {} if file is None else {path: file}
+
+    def retry(self) -> None:
+        if (step := self.cluster.last_step) is not None:
+            step = *step[:2], next(self._numbers)
+        retry = f"{self.cluster.id}/{next(self._numbers)}"
+        self._release(lambda end: end != UnitEnd(), retry=retry, last_step=step)
+
+    def schedule(self, workers: int = 2) -> None:
+        """Start what the coordinator would."""
+        cluster = self.cluster
+        missing = [shard for shard in cluster.selected if self.unit(shard).end is None]
+        for shard in missing:
+            if not self.unit(shard).run and len(self.awake("worker")) < workers:
+                self._change(shard, run=(run := next(self._numbers)))
+                self._spawn("worker", partial(self._work, shard, run, self.cluster), shard, run)
+        is_due = cluster.last_step not in (None, cluster.ended)
+        if is_due and not missing and not self.awake("last step"):
+            self._spawn("last step", partial(self._finish, cluster))
+
+    # --- what the processes do --------------------------------------------------------------------
+
+    def start_program(self) -> Process:
+        return self._spawn("program", self._program)
+
+    def _program(self) -> None:
+        function, redo = self.function, self.if_changed == "redo"
+        files = sorted(self.disk.values())
+        request = Request("job", files, CodeVersion(function.code), self.if_changed)
+        request = request._replace(if_vanished=self.if_vanished)
+        work = begin_run(Output(self.store, JsonCodec()), request, lambda: PLAN)
+        self._step("map")
+        is_mended = function != self.cluster.function
+        for process in self.awake("worker") if is_mended else ():
+            self.give_up(process, None)
+        step = work.record.id, work.record.run, next(self._numbers)
+        self._release(
+            lambda end: is_mended and (redo or end != UnitEnd()),
+            function=function,
+            selected=(*work.shards,),
+            last_step=None if work.is_complete else step,
+        )
+
+    def _work(self, shard: Shard, run: int, began: Cluster) -> None:
+        def die(is_overdue: bool = False) -> None:
+            self._main.switch(DeathCause.OVERDUE if is_overdue else DeathCause.CRASH)
+
+        rules = Rules(
+            Round(CodeVersion(began.function.code), began.retry),
+            self.batch_size,
+            self.concurrency,
+            part_s=self.part_s,
+        )
+        attempt = partial(
+            ShardAttempt,
+            shard,
+            rules,
+            MemoryInput(shard, self.disk, self.torn, self._step),
+            Output(self.store, JsonCodec(die) if self.join_dies else JsonCodec()),
+            MemoryCalls(began.function, shard.file.version, self._step, die, self.called),
+            _Unit(self, shard, run, began.id),
+        )
+        try:
+            end: UnitEnd | None = UnitEnd(has_failed_rows=bool(attempt().run().failures))
+        except (Overtaken, CallStuck):
+            end = None
+        except (FileChanged, UnitFailed) as error:
+            end = UnitEnd(failure=FailedRow(shard.file.path, None, repr(error), ""))
+        self._step("store")
+        unit, now = self.unit(shard), self.cluster
+        if end and not unit.end and (now.id, now.function) == (began.id, began.function):
+            self._change(shard, end=end, saved=None)  # also that of a worker that was given up
+        if unit.run == run:
+            self._change(shard, run=0)
+
+    def _finish(self, began: Cluster) -> None:
+        assert began.last_step is not None
+        ends = {file_name(each): self.unit(each).end or UnitEnd() for each in began.selected}
+
+        def check_batch() -> None:
+            self._step("fence")
+            if self.cluster.last_step != began.last_step:
+                raise Overtaken("another round")
+
+        with suppress(Overtaken):
+            output = Output(self.store, JsonCodec())
+            ending = finish_run(output, *began.last_step[:2], ends, check_batch)
+            self._step("end")
+            if self.cluster.last_step == began.last_step:
+                for shard in [each for each in began.selected if file_name(each) in ending.again]:
+                    self._change(shard, end=None)
+                if not ending.again:
+                    self._write(ended=began.last_step)
+
+    # --- checks -----------------------------------------------------------------------------------
+
+    def visible(self) -> dict[str, Content]:
+        """What a reader of `**/*.parquet` finds."""
+        files = self.store.files
+        return {name: content_of(files[name][0]) for name in files if name.endswith(".parquet")}
+
+    def check(self) -> None:
+        """What holds at any moment."""
+        visible, files = self.visible(), self.store.files
+        rows = Counter(row[:2] for each in visible.values() for row in each.results)
+        assert max(rows.values(), default=1) == 1, "a reader sees a row twice"
+        for name, now in visible.items():
+            before = self._seen.get(name)
+            if before is not None and before.footer.input == now.footer.input:
+                kept = {row[:2] for row in now.results} >= {row[:2] for row in before.results}
+                is_other_code = {*before.footer.code} != {*now.footer.code}
+                assert kept or (is_other_code and self.if_changed == "redo"), "a file lost rows"
+        tags = {name: files[name][1] for name in visible}
+        if SUCCESS in files:
+            listed = msgspec.json.decode(files[SUCCESS][0], type=Success)
+            assert listed.files == sorted(visible), "_SUCCESS lists other files than there are"
+            inputs = {each.footer.input for each in visible.values()}
+            whole = {(file.path, n) for file in inputs for n in range(file.size)}
+            if self.if_vanished == "delete":  # a vanished input may have been unfinished
+                assert rows.keys() == whole, "_SUCCESS, and rows are missing"
+            assert len({each.schema for each in visible.values()}) == 1, "two schemas"
+            record = msgspec.json.decode(files[RECORD][0], type=OutputRecord)
+            assert listed.run == record.run or tags == self._tags, "a change before _SUCCESS went"
+        self._seen, self._tags = visible, tags
+
+    def run(self, workers: int = 2, until: Callable[[], bool] = lambda: False) -> None:
+        """Without faults, until nothing is left to do."""
+        for step in range(MAX_STEPS):
+            self.schedule(workers)
+            if until() or not (awake := self.awake()):
+                return
+            self.advance(awake[step % len(awake)])
+        raise AssertionError("the job does not end")
+
+    def run_program(self) -> None:
+        program = self.start_program()
+        while program in self.processes:
+            self.advance(program)
+
+    def wake_all(self) -> None:
+        while sleepers := [each for each in self.processes if each.is_asleep]:
+            self.advance(sleepers[0])
+
+    def settle(self) -> None:
+        """Run the job to its end, and check that the output is that of the present inputs."""
+        self.run_program()
+        self.run()
+        self.wake_all()
+        if any(end.failure for each in self.cluster.selected if (end := self.unit(each).end)):
+            self.retry()  # an input has changed while it was read, and then changed back
+            self.run()
+        self.check_end()
+
+    def check_end(self) -> None:
+        found = [row for each in self.visible().values() for row in each.results]
+        found = [row for row in found if self.if_vanished == "delete" or row.path in self.disk]
+        every = {(file.path, n) for file in self.disk.values() for n in range(file.size)}
+        missing = every - {row[:2] for row in found}
+        assert all(self.disk[row.path].version == row.version for row in found), "an old version"
+        assert missing <= self.function.bad | self.torn, f"good rows are missing: {missing}"
+        if self.if_changed == "redo":
+            assert {row.code for row in found} <= {self.function.code}, "rows of other code"
+        assert {row for row in self.failed_rows() if row[0] in self.disk} == missing
+        assert (SUCCESS in self.store.files) == (not missing), "_SUCCESS is wrong"
+        assert len({each.schema for each in self.visible().values()}) == 1, "two schemas"
+
+    def failed_rows(self) -> dict[tuple[str, int | None], str]:
+        """The errors in `_failed`, by row."""
+        files = [self.store.files[name][0] for name in self.store.walk(FAILED)]
+        rows = [msgspec.json.decode(line) for each in files for line in each.splitlines()]
+        return {(row["file"], row["number"]): row["error"] for row in rows}
+
+    def leftovers(self) -> list[str]:
+        return [name for name in self.store.walk(PARTS) if not name.startswith(f"{PARTS}/_")]
+
+
+class _Unit:
+    def __init__(self, model: Model, shard: Shard, run: int, cluster: int) -> None:
+        self._model, self._shard, self._cluster = model, shard, cluster
+        self.run, self.last_death = run, model.unit(shard).last_death
+
+    def load(self) -> Blame | None:
+        saved = self._model.unit(self._shard).saved
+        return saved and saved[1]
+
+    def save(self, blame: Blame) -> None:
+        model = self._model
+        model._step("save")
+        saved = model.unit(self._shard).saved
+        if model.cluster.id == self._cluster and (saved is None or saved[0] <= self.run):
+            model.saves += 1
+            model._change(self._shard, saved=(self.run, blame))
+
+    def count(self, done: int, failed: int, error: str, *, is_last: bool = False) -> None:
+        pass
+
+    def fence(self) -> None:
+        self._model._step("fence")
+        unit = self._model.unit(self._shard)
+        if unit.run != self.run or unit.end or self._shard not in self._model.cluster.selected:
+            raise Overtaken("superseded")
+
+
+# --- stories by chance ----------------------------------------------------------------------------
+
+# The second version is cut in other places, and has fewer shards.
+A, EDITED, B = File("/in/a", 18, "1"), File("/in/a", 14, "2"), File("/in/other/a", 5, "1")
+BROKEN = Function(
+    "broken",
+    raises=frozenset({(A.path, 1), (B.path, 4)}),
+    crashes=frozenset({(A.path, 9)}),
+    hangs=frozenset({(A.path, 14)}),
+)
+
+
+def run_story(seed: int) -> None:
+    """Faults and changes at random, and then a calm end; raises AssertionError."""
+    random = Random(seed)
+    functions = [Function("first"), random.choice([Function("second"), BROKEN])]
+    model = Model(
+        {A.path: A, B.path: B},
+        random.choice(functions),
+        torn={(B.path, 2)} if random.random() < 0.1 else set(),
+        if_changed=random.choice(["keep", "redo"]),
+        batch_size=random.choice([1, 2, 4]),
+        concurrency=random.choice([1, 1, 3]),
+        part_s=random.choice([1.0, 2.0, 100.0]),
+    )
+    events = _events(model, random, functions)
+    rate, crashes = random.choice([0.02, 0.05, 0.1]), 2  # a third one could blame a good row
+    model.start_program()
+    for _ in range(random.randrange(100, 700)):
+        model.schedule()
+        awake = model.awake()
+        if not awake or random.random() < rate:
+            random.choice(events)()
+            continue
+        process = random.choice(awake)
+        # The moment before a file gets its name is short, and the most dangerous one.
+        if random.random() >= (0.15 if process.next_step == "publish" else rate / 3):
+            model.advance(process)
+        elif process.can_sleep and random.random() < 0.7:
+            model.give_up(process, random.choice([None, DeathCause.LOST]))
+        else:
+            crashes -= 1
+            model.kill(process, DeathCause.CRASH if crashes >= 0 else None)
+    for program in model.awake("program"):
+        model.kill(program, None)
+    model.settle()
+
+
+def _events(model: Model, random: Random, functions: list[Function]) -> list[Callable[[], None]]:
+    def run_again() -> None:
+        if not model.awake("program"):
+            model.start_program()
+
+    def edit_input() -> None:
+        model.edit_input(A.path, EDITED if model.disk[A.path] == A else A)
+        run_again()
+
+    def add_or_remove_input() -> None:
+        model.edit_input(B.path, None if B.path in model.disk else B)
+        run_again()
+
+    def edit_code() -> None:
+        model.function = functions[functions.index(model.function) - 1]
+        run_again()
+
+    def lose_cluster() -> None:
+        model.lose(everything=True)
+        run_again()
+
+    def wake() -> None:
+        if sleepers := [each for each in model.processes if each.is_asleep]:
+            sleeper = random.choice(sleepers)
+            for _ in range(random.choice([1, 3, 50])):
+                if sleeper in model.processes:
+                    model.advance(sleeper)
+            while sleeper in model.processes and not sleeper.can_sleep:
+                model.advance(sleeper)
+
+    lose_second = partial(model.lose, everything=False)
+    changes = [run_again, edit_input, add_or_remove_input, edit_code, model.retry]
+    return [*changes, lose_cluster, lose_second, wake, wake, wake]

@@ -1,0 +1,230 @@
+"""The world of the model, in memory: each request to it is a step, at which a process can end.
+
+A row is its input's path and its number in that input. A result also names the input's version and
+the code.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from itertools import count
+from typing import IO, Any, NamedTuple
+
+import msgspec
+
+from raycons.errors import FileChanged
+from raycons.shards.core.batching import Batch
+from raycons.shards.core.contract import Outcome, Overtaken, Raised, Returned, Stuck
+from raycons.shards.core.format import STAGED_SUFFIX, Footer
+from raycons.sources.file import File
+from raycons.sources.tables.shards import BadRow, ReadPlan, Rows, Shard
+
+Step = Callable[[str], None]
+Row = tuple[str, int]
+
+PLAN = ReadPlan(shard_bytes=6)  # a row has one byte
+PIECE = 4  # rows that are read at once
+
+
+class Result(NamedTuple):
+    path: str
+    number: int
+    version: str
+    code: str
+
+
+class Content(msgspec.Struct):
+    """A data file."""
+
+    footer: Footer
+    schema: bytes
+    results: list[Result]
+
+
+decode_content = msgspec.json.Decoder(Content).decode
+
+
+class MemoryStore:
+    """A `Store` that can revoke staged files, as a folder can."""
+
+    url = "/out"
+
+    def __init__(self, step: Step) -> None:
+        self.files: dict[str, tuple[bytes, str]] = {}
+        self.changes = 0
+        self._step = step
+        self._numbers = count()
+
+    def make(self) -> None:
+        pass
+
+    def list(self) -> dict[str, str]:
+        self._step("list")
+        return {n.partition("/")[0]: "" if "/" in n else tag for n, (_, tag) in self.files.items()}
+
+    def walk(self, folder: str) -> Sequence[str]:
+        self._step("walk")
+        return [name for name in self.files if name.startswith(folder + "/")]
+
+    @contextmanager
+    def open(self, name: str) -> Iterator[tuple[IO[bytes], str]]:
+        self._step("open")
+        if name not in self.files:
+            raise FileNotFoundError(name)
+        content, tag = self.files[name]
+        yield io.BytesIO(content), tag
+
+    @contextmanager
+    def stage(self, folder: str, write: Callable[[IO[bytes]], object]) -> Iterator[_Staged]:
+        write(sink := io.BytesIO())
+        self._step("stage")
+        tag = str(next(self._numbers))
+        name = f"{folder}/{tag}{STAGED_SUFFIX}"
+        self.files[name] = sink.getvalue(), tag
+        try:
+            yield _Staged(self, name)
+        except Exception:  # a process that is killed leaves it behind
+            self.files.pop(name, None)
+            raise
+        self._step("unstage")
+        self.files.pop(name, None)
+
+    def delete(self, names: Sequence[str]) -> None:
+        for name in names:
+            self._step("delete")
+            self.changes += self.files.pop(name, None) is not None
+
+    def name(self, staged: str, name: str, tag: str) -> None:
+        self._step("publish")
+        if staged not in self.files or self.files.get(name, (b"", ""))[1] != tag:
+            raise Overtaken(name)
+        self.files[name] = self.files[staged]
+        self.changes += 1
+
+
+class _Staged(NamedTuple):
+    store: MemoryStore
+    staged: str
+
+    def create(self, name: str) -> None:
+        self.store.name(self.staged, name, "")
+
+    def replace(self, name: str, tag: str) -> None:
+        self.store.name(self.staged, name, tag)
+
+
+def columns_of(result: Result) -> set[str]:
+    """Few results have a second column, so the files begin with different schemas."""
+    return {"number", "rare"} if result.number == 10 else {"number"}
+
+
+class JsonCodec:
+    """A `Codec` whose schemas are lists of names."""
+
+    def __init__(self, on_join: Callable[[], None] = lambda: None) -> None:
+        self._on_join = on_join
+
+    def describe(self, stream: IO[bytes], where: str) -> tuple[Footer, bytes] | None:
+        try:
+            content = decode_content(stream.read())
+        except msgspec.DecodeError:
+            return None
+        return content.footer, content.schema
+
+    def unify(self, schemas: Iterable[bytes], results: Iterable[Any] = ()) -> bytes:
+        names = {name for each in schemas if each for name in json.loads(each)}
+        names.update(*map(columns_of, results))
+        return json.dumps(sorted(names)).encode() if names else b""
+
+    def is_complete(self, schema: bytes) -> bool:
+        return bool(schema)
+
+    def write(
+        self,
+        sink: IO[bytes],
+        files: Iterable[IO[bytes]],
+        results: Sequence[Any],
+        schema: bytes,
+        footer: Footer,
+    ) -> None:
+        if earlier := [row for each in files for row in decode_content(each.read()).results]:
+            self._on_join()
+        sink.write(msgspec.json.encode(Content(footer, schema, [*earlier, *results])))
+
+
+class MemoryInput:
+    """The `Input` of a shard; `disk` has the present version of each file."""
+
+    def __init__(self, shard: Shard, disk: dict[str, File], torn: set[Row], step: Step) -> None:
+        self._file, self._disk, self._torn, self._step = shard.file, disk, torn, step
+        self._first = shard.file.size * shard.number // shard.total
+        self._end = shard.file.size * (shard.number + 1) // shard.total
+
+    def read(self, start: int) -> Iterator[Rows | BadRow]:
+        for position in range(start, self._end - self._first, PIECE):
+            self._step("read")
+            if self._disk.get(self._file.path) != self._file:
+                raise FileChanged(self._file.path)
+            numbers = range(self._first + position, self._end)[:PIECE]
+            for at, number in enumerate(numbers, position):
+                row = self._file.path, number
+                yield BadRow(at, "torn", "") if row in self._torn else Rows(at, [row])
+
+    def locate(self, positions: Sequence[int]) -> Sequence[int]:
+        return [self._first + each for each in positions]
+
+
+class Function(NamedTuple):
+    """The user's code, and the rows that it cannot stand."""
+
+    code: str
+    raises: frozenset[Row] = frozenset()
+    crashes: frozenset[Row] = frozenset()
+    hangs: frozenset[Row] = frozenset()
+    holds_gil: frozenset[Row] = frozenset()
+
+    @property
+    def bad(self) -> frozenset[Row]:
+        return self.raises | self.crashes | self.hangs | self.holds_gil
+
+
+class MemoryCalls:
+    """`Calls` that take a second each. `die(is_overdue)` ends the process."""
+
+    def __init__(
+        self,
+        function: Function,
+        version: str,
+        step: Step,
+        die: Callable[[bool], None],
+        called: list[Row],
+    ) -> None:
+        self._function, self._version = function, version
+        self._step, self._die, self._called = step, die, called
+        self._running: list[Batch] = []
+        self._now = 0.0
+
+    def now(self) -> float:
+        return self._now
+
+    def start(self, batch: Batch) -> None:
+        self._running.append(batch)
+
+    def wait(self, timeout_s: float) -> Sequence[tuple[Batch, Outcome]]:
+        self._step("call")
+        self._now += 1.0
+        if not self._running:
+            return []
+        batch, function = self._running.pop(), self._function  # the youngest: out of order
+        rows = [row for piece in batch.pieces for row in piece.table]
+        self._called += rows
+        if not function.crashes.isdisjoint(rows) or not function.holds_gil.isdisjoint(rows):
+            self._die(function.crashes.isdisjoint(rows))
+        if not function.hangs.isdisjoint(rows):
+            return [(batch, Stuck("TimeoutError", ""))]
+        if not function.raises.isdisjoint(rows):
+            return [(batch, Raised("ValueError", ""))]
+        return [(batch, Returned([Result(*row, self._version, function.code) for row in rows], 1))]

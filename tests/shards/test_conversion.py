@@ -1,0 +1,137 @@
+"""A function gets its rows as from Ray Data, and what it returns reaches a file."""
+
+from __future__ import annotations
+
+import io
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from raycons.batches.provenance import CodeVersion
+from raycons.errors import GiveUp
+from raycons.shards.core.format import Footer, Round
+from raycons.shards.output.parquet import ParquetCodec
+from raycons.shards.running.conversion import BatchFormat, from_batch, to_batch
+from raycons.sources.file import File
+
+FOOTER = Footer(File("/a", 1, "1"), 0, 1, (), (), (), Round(CodeVersion("a")))
+NO_ROWS = pa.table({})
+TABLE = pa.table(
+    {
+        "int": [1, 2],
+        "gaps": [2**62 + 1, None],
+        "float": [0.5, 1.5],
+        "flag": [True, None],
+        "text": ["a", None],
+        "bytes": [b"a\0", b""],
+        "list": [[1], [2, 3]],
+        "struct": [{"a": 1}, {"a": 2}],
+        "day": [date(2026, 1, 2), None],
+        "time": [datetime(2026, 1, 2, 3, tzinfo=UTC), None],
+        "money": [Decimal("1.50"), None],
+        "category": pa.array(["x", None]).dictionary_encode(),
+        "vector": pa.array([[1.0, 2.0], [3.0, 4.0]], pa.list_(pa.float32(), 2)),
+    }
+)
+
+
+def stored(*results: Any, given: pa.Table = NO_ROWS) -> pa.Table:
+    """What a reader finds in a file with the results of some calls."""
+    codec, sink, tables = ParquetCodec(), io.BytesIO(), [from_batch(it, given) for it in results]
+    schema = codec.unify([], tables)
+    codec.write(sink, (), tables, schema, FOOTER)
+    assert codec.describe(sink, "") == (FOOTER, schema)
+    return pq.read_table(sink)
+
+
+@pytest.mark.parametrize("batch_format", ["numpy", "pandas", "pyarrow"])
+def test_columns_that_are_passed_on_keep_their_values(batch_format: BatchFormat) -> None:
+    rows = [TABLE.slice(0, 1), TABLE.slice(1), pa.concat_tables([TABLE, TABLE]).slice(1, 2)]
+    for given in rows:
+        assert stored(to_batch(given, batch_format), given=given).to_pylist() == given.to_pylist()
+
+
+@pytest.mark.slow
+def test_numpy_batches_are_those_of_ray_data() -> None:
+    from ray.data.block import BlockAccessor
+
+    table = TABLE.drop_columns(["vector", "category"])  # ours are a matrix, and keep their gaps
+    theirs, ours = BlockAccessor.for_block(table).to_batch_format("numpy"), to_batch(table, "numpy")
+    assert repr(ours) == repr(theirs)
+
+
+@pytest.mark.parametrize("batch_format", ["numpy", "pandas"])
+def test_a_call_cannot_change_the_rows_of_the_next(batch_format: BatchFormat) -> None:
+    table = stored({"vector": np.ones((2, 3)), "tensor": np.ones((2, 2, 2))})
+    table = table.append_column("list", [[[1.0], [1.0, 1.0]]])
+    before = table.to_pylist()
+    for name in table.column_names:
+        with pytest.raises(ValueError, match="read-only"):
+            to_batch(table, batch_format)[name][0][0] = 0
+        to_batch(table, batch_format, is_writable=True)[name][0][0] = 0
+    assert table.to_pylist() == before
+
+
+class Tensor:
+    """As PyTorch's."""
+
+    def __init__(self, values: Any, *, is_on_gpu: bool = True) -> None:
+        self._values, self._is_on_gpu = values, is_on_gpu
+
+    def detach(self) -> Tensor:
+        return self
+
+    def cpu(self) -> Tensor:
+        return Tensor(self._values, is_on_gpu=False)
+
+    def __array__(self, *_: Any, **__: Any) -> Any:
+        assert not self._is_on_gpu
+        return np.array(self._values)
+
+
+@pytest.mark.parametrize(
+    ("columns", "values"),
+    [
+        ([np.array(["a", "bc"])], ["a", "bc"]),
+        ([np.arange(4).reshape(2, 2).T], [[0, 2], [1, 3]]),
+        ([np.ones((1, 1)), np.ones((1, 2))], [[1], [1, 1]]),
+        ([np.ones((1, 1, 1)), np.ones((1, 2, 1))], [[[1]], [[1], [1]]]),
+        ([[np.ones((1, 2)), None, np.ones((2, 1))]], [[[1, 1]], None, [[1], [1]]]),
+        ([Tensor([[1, 2]]), [Tensor([3, 4])]], [[1, 2], [3, 4]]),
+        ([[Tensor(1.5)]], [1.5]),
+        ([pd.Series([np.ones(1), None]), pd.Series([None])], [[1], None, None]),
+        ([pd.Series([np.nan]), ["a"]], [None, "a"]),
+        ([np.ma.array([1, 2], mask=[False, True])], [1, None]),
+        ([[1], [0.5], np.array([])], [1, 0.5]),
+        ([[[]], [["a"]]], [[], ["a"]]),
+        ([[{"a": 1}], [{"b": "b"}]], [{"a": 1, "b": None}, {"a": None, "b": "b"}]),
+        ([[{}], [{"a": 1}]], [{"a": None}, {"a": 1}]),
+        ([pa.array(["a"]).dictionary_encode(), ("b",)], ["a", "b"]),
+    ],
+)
+def test_the_columns_of_several_calls_reach_one_file(columns: list[Any], values: list[Any]) -> None:
+    assert stored(*({"x": each} for each in columns))["x"].to_pylist() == values
+
+
+@pytest.mark.parametrize(
+    ("result", "words"),
+    [
+        (None, "must return or yield a dict of columns.*it returned None"),
+        ([{"a": 1}], "must return or yield a dict of columns"),
+        (np.ones(2), "must return or yield a dict of columns"),
+        ({"a": "text"}, "the column 'a' of the result must be a list or an array"),
+        ({"a": np.float32(1)}, "the column 'a' of the result must be a list or an array"),
+        ({"a": [1], "b": [1, 2]}, "must have one length; they have {'a': 1, 'b': 2}"),
+        ({"a": [object()]}, "the column 'a' of the result cannot be stored"),
+        (pd.DataFrame([[1, 2]], columns=["a", "a"]), "two columns of one name"),
+    ],
+)
+def test_a_result_of_the_wrong_kind_is_explained(result: Any, words: str) -> None:
+    with pytest.raises(GiveUp, match=words):
+        from_batch(result, NO_ROWS)

@@ -1,0 +1,385 @@
+"""`map_batches` from its arguments to its output, with a cluster in memory."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import threading
+from collections.abc import AsyncIterator, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+import raycons
+from raycons import BadArgument, BatchPaused, FileBatch, GiveUp, RetryAfter, RowsFailed
+from raycons.kv.handle import AsyncKv
+from tests.batches.in_memory import Killed
+from tests.shards.files import column, write_ids
+from tests.shards.in_memory import MemoryCluster, memory_cluster
+from tests.waiting import eventually
+
+Batch = dict[str, Any]
+
+calls: list[list[int]] = []  # the ids of each
+bad: set[int] = set()
+together = threading.Barrier(3)
+
+
+class Job:
+    """Runs functions over the folder `source`, which has the ids 0 to 7."""
+
+    def __init__(self, cluster: MemoryCluster, root: Path) -> None:
+        self.cluster, self.source, self.out = cluster, root / "in", root / "out"
+        write_ids(self.source / "a.parquet", range(8))
+
+    def start(self, function: Any, **options: Any) -> FileBatch:
+        calls.clear()
+        options = {"output": self.out, "errors": "return", "inputs": self.source} | options
+        return self.cluster.map_batches(options.pop("name", "job"), function, **options)
+
+    def run(self, function: Any, **options: Any) -> dict[int | None, str]:
+        """The errors of the failed rows, by number."""
+        job = self.start(function, **options)
+        end, failed = job.watch(timeout=60), job.failed()
+        assert end.failed == len(failed) and (self.out / "_SUCCESS").exists() == (not failed)
+        return {each.number: each.error for each in failed}
+
+
+@pytest.fixture
+def job(tmp_path: Path) -> Iterator[Job]:
+    bad.clear()
+    with memory_cluster() as cluster:
+        yield Job(cluster, tmp_path)
+
+
+def note(batch: Any) -> list[int]:
+    """Changes of the variables here are no changes of the code, because it assigns to them."""
+    calls.append(ids := np.asarray(batch["id"]).tolist())
+    return ids  # type: ignore[no-any-return]
+
+
+def copy(batch: Batch) -> Batch:
+    return {"id": note(batch)}
+
+
+def is_bad(batch: Batch) -> bool:
+    bad.update()
+    return not bad.isdisjoint(note(batch))
+
+
+def picky(batch: Batch) -> Batch:
+    if is_bad(batch):
+        raise ValueError("no good")
+    return batch
+
+
+# --- kinds of functions ---------------------------------------------------------------------------
+
+
+def add(batch: Batch, first: int, *, second: int) -> Batch:
+    return {"id": batch["id"] + first + second}
+
+
+async def add_later(batch: Batch, first: int, *, second: int) -> Batch:
+    await asyncio.sleep(0)
+    return add(batch, first, second=second)
+
+
+def add_each(batch: Batch, first: int, *, second: int) -> Iterator[Batch]:
+    buffer = np.zeros(1, "int64")
+    for buffer[0] in batch["id"] + first + second:
+        yield {"id": buffer}
+
+
+async def add_each_later(batch: Batch, first: int, *, second: int) -> AsyncIterator[Batch]:
+    for each in add_each(batch, first, second=second):
+        yield each
+
+
+class Adder:
+    def __init__(self, factor: int, *, sign: int) -> None:
+        self._thread, self._factor = threading.get_ident(), factor * sign
+
+    async def __call__(self, batch: Batch, first: int, *, second: int) -> Batch:
+        assert threading.get_ident() == self._thread
+        return add(batch, first * self._factor, second=second)
+
+
+@pytest.mark.parametrize(
+    "function",
+    [add, add_later, add_each, add_each_later, Adder, lambda it, n, **k: add_later(it, +n, **k)],
+)
+def test_each_kind_of_function_gets_its_arguments(job: Job, function: Any) -> None:
+    options = {"fn_constructor_args": [-1], "fn_constructor_kwargs": {"sign": -1}}
+    options = options if function is Adder else {}
+    assert not job.run(function, batch_size=3, fn_args=[10], fn_kwargs={"second": 90}, **options)
+    assert pq.read_table(job.out)["id"].to_pylist() == [*range(100, 108)]
+
+
+def wait_for_others(batch: Batch) -> Batch:
+    together.wait(30)
+    return batch
+
+
+def test_concurrency_is_among_the_batches_of_one_shard(job: Job) -> None:
+    assert not job.run(wait_for_others, batch_size=3, concurrency=3)
+
+
+def test_current_unit_is_refused(job: Job) -> None:
+    assert "current_unit() is for map" in job.run(lambda _: raycons.current_unit())[0]
+
+
+# --- bad rows -------------------------------------------------------------------------------------
+
+
+def yield_and_raise(batch: Batch) -> Iterator[Batch]:
+    ids = note(batch)
+    batch["id"] += 100
+    yield batch
+    if 5 in ids:
+        raise ValueError("no good")
+
+
+def test_a_call_that_raises_leaves_no_trace_in_its_halves(job: Job) -> None:
+    assert job.run(yield_and_raise, zero_copy_batch=False) == {5: "ValueError: no good"}
+    assert column(job.out) == [100, 101, 102, 103, 104, 106, 107]
+    assert calls == [[*range(8)], [0, 1, 2, 3], [4, 5, 6, 7], [4, 5], [4], [5], [6, 7]]
+
+
+def flaky(batch: Batch) -> Batch:
+    (id,) = note(batch)
+    tries = calls.count([id])
+    if id == 1 and tries < 3:
+        raise ConnectionError
+    if id == 2 and tries < 5:
+        raise RetryAfter(0.001)
+    if id in (3, 4):
+        raise GiveUp("never") if id == 3 else ConnectionError("always")
+    return batch
+
+
+def test_attempts_are_for_each_row(job: Job) -> None:
+    failed = job.run(flaky, batch_size=1, attempts=3, delay=0.001)
+    assert failed == {3: "GiveUp: never", 4: "ConnectionError: always"}
+    assert [calls.count([id]) for id in range(5)] == [1, 3, 5, 1, 3]
+
+
+async def nap(batch: Batch) -> Batch:
+    await asyncio.sleep(600 if 3 in batch["id"] else 0.1)
+    return batch
+
+
+def test_at_most_is_for_each_call(job: Job) -> None:
+    (error,) = job.run(nap, batch_size=1, at_most=0.6).values()
+    assert "at_most=0.6 s, in nap at" in error and column(job.out) == [0, 1, 2, 4, 5, 6, 7]
+
+
+def deadly(batch: Batch) -> Batch:
+    if is_bad(batch):
+        raise Killed
+    return batch
+
+
+def test_rows_that_kill_their_workers_fail_alone(job: Job) -> None:
+    bad.update({2, 7})
+    error = "UnitFailed: its workers died too often; the last one: out of memory"
+    assert job.run(deadly, batch_size=4) == {2: error, 7: error}
+    assert column(job.out) == [0, 1, 3, 4, 5, 6]
+
+
+def test_failed_rows_stand_until_a_retry_also_in_a_new_cluster(job: Job) -> None:
+    bad.update({1, 6})
+    with pytest.raises(RowsFailed, match="2 of 8 rows of job 'job' failed"):
+        job.start(picky, errors="raise").watch(timeout=60)
+    with memory_cluster() as job.cluster:
+        assert (job.run(picky).keys(), calls) == ({1, 6}, [])
+        bad.clear()
+        started = job.start(picky)
+        started.watch(timeout=60)
+        assert started.retry() == 2 and started.watch(timeout=60)[:3] == (8, 0, 8)
+    assert (calls, column(job.out)) == ([[1, 6]], [*range(8)])
+
+
+def test_max_failed_counts_rows_and_retry_reaches_an_unfinished_shard(job: Job) -> None:
+    bad.update({0, 1})
+    started = job.start(partial(slow_after_failures, job.source), batch_size=1, max_failed=2)
+    with pytest.raises(BatchPaused, match="2 rows have failed, and max_failed is 2"):
+        started.watch(timeout=60)
+    assert [each.number for each in started.failed()] == [0, 1]
+    bad.clear()
+    assert started.retry() == 2
+    (job.source / "_go").touch()
+    assert started.watch(timeout=60)[:3] == (8, 0, 8)
+
+
+def slow_after_failures(folder: Path, batch: Batch) -> Batch:
+    if 2 in batch["id"]:
+        eventually((folder / "_go").exists)
+    return picky(batch)
+
+
+def test_a_damaged_file_fails_alone(job: Job) -> None:
+    (job.source / "b.parquet").write_bytes(b"PAR1 and no more")
+    (job.source / "empty.parquet").touch()
+    assert "b.parquet" in job.run(copy)[None] and column(job.out) == [*range(8)]
+    (listed,) = (job.out / "_failed").iterdir()
+    assert json.loads(listed.read_text())["file"] == str(job.source / "b.parquet")
+    write_ids(job.source / "b.parquet", [8])
+    assert (job.run(copy), calls) == ({}, [[8]])
+
+
+# --- later runs -----------------------------------------------------------------------------------
+
+
+def test_a_finished_job_reads_no_input(job: Job, monkeypatch: pytest.MonkeyPatch) -> None:
+    job.run(copy)
+    before = {each: each.stat().st_mtime_ns for each in job.out.glob("*") if each.is_file()}
+    monkeypatch.delattr(raycons.File, "open")
+    with memory_cluster() as job.cluster:
+        progress = job.start(copy).progress()
+    assert progress.finished and progress[:3] == (8, 0, 8)
+    assert before == {each: each.stat().st_mtime_ns for each in before}
+
+
+def test_rows_of_other_code_are_kept_refused_or_redone_also_in_a_new_cluster(job: Job) -> None:
+    run = partial(job.run, add, fn_args=[0])
+    run(fn_kwargs={"second": 0}, batch_size=2)
+    run(fn_kwargs={"second": 0}, batch_size=3, if_changed="raise")
+    with memory_cluster() as job.cluster:
+        with pytest.warns(RuntimeWarning, match="other code has computed up to 8 rows") as seen:
+            run(fn_kwargs={"second": 10})
+        assert seen[0].filename == __file__ and column(job.out) == [*range(8)]
+        for change in ({"fn_kwargs": {"second": 10}}, {"columns": ["id"]}):
+            with pytest.raises(BadArgument, match="other code has computed up to 8 rows"):
+                run(**{"fn_kwargs": {"second": 0}, "if_changed": "raise"} | change)
+        run(fn_kwargs={"second": 10}, if_changed="redo")
+    assert column(job.out) == [*range(10, 18)]
+
+
+def test_the_rows_of_a_vanished_input_are_kept_on_request(job: Job) -> None:
+    job.run(copy)
+    (job.source / "a.parquet").unlink()
+    with pytest.raises(BadArgument, match="no file matches"):
+        job.run(copy, if_vanished="delete")
+    write_ids(job.source / "b.parquet", [8])
+    assert not job.run(copy, if_vanished="keep") and column(job.out) == [*range(9)]
+
+
+def test_an_output_that_was_deleted_is_made_again(job: Job) -> None:
+    job.run(copy)
+    job.out.rename(job.out.with_name("old"))
+    assert not job.run(copy) and column(job.out) == [*range(8)]
+
+
+def test_the_rows_of_text_are_estimated_until_the_end(job: Job) -> None:
+    (job.source / "b.csv").write_text("id\n8\n9\n")
+    started = job.start(partial(slow_after_failures, job.source))
+    assert started.progress().estimated and not started.progress().finished
+    (job.source / "_go").touch()
+    assert started.watch(timeout=60) == raycons.Progress(10, 0, 10, 0.0, 0.0, output=str(job.out))
+
+
+def test_a_shard_stores_little_in_the_cluster(job: Job) -> None:
+    def stored() -> int:
+        found = job.cluster._client.run(lambda it: AsyncKv(it, "bytes").range(prefix=b"raycons/"))
+        return sum(len(each.key) + len(each.value or b"") for each in found)
+
+    job.run(copy)
+    before = stored()
+    for number in range(20):
+        write_ids(job.source / f"more-{number}.parquet", range(100))
+    job.run(copy)
+    assert stored() - before < 20 * 1000
+
+
+# --- one schema -----------------------------------------------------------------------------------
+
+
+def write(path: Path, **columns: Any) -> None:
+    pq.write_table(pa.table(columns), path)
+
+
+@pytest.mark.parametrize("batch_format", ["numpy", "pandas", "pyarrow"])
+def test_all_files_get_one_schema(job: Job, batch_format: str) -> None:
+    large = 2**62 + 1
+    write(job.source / "a.parquet", id=pa.array([0], pa.int32()), note=[None])
+    write(job.source / "b.parquet", note=["b", "b"], id=[large, None])
+    write(job.source / "c.parquet", id=pa.array([], pa.int64()))
+    write(job.source / "d.parquet", id=[3], extra=[1.5])
+    assert not job.run(lambda batch: batch, batch_format=batch_format)
+    schemas = [pq.read_schema(each) for each in job.out.glob("*.parquet")]
+    assert len(schemas) == 4 and all(each.equals(schemas[0]) for each in schemas)
+    assert pq.read_table(job.out).to_pydict() == {
+        "id": [0, large, None, 3],
+        "note": [None, "b", "b", None],
+        "extra": [None, None, None, 1.5],
+    }
+
+
+def test_a_conflict_of_types_names_its_input_and_schema_ends_it(job: Job) -> None:
+    write(job.source / "b.parquet", id=["8", "nine"])
+    (error,) = job.run(copy).values()
+    assert "b.parquet: the column 'id' has the type string here, and int64 in other" in error
+    started = job.start(copy, schema={"id": "string"})
+    started.retry()
+    assert not started.watch(timeout=60).failed
+    assert column(job.out) == [*"012345678", "nine"]
+
+
+def test_a_conflict_that_only_the_end_shows_pauses_the_job(job: Job) -> None:
+    write(job.source / "b.parquet", id=[8], late=[1])
+    write(job.source / "c.parquet", id=[9], late=["one"])
+    with pytest.raises(BatchPaused, match=r"c\.parquet: the column 'late' has the type string"):
+        job.run(lambda batch: batch)
+
+
+def test_an_output_without_rows_has_its_columns(job: Job) -> None:
+    assert not job.run(lambda batch: {"id": batch["id"][:0], "score": np.array([])})
+    assert pq.read_table(job.out).to_pydict() == {"id": [], "score": []}
+
+
+# --- refusals -------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ({"batch_size": 0}, "batch_size is 0; give a whole number"),
+        ({"batch_format": "torch"}, 'give "numpy", "pandas" or "pyarrow"'),
+        ({"columns": "id"}, "columns is 'id'; give a list"),
+        ({"fn_kwargs": [1]}, r"fn_kwargs is \[1\]; give a dict"),
+        ({"fn_constructor_args": [1]}, "are for a class"),
+        ({"schema": "id"}, "give a pyarrow.Schema"),
+        ({"num_gpus": "one"}, "num_gpus is 'one'; give a number"),
+        ({"concurrency": (1, 4)}, "concurrency is"),
+        ({"if_vanished": "ignore"}, 'give "raise", "keep" or "delete"'),
+        ({"if_changed": None}, 'give "keep", "redo" or "raise"'),
+        ({"errors": "skip"}, "errors is 'skip'"),
+        ({"output": "out/*.parquet"}, "give a folder"),
+    ],
+)
+def test_bad_arguments_leave_nothing_behind(job: Job, options: Batch, words: str) -> None:
+    with pytest.raises(BadArgument, match=words):
+        job.start(copy, **options)
+    assert not job.out.exists()
+
+
+def test_folders_of_others_are_refused(job: Job) -> None:
+    with pytest.raises(BadArgument, match="lies among the inputs"):
+        job.start(copy, output=job.source / "results")
+    write_ids(job.out / "theirs.parquet", [1])
+    with pytest.raises(BadArgument, match=r"contains theirs\.parquet"):
+        job.start(copy)
+    theirs = (job.out / "theirs.parquet").rename(job.out.with_name("theirs.parquet"))
+    job.run(copy)
+    with pytest.raises(BadArgument, match="belongs to the job 'job'"):
+        job.start(copy, name="other")
+    theirs.rename(job.out / theirs.name)
+    with pytest.raises(BadArgument, match=r"contains theirs\.parquet"):
+        job.start(copy, if_vanished="delete")
+    assert (job.out / theirs.name).exists() and (job.out / "_SUCCESS").exists()
