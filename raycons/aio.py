@@ -60,6 +60,7 @@ if TYPE_CHECKING:
     from raycons.batches.running.checkpoints import AsyncUnit
     from raycons.databases.transaction import AsyncTransaction as AsyncTransaction  # noqa: PLC0414
     from raycons.shards.handle import AsyncFileBatch
+    from raycons.sources.listing import Files, Source
 
 T = TypeVar("T")
 
@@ -90,6 +91,7 @@ __all__ = [
     "clusters",
     "connect",
     "current_unit",
+    "files",
     "restore",
     "start",
     "stop",
@@ -280,6 +282,13 @@ async def transact(
                 return await function(t)
         except Conflict:
             await asyncio.sleep(next(pause_s))
+
+
+async def files(source: Source) -> Files:
+    """List files in a thread, as the inputs of `cluster.map`; see `raycons.files`."""
+    from raycons.sources import listing
+
+    return await asyncio.to_thread(listing.files, source)
 
 
 def current_unit() -> AsyncUnit:

@@ -158,7 +158,7 @@ def test_functions_have_the_same_parameters(name: str) -> None:
 
 def test_no_function_is_left_out() -> None:
     named = {"start", "restore", "connect", "stop", "synod", "clusters", "transact", "transaction"}
-    named.add("current_unit")
+    named |= {"current_unit", "files"}
     assert {name for name in raycons.aio.__all__ if not name.startswith("Async")} == named
     assert {"Cluster", "Synod", *named} <= set(raycons.__all__)
     functions = {name for name in raycons.__all__ if inspect.isfunction(getattr(raycons, name))}

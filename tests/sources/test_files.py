@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gzip
 import io
 import os
@@ -173,6 +174,7 @@ def test_relative_paths_and_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     os.mkfifo(tmp_path / "in/pipe")
     monkeypatch.chdir(tmp_path)
     assert [each.path for each in raycons.files(Path("in"))] == [f"{tmp_path}/in/linked/a"]
+    assert list(asyncio.run(raycons.aio.files("in"))) == list(raycons.files("in"))
     with pytest.raises(BadArgument, match="has only others, such as linked/a"):
         raycons.files("in/*.pdf")
 
