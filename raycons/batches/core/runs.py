@@ -2,9 +2,9 @@
 
     planner --- Run ----------------------> worker     as the argument of a Ray task
     planner <-- RunStatus, in the store --- worker     while it lasts, unless it is over quickly
-    planner <-- Report -------------------- worker     as the result of the task
+    planner <-- RunReport ----------------- worker     as the result of the task
 
-Earlier releases unpickle `Run` and `RunReport`, so these cannot get more fields.
+Both ends have the same version of raycons (`running.versions`).
 """
 
 from __future__ import annotations

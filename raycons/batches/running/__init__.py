@@ -2,7 +2,8 @@
 
 coordinator       the actors that run the schedulers
 jobs              why each Ray job has such an actor
-dispatcher        which batches one of them schedules
+versions          keeps them and their workers at one version of raycons
+dispatcher        which batches a coordinator schedules
 prints            shows the output of another job's workers
 scheduler         hands out the units of one batch
 rows              sums their rows, and runs the last step, if the batch has an output

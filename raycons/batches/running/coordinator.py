@@ -24,6 +24,7 @@ from raycons.batches.running.jobs import coordinator_number, has_started, this_j
 from raycons.batches.running.ray_options import OOM_RETRIES_VARIABLE
 from raycons.batches.running.scheduler import BatchScheduler
 from raycons.batches.running.tasks import RayExecutor
+from raycons.batches.running.versions import is_older, version_check
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.spec import BatchSpec, in_same_ray
 from raycons.client.retrying import retry_until_served
@@ -142,13 +143,24 @@ class Coordinator:
 
 @cache
 def coordinator_class() -> type:
-    """The class for Ray, with a method that the coordinators of earlier releases lack.
+    """The class for Ray, with methods that the coordinators of earlier releases lack.
 
-    Ray pickles a local class as a whole. `Coordinator` cannot have the method: earlier releases
-    would fail to load it by name, and here the handles of their coordinators would inherit it.
+    Ray pickles a local class as a whole. `Coordinator` cannot have the methods: earlier releases
+    would fail to load them by name, and here the handles of their coordinators would inherit them.
     """
+    check_version = version_check(accepts_newer=True)  # Ray also restarts it after an upgrade
 
     class MarkedCoordinator(Coordinator):
+        def __init__(self, cluster: str, job: str = "") -> None:
+            check_version()
+            Coordinator.__init__(self, cluster, job)
+
+        async def version(self) -> str:
+            """The version of raycons in the actor's process."""
+            import raycons
+
+            return raycons.__version__
+
         async def stores_deaths(self) -> None:
             """Marks the actor's handle."""
 
@@ -198,7 +210,10 @@ async def ensure_job_coordinator(client: AsyncClient, cluster: str, wanted: str)
 
     def has_coordinator() -> bool:
         if coordinator_number(wanted) in _coordinator_numbers(cluster):
-            _coordinator(cluster, wanted).expect_work.remote()
+            actor = _coordinator(cluster, wanted)
+            if _is_outdated(actor):  # the batch moves to this job, and that one ends when idle
+                return False
+            actor.expect_work.remote()
             return True
         return has_started(wanted, _coordinator(cluster))
 
@@ -220,20 +235,26 @@ def _coordinator(cluster: str, job: str = "") -> Any:
     return run_actor(PROGRAM, coordinator_class(), cluster, variables, number, arguments)
 
 
+def _is_outdated(actor: Any) -> bool:
+    """Whether a coordinator would ignore options that this version stores. Waits for its start."""
+    # In the supervisor, `ray.get` would print a warning on the user's screen, from any thread.
+    return not hasattr(actor, "version") or is_older(
+        actor.version.remote().future().result(START_S)
+    )
+
+
 def run_coordinator(cluster: str) -> None:
-    """Start the coordinator's actor unless it runs, also in place of an earlier release's.
+    """Start the coordinator's actor unless it runs, also in place of an older version's.
 
-    Raises an error if its host lacks raycons.
+    Raises an error if its host lacks raycons, or has an older one.
     """
-    actor = _coordinator(cluster)
-    if not hasattr(actor, "expect_work"):  # it would ignore options that this release stores
-        import ray
+    import ray
 
-        ray.kill(actor)
-        actor = _coordinator(cluster)
+    actor = _coordinator(cluster)
     try:
-        # In the supervisor, `ray.get` would print a warning on the user's screen, from any thread.
-        actor.pid.remote().future().result(START_S)
+        if _is_outdated(actor):
+            ray.kill(actor)
+            _coordinator(cluster).pid.remote().future().result(START_S)
     except Exception as error:
         if lacks_raycons(error):
             raise

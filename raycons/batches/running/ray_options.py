@@ -85,6 +85,7 @@ class RayOptions:
     def __init__(self, inherited: bytes) -> None:
         """`inherited` is the `job_environment` of the coordinator, which Ray gives to its tasks."""
         self._inherited = {*json.loads(inherited or b"{}").get("env_vars", ())}
+        self._shipped: Mapping[str, Any] | None = None  # the last copy of raycons for workers
 
     def of(self, spec: BatchSpec) -> dict[str, Any]:
         """The options for the next task or actor."""
@@ -104,7 +105,8 @@ class RayOptions:
 
     def version(self, spec: BatchSpec) -> object:
         """A value that changes when workers need other options than they have."""
-        return spec.program, spec.options, spec.environment
+        self._shipped = worker_runtime_env() or self._shipped  # running actors keep their copy
+        return spec.program, spec.options, spec.environment, self._shipped
 
 
 def for_last_step(spec: BatchSpec) -> BatchSpec:

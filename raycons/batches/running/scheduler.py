@@ -1,6 +1,6 @@
 """Runs one batch to its end: hands out its units, and learns what became of them.
 
-A scheduler keeps nothing that lasts, so another one can replace it at any time. Its `Executor` do
+A scheduler keeps nothing that lasts, so another one can replace it at any time. Its `Executor` does
 the work, in Ray tasks or actors.
 """
 

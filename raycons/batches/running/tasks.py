@@ -45,6 +45,7 @@ from raycons.batches.running.scheduler import (
     WorkerKilled,
     WorkerLost,
 )
+from raycons.batches.running.versions import version_check
 from raycons.batches.running.worker import BatchWorker, CannotRun
 from raycons.batches.storage.row_records import Ending
 from raycons.batches.storage.spec import BatchSpec
@@ -304,7 +305,8 @@ class RayExecutor:
         options = {"name": worker_name(spec)} | self._worker_options(spec)
         name = spec.function_name if function is carry_out else ""
         remote = _remote_task(function, options.pop("max_calls", 0), name)
-        task = placed.worker = remote.options(max_retries=1, **options).remote(*arguments)
+        pickled = pickle.dumps(arguments)
+        task = placed.worker = remote.options(max_retries=1, **options).remote(pickled)
         self._tasks.add(task)
         self._starts.submitted(task, time.monotonic())
         try:
@@ -455,6 +457,8 @@ def _remote_instance(name: str = "") -> Any:
     """The Ray actor for a function. Ray pickles it as a whole, as it does `_remote_task`."""
     import ray
 
+    check_version = version_check()
+
     class Named(Instance):
         def __init__(self, name: str) -> None:
             self._name = name
@@ -466,6 +470,7 @@ def _remote_instance(name: str = "") -> Any:
             return self.carry_out(*arguments)
 
         def process(self) -> _Process:
+            check_version()  # this is the first call
             return ray.get_runtime_context().get_node_id(), socket.gethostname(), os.getpid()
 
     Named.__name__ = Named.__qualname__ = name or Instance.__name__
@@ -476,15 +481,19 @@ def _remote_instance(name: str = "") -> Any:
 def _remote_task(function: Callable[..., Any], max_calls: int, name: str = "") -> Any:
     """The Ray task for a function. It yields its process at its start, and then (is_retry, result).
 
-    Ray pickles it as a whole, so workers with an earlier release can run it.
+    Ray pickles it as a whole, and the arguments arrive as bytes. So a worker with another version
+    of raycons says that, before it fails to read them.
     """
     import ray
 
-    def task(*arguments: Any) -> Iterator[Any]:
+    check_version = version_check()
+
+    def task(arguments: bytes) -> Iterator[Any]:
+        check_version()
         yield ray.get_runtime_context().get_node_id(), socket.gethostname(), os.getpid()
         worker: Any = ray._private.worker.global_worker
         is_retry = getattr(worker.core_worker, "get_current_task_attempt_number", int)() > 0
-        yield is_retry, None if is_retry else function(*arguments)
+        yield is_retry, None if is_retry else function(*pickle.loads(arguments))
 
     # Workers know a function by its name and code, and keep the first `max_calls` for it.
     task.__name__ = (name or function.__name__) + (f"_max_calls_{max_calls}" if max_calls else "")
@@ -501,7 +510,7 @@ async def _await_result(ref: Any) -> Any:
     except exceptions.RayError as error:
         if lacks_raycons(error):
             await _ship_raycons()
-            raise CannotRun("some workers lacked raycons, and get it now") from None
+            raise CannotRun("some workers lacked this version of raycons, and get it now") from None
         if isinstance(error, exceptions.ActorUnavailableError):  # Ray restarts it, and says no more
             raise WorkerDied(UNEXPLAINED) from error
         deaths = (
