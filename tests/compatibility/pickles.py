@@ -115,6 +115,9 @@ def check(pickled: bytes, expected: Leaves) -> None:
 def problems(pickles: dict[str, tuple[bytes, Leaves]]) -> Iterator[str]:
     """A line for each pickle that fails the `check`."""
     for name, (pickled, expected) in pickles.items():
+        module, _, export = name.partition(":")
+        if module in ("raycons", "raycons.aio") and not hasattr(resolve_name(module), export):
+            continue  # only a later release has it
         try:
             check(pickled, expected)
         except Exception as error:  # noqa: BLE001 - unpickling may raise anything

@@ -1,4 +1,4 @@
-"""This code and c3eabea load each other's pickles: hosts are upgraded one by one."""
+"""This code and the releases load each other's pickles: hosts are upgraded one by one."""
 
 from __future__ import annotations
 
@@ -41,8 +41,9 @@ def test_tasks_and_actors_accept_the_arguments_of_the_release(name: str) -> None
 
 
 @pytest.mark.usefixtures("processes")
-def test_the_release_loads_the_pickles_of_this_code(tmp_path: Path) -> None:
-    release = releases.check_out("c3eabead", tmp_path / "release")
+@pytest.mark.parametrize("commit", releases.RELEASES[1:])
+def test_the_release_loads_the_pickles_of_this_code(tmp_path: Path, commit: str) -> None:
+    release = releases.check_out(commit, tmp_path / "release")
     sent = pickle.dumps(present_pickles())
     problems = releases.run(release, "tests.compatibility.pickles", input=sent)
     assert not problems, problems
