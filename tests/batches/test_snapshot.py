@@ -108,6 +108,8 @@ def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Progra
 LAZY = "def f():\n import a\n return a.g()"
 READS = "K = 0\ndef g(): return K"
 COMPUTED = "K = int('0')\ndef g(): return K"
+NESTED = "D = dict(m=dict(k=0))\ndef g(): return D['m']['k']"
+LOCK = "import threading\nL = threading.Lock()\n"  # which cannot be stored
 SETTINGS = """
     import threading
     class Settings:
@@ -171,6 +173,32 @@ CHANGES: dict[str, Files] = {
     "item of a computed one": {
         "main": "import a\na.D.update(k=X)\nf = a.g",
         "a": "D = dict(k=0)\ndef g(): return D['k']",
+    },
+    "item of an item": {"main": "import a\na.D['m']['k'] = X\nf = a.g", "a": NESTED},
+    "update of an item": {"main": "import a\na.D['m'].update(k=X)\nf = a.g", "a": NESTED},
+    "item beside one that it writes": {
+        "main": "import a\na.D['k'] = X\nf = a.g",
+        "a": "D = {'k': 0, 'seen': []}\ndef g(): return D['seen'].append(1) or D['k']",
+    },
+    "setattr of a computed one": {"main": "import a\nsetattr(a, 'K', X)\nf = a.g", "a": COMPUTED},
+    "setattr in a loop": {
+        "main": "import a\nfor name in ['k']: setattr(a.settings, name, X)\nf = a.g",
+        "a": SETTINGS,
+    },
+    "vars": {"main": "import a\nvars(a.settings).update(k=X)\nf = a.g", "a": SETTINGS},
+    "__dict__": {"main": "import a\na.settings.__dict__['k'] = X\nf = a.g", "a": SETTINGS},
+    "slot": {
+        "main": "import a\na.s.k = X\nf = a.g",
+        "a": "class S: __slots__ = 'k', 'l'\ns = S()\ns.k = 0\ndef g(): return s.k",
+    },
+    "instead of a default of the first call": {
+        "main": "import a\na.K = X\nf = a.g",
+        "a": "K = None\ndef g():\n global K\n if K is None:\n  K = 0\n return K",
+    },
+    "one of two constants": {"main": "import a\na.K = X if a else 7\nf = a.g", "a": COMPUTED},
+    "after an import in a function": {
+        "main": "from a import g as f\ndef setup():\n import a\n a.K = X\nsetup()",
+        "a": COMPUTED,
     },
     "attribute": {"main": "import a\na.settings.k = X\nf = a.g", "a": SETTINGS},
     "method that sets": {"main": "from a import *\nsettings.set(X)\nf = g", "a": SETTINGS},
@@ -259,6 +287,53 @@ NO_CHANGES: dict[str, Files] = {
             c = Client()
         """,
     },
+    "what it keeps in a module of its body": {
+        "main": LOCK + "def f():\n import a\n from a import C\n"
+        " a.M = C[0] = threading.Lock()\n return a.M and 0\nf()",
+        "a": "M = None\nC = {}",
+    },
+    "model that a call has loaded in one line": {
+        "main": "from a import g as f\nif X == 1: f()",
+        "a": LOCK + "M = None\ndef g():\n global M\n M = M or L\n return 0",
+    },
+    "what it keeps below an item": {
+        "main": "from a import g as f\nif X == 1: f()",
+        "a": "S = {'calls': []}\ndef g(): return S['calls'].append(1) or 0",
+    },
+    "what the import has filled": {
+        "main": "from a import g as f",
+        "a": LOCK + "D = {}\ndef fill(d): d[0] = L\nfill(D)\ndef g(): return D[0] and 0",
+    },
+    "optional import": {
+        "main": "from a import g as f",
+        "a": "L = None\ntry: from b import L\nexcept ImportError: pass\ndef g(): return L and 0",
+        "b": LOCK,
+    },
+    "what the import has set in a class": {
+        "main": "import b\nfrom a import g as f",
+        "b": "K = 0",
+        "a": "import sys\nclass C: k = None\nC.k = hasattr(sys.modules.get('b'), 'K')\n"
+        "def g(): return int(C.k)",
+    },
+    "table of functions": {
+        "main": "from a import g as f",
+        "a": LOCK + "import b\nT = [b.h, lambda: L and 0]\ndef g(): return T[1]()",
+        "b": "def h(): pass",
+    },
+    "what the program closes afterwards": {
+        "main": "import a\nf = a.g\nend = lambda: (a.close(), a.client.close())",
+        "a": """
+            import threading
+            class Client:
+                def __init__(self): self.pool = threading.Lock()
+                def close(self): self.pool = None
+            L, client = threading.Lock(), Client()
+            def close():
+                global L
+                L = None
+            def g(): return L and client.pool and 0
+        """,
+    },
     "members of an enum": {
         "main": "from a import g as f",
         "a": "import enum\nclass E(enum.Enum):\n A = 0\ndef g(): return E.A.value",
@@ -317,12 +392,15 @@ def test_a_module_that_was_edited_after_its_import_is_other_code(
     assert programs.in_worker(edited) == 22
 
 
-def test_an_edit_is_found_without_cached_bytecode(
-    programs: Programs, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("name", EDITS)
+def test_without_cached_bytecode_an_edit_is_other_code_or_has_no_effect(
+    programs: Programs, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
-    main = "from a import g as f\nwrite('a', 'def g(): return 22')"
-    assert programs.run({"main": main, "a": "def g(): return 1"})[0].warnings
+    old, new = (EDITS[name].replace("Y", number) for number in ("1", "22"))
+    (unedited,) = programs.run({"main": "from a import g as f", "a": old})
+    (edited,) = programs.run({"main": f"from a import g as f\nwrite('a', {new!r})", "a": old})
+    assert not edited.matches(unedited) or programs.in_worker(edited) == 1
 
 
 @pytest.mark.parametrize(

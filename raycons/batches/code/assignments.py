@@ -20,7 +20,7 @@ from pathlib import PurePath
 from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from raycons.batches.code.instructions import analyze_code
+from raycons.batches.code.instructions import ANY_ATTRIBUTE, analyze_code
 from raycons.batches.code.module_source import (
     definitions,
     is_user_class,
@@ -30,7 +30,7 @@ from raycons.batches.code.module_source import (
 )
 from raycons.batches.code.module_text import compiled, python_text
 from raycons.batches.code.reach import Reach
-from raycons.batches.code.side_effects import SideEffects
+from raycons.batches.code.side_effects import PastWrites, SideEffects, variables_of
 from raycons.serialization.classes import needs_definition
 from raycons.serialization.origins import MAIN, module_of
 
@@ -60,8 +60,10 @@ class AssignmentFinder:
 
     def find(self, edited: Collection[str]) -> list[Assignment]:
         """Those that the function reaches. The literals of `edited` modules prove nothing."""
+        for function in self._reach.functions:  # also through their imports, and below items
+            self._reach.written.add_code(function.__code__, function.__globals__, {})
         found: list[Assignment] = []
-        variables = sorted(filter(self._is_only_read, self._reach.variables))
+        variables = sorted(filter(self._may_count, self._reach.variables))
         for module, name in variables:
             value = vars(sys.modules[module])[name]
             if is_user_class(type(value)):  # a function may call it after an import in its body
@@ -78,16 +80,19 @@ class AssignmentFinder:
             found += derived
         return found
 
-    def _is_only_read(self, variable: tuple[str, str]) -> bool:
+    def _may_count(self, variable: tuple[str, str]) -> bool:
+        """Whether its value is no work of the function itself."""
         module, name, written = sys.modules[variable[0]], variable[1], self._reach.written
         if name.startswith("__") or name not in vars(module):
             return False
-        value = vars(module)[name]
-        return not (_writes(written, module, name) or written.has(value))
+        if written.has(module, name) or written.has(vars(module)[name]):
+            return False
+        # The module may set a default at the first call, which `module.name = ...` replaces.
+        return not written.has(vars(module), name) or self._program.has(module, name)
 
     def _is_assigned(self, module: ModuleType, name: str, *, is_edited: bool) -> bool:
         value, text = vars(module)[name], python_text(module.__spec__)
-        if not text or _is_foreign(value, module):
+        if not text or _is_foreign(module, name):
             return bool(text)
         if name not in written_by_import(text) and not is_edited:
             if (name,) in literals(text):
@@ -95,7 +100,7 @@ class AssignmentFinder:
             if name not in getattr(compiled(text), "co_names", ()):
                 is_module = issubclass(type(value), ModuleType)  # as those of a package
                 return _is_plain(value) if b"import *" in text else not is_module
-        return _writes(self._program, module, name) or self._program.changes(value)
+        return self._program.has(vars(module), name) or self._may_write(module, name, value)
 
     def _differs(self, value: Any, literal: Any) -> bool:
         if type(value) is not type(literal):
@@ -114,8 +119,7 @@ class AssignmentFinder:
         if len(outer.path) > MAX_DEPTH or issubclass(type(holder), type | ModuleType):
             return
         with suppress(AttributeError, TypeError):
-            attributes = object.__getattribute__(holder, "__dict__")  # loads no proxy
-            for name, value in self._reach.written.without(holder, attributes).items():
+            for name, value in self._reach.written.without(holder, _state(holder)).items():
                 inner = Assignment(outer.module, (*outer.path, name), value)
                 if self._is_written_by_program(holder, name, value):
                     yield inner
@@ -135,34 +139,53 @@ class AssignmentFinder:
                 yield Assignment(kind.__module__, path, value)
 
     def _is_written_by_program(self, holder: object, name: str, value: Any) -> bool:
-        is_written = self._program.has(holder, name) or self._program.changes(value)
-        return is_written and not self._reach.written.has(value)
+        return self._may_write(holder, name, value) and not self._reach.written.has(value)
+
+    def _may_write(self, holder: object, name: str, value: Any) -> bool:
+        if self._program.has(holder, name) or self._program.changes(value):
+            return True
+        is_special = name.startswith("__")
+        return self._program.has(holder, ANY_ATTRIBUTE) and not is_special and _is_plain(value)
 
     @cached_property
     def _program(self) -> SideEffects:
         """What the running functions and a notebook's cells write, and the functions they name."""
-        found, seen = SideEffects(), set[FunctionType]()
+        found, seen = PastWrites(), set[FunctionType]()
         waiting = [(*each, 0) for each in _running_code()]
         for code, outer, inner, depth in waiting:  # the loop appends to it
             with suppress(Exception):  # the program's objects may raise anything
                 found.add_code(code, outer, inner)
-                named = {*_named_functions(code, {**outer, **inner})} if depth < MAX_DEPTH else seen
+                variables = variables_of(code, outer, inner)
+                named = {*_named_functions(code, variables)} if depth < MAX_DEPTH else seen
                 waiting += [(f.__code__, f.__globals__, {}, depth + 1) for f in named - seen]
                 seen |= named
         return found
 
 
-def _writes(effects: SideEffects, module: ModuleType, name: str) -> bool:
-    return effects.has(module, name) or effects.has(vars(module), name)
+def _state(holder: object) -> dict[str, Any]:
+    """The attributes of an object, also in slots. Loads no proxy."""
+    found = {}
+    with suppress(AttributeError):
+        found.update(object.__getattribute__(holder, "__dict__"))
+    for kind in type(holder).__mro__:
+        for name, member in vars(kind).items() if "__slots__" in vars(kind) else ():
+            if inspect.ismemberdescriptor(member):
+                with suppress(AttributeError):
+                    found[name] = member.__get__(holder)
+    return found
 
 
-def _is_foreign(value: Any, module: ModuleType) -> bool:
+def _is_foreign(module: ModuleType, name: str) -> bool:
     """Whether this is code of the main program, or a registry to which other modules have added."""
+    value = vars(module)[name]
     if type(value) in (dict, list):
         members = value.values() if type(value) is dict else value
         if not all(issubclass(type(each), FunctionType | type) for each in members):
             return False
-        origins = {*map(module_of, members)} - {module.__name__}
+        definition = definitions(module).get(name)
+        listed = {*definition.attributes, *(n for _, n in definition.uses)} if definition else ()
+        origins = {module_of(each) for each in members if each.__name__ not in listed}
+        origins -= {module.__name__}
         return any(is_user_module(sys.modules.get(each)) for each in origins)
     return issubclass(type(value), FunctionType | type) and module_of(value) == MAIN
 

@@ -16,6 +16,9 @@ _MUTATORS = frozenset(
 _VARIABLE_LOADS = ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_DEREF", "LOAD_FAST", "STORE_FAST_LOAD_FAST")
 _ATTRIBUTE_LOADS = ("LOAD_ATTR", "LOAD_METHOD")
 _CONSTANT_LOADS = ("LOAD_CONST", "LOAD_SMALL_INT")
+_NO_OPERANDS = ("PRECALL", "PUSH_NULL", "TO_BOOL")
+
+ANY_ATTRIBUTE = "*"  # ends the path of an assignment whose name is computed
 
 Path = tuple[str, ...]  # a variable, and its attributes: ("self", "cache")
 
@@ -27,6 +30,7 @@ class Mutation(NamedTuple):
     is_assignment: bool
     is_update: bool = False  # the assignment reads the old value, as `n += 1` does
     key: object = None  # of the only item that changes; None: any may
+    constant: tuple[object, ...] = ()  # the value that it assigns, if that is a constant
 
 
 class CodeAnalysis(NamedTuple):
@@ -38,6 +42,7 @@ class CodeAnalysis(NamedTuple):
     imports: frozenset[str]  # names of what may be modules; relative ones begin with a dot
     reads: frozenset[Path]  # each with all the attributes that follow the variable
     writes: tuple[Mutation, ...]
+    indirect_writes: tuple[Mutation, ...]  # see `_indirect_mutations`
 
 
 @lru_cache(maxsize=1024)
@@ -61,6 +66,7 @@ def analyze_code(code: CodeType) -> CodeAnalysis:
         frozenset(_imports(steps)).union(*(each.imports for each in inner)),
         frozenset(_reads(code, steps)).union(*(each.reads for each in inner)),
         (*_mutations(steps), *(write for each in inner for write in each.writes)),
+        (*_indirect_mutations(steps), *(write for each in inner for write in each.indirect_writes)),
     )
 
 
@@ -118,11 +124,13 @@ def _path(steps: Sequence[dis.Instruction], at: int) -> tuple[Path, int]:
 
 def _mutations(steps: Sequence[dis.Instruction]) -> Iterator[Mutation]:
     reads: list[tuple[Path, int | None]] = []  # with their lines
-    assignments: list[tuple[Path, int | None]] = []
+    assignments: list[tuple[Path, int | None, tuple[object, ...]]] = []
     for at, step in enumerate(steps):
         line = step.positions.lineno if step.positions else None
+        is_constant = steps[at - 1].opname in _CONSTANT_LOADS and not step.is_jump_target
+        constant: tuple[object, ...] = (steps[at - 1].argval,) if is_constant else ()
         if step.opname in ("STORE_GLOBAL", "STORE_DEREF"):
-            assignments.append(((step.argval,), line))
+            assignments.append(((step.argval,), line, constant))
         if not step.opname.startswith(_VARIABLE_LOADS):
             continue
         path, end = _path(steps, at)
@@ -130,7 +138,7 @@ def _mutations(steps: Sequence[dis.Instruction]) -> Iterator[Mutation]:
         if len(path) > 1 and path[-1] in _MUTATORS:
             yield Mutation(path[:-1], is_assignment=False)
         elif steps[end].opname == "STORE_ATTR":
-            assignments.append(((*path, steps[end].argval), line))
+            assignments.append(((*path, steps[end].argval), line, constant))
         elif _is_copy(steps[end], 1) and steps[end + 1].opname == "LOAD_ATTR":  # self.calls += 1
             yield Mutation((*path, steps[end + 1].argval), is_assignment=True, is_update=True)
         elif length := _key_length(steps, end):
@@ -138,8 +146,64 @@ def _mutations(steps: Sequence[dis.Instruction]) -> Iterator[Mutation]:
             yield Mutation(
                 path, is_assignment=False, key=steps[end].argval if is_constant else None
             )
-    for path, line in assignments:
-        yield Mutation(path, is_assignment=True, is_update=(path, line) in reads)
+    for path, line, constant in assignments:
+        yield Mutation(path, is_assignment=True, is_update=(path, line) in reads, constant=constant)
+
+
+def _indirect_mutations(steps: Sequence[dis.Instruction]) -> Iterator[Mutation]:
+    """The writes through `setattr`, `vars` and `__dict__`, those below an item, and `a = a or b`.
+
+    `fingerprint` ignores them, because the digests of stored batches must stay the same.
+
+    >>> found = analyze_code((lambda: (setattr(a, "b", 1), c["d"][0].append(1))).__code__)
+    >>> [(each.path, each.key) for each in found.indirect_writes]
+    [(('a', 'b'), None), (('c',), 'd')]
+    """
+    operands = [each for each in steps if each.opname not in _NO_OPERANDS]
+    updated = {each.path for each in _mutations(steps) if each.is_update}
+    for at, step in enumerate(operands):
+        if not step.opname.startswith(_VARIABLE_LOADS):
+            continue
+        path, end = _path(operands, at)
+        before = operands[at - 1]
+        called = before.argval if before.opname.startswith(_VARIABLE_LOADS) else None
+        following = operands[end]
+        key = following.argval if following.opname in _CONSTANT_LOADS else None
+        if called == "setattr":
+            is_named = isinstance(key, str) and operands[end + 1].opname.startswith("LOAD_")
+            yield Mutation((*path, str(key) if is_named else ANY_ATTRIBUTE), is_assignment=True)
+        elif called == "vars" and _is_changed(operands, end + 1):
+            yield Mutation((*path, ANY_ATTRIBUTE), is_assignment=True)
+        elif "__dict__" in path:
+            length = path.index("__dict__")
+            if _is_changed(operands, at + length + 1):
+                yield Mutation((*path[:length], ANY_ATTRIBUTE), is_assignment=True)
+        elif _is_item(operands, end) and _is_changed(operands, end + 2):
+            yield Mutation(path, is_assignment=False, key=key)
+        elif path in updated and "_IF_" in operands[end + _is_copy(following, 1)].opname:
+            yield Mutation(path, is_assignment=True)
+
+
+def _is_changed(steps: Sequence[dis.Instruction], at: int) -> bool:
+    """Whether the steps from here on change the value on the stack, or anything below it."""
+    while at < len(steps):
+        step = steps[at]
+        if step.opname in _ATTRIBUTE_LOADS:
+            if step.argval in _MUTATORS:
+                return True
+            at += 1
+        elif _is_item(steps, at):
+            at += 2
+        else:
+            return step.opname == "STORE_ATTR" or _key_length(steps, at) > 0
+    return False
+
+
+def _is_item(steps: Sequence[dis.Instruction], at: int) -> bool:
+    """Whether two steps read an item whose key is a constant or a variable."""
+    if not steps[at].opname.startswith((*_CONSTANT_LOADS, *_VARIABLE_LOADS)):
+        return False
+    return steps[at + 1].opname == "BINARY_SUBSCR" or steps[at + 1].argrepr == "[]"
 
 
 def _key_length(steps: Sequence[dis.Instruction], first: int) -> int:

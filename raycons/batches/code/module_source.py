@@ -108,12 +108,19 @@ def _definitions(module: str, package: str | None, text: bytes) -> dict[str, Var
 def literals(text: bytes) -> dict[tuple[str, ...], Any]:
     r"""The variables, and attributes of classes, that a module defines by one literal alone.
 
-    >>> literals(b"a = 1; b = [2]; b += [3]; c = a\nclass D: e = ()")
+    >>> literals(b"a = 1; b = [2]; b += [3]; c = a; f = {}; fill(f)\nclass D: e = ()")
     {('a',): 1, ('D', 'e'): ()}
     """
     found = {}
     module = parsed(text)
-    classes = [((each.name,), each.body) for each in module.body if isinstance(each, ast.ClassDef)]
+    nodes = [node for each in _statements(module) for node in ast.walk(each)]
+    changed = {*_targets(nodes), *written_by_import(text)}
+    imported = {each.asname or each.name for each in nodes if isinstance(each, ast.alias)}
+    classes = [
+        ((each.name,), each.body)
+        for each in module.body
+        if isinstance(each, ast.ClassDef) and each.name not in changed
+    ]
     for path, body in [((), module.body), *classes]:
         statements = [*_statements(ast.Module(body, []))]
         counts = Counter(name for each in statements for name in {*_targets([*ast.walk(each)])})
@@ -124,6 +131,12 @@ def literals(text: bytes) -> dict[tuple[str, ...], Any]:
                 ) if counts[name] == 1:
                     with suppress(ValueError, TypeError):
                         found[*path, name] = ast.literal_eval(value)
+    for name in imported:
+        found.pop((name,), None)
+    for call in (each for each in nodes if isinstance(each, ast.Call)):  # it may fill its arguments
+        for argument in (*call.args, *(each.value for each in call.keywords)):
+            if isinstance(argument, ast.Name) and found.get((argument.id,)) in ({}, []):
+                del found[argument.id,]
     return found
 
 

@@ -6,6 +6,7 @@ classes from memory, which is the same code unless the file was edited after its
 
 from __future__ import annotations
 
+import ast
 import inspect
 import marshal
 import os
@@ -98,7 +99,7 @@ def is_edited(module: ModuleType, functions: Iterable[FunctionType]) -> bool:
         if imported is None or _outline(imported) != _outline(present):
             return True
     return any(
-        not _defines(present, each.__code__)
+        not (_defines(present, each.__code__) and _has_defaults(text, each))
         for each in functions
         if each.__code__.co_filename == spec.origin and not _is_replaced(module, each.__code__)
     )
@@ -143,6 +144,32 @@ def _defines(outer: CodeType, code: CodeType) -> bool:
     if outer.co_qualname == code.co_qualname:
         return analyze_code(outer).instructions == analyze_code(code).instructions
     return any(_defines(each, code) for each in outer.co_consts if isinstance(each, CodeType))
+
+
+def _has_defaults(text: bytes, function: FunctionType) -> bool:
+    """Whether a function of this name in the text has no other constant as a default."""
+    values = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
+    candidates = _defaults(text).get(function.__code__.co_name, [])
+    return not (values and candidates) or any(
+        len(nodes) == len(values)
+        and all(
+            type(node.value) is type(value) and node.value == value
+            for node, value in zip(nodes, values, strict=True)
+            if isinstance(node, ast.Constant)
+        )
+        for nodes in candidates
+    )
+
+
+@lru_cache(maxsize=256)
+def _defaults(text: bytes) -> dict[str, list[list[ast.expr]]]:
+    """The defaults of each function in a text, by its name."""
+    found: dict[str, list[list[ast.expr]]] = {}
+    for node in ast.walk(ast.parse(text)):
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+            defaults = [*node.args.defaults, *filter(None, node.args.kw_defaults)]
+            found.setdefault(node.name, []).append(defaults)
+    return found
 
 
 def _is_replaced(module: ModuleType, code: CodeType) -> bool:

@@ -24,7 +24,7 @@ class Reach:
     written: SideEffects = field(default_factory=SideEffects)
     modules: set[str] = field(default_factory=set)
     variables: set[tuple[str, str]] = field(default_factory=set)  # each after its module
-    functions: set[FunctionType] = field(default_factory=set)
+    functions: set[FunctionType] = field(default_factory=set)  # also of the main program
     classes: dict[int, type] = field(default_factory=dict)  # by id: a metaclass may have no hash
     imports: set[str] = field(default_factory=set)  # in the bodies of functions
     attributes: set[str] = field(default_factory=set)  # that those functions name
@@ -44,10 +44,9 @@ class Tracer(Hasher):
 
     def _function(self, function: FunctionType) -> Iterable[Any]:
         module, reach = function.__globals__.get("__name__", MAIN), self._reach
-        if self._add_module(module):
-            reach.functions.add(function)
-        elif module != MAIN and module in sys.modules:  # of an installed package
-            return super()._function(function)
+        if not self._add_module(module) and module != MAIN and module in sys.modules:
+            return super()._function(function)  # of an installed package
+        reach.functions.add(function)
         found = analyze_code(function.__code__)
         names = {*found.imports}
         if IMPORT_FUNCTIONS & (found.attributes | found.globals):

@@ -7,6 +7,7 @@ program has called before, so they are no part of a fingerprint.
 from __future__ import annotations
 
 import inspect
+import sys
 from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
@@ -15,6 +16,7 @@ from numbers import Number
 from types import CellType, CodeType, FunctionType
 from typing import Any
 
+from raycons.batches.code.imports import absolute_names
 from raycons.batches.code.instructions import Mutation, Path, analyze_code
 from raycons.batches.code.module_source import is_user_class
 
@@ -64,8 +66,8 @@ class SideEffects:
 
     def add_code(self, code: CodeType, outer: dict[str, Any], inner: Mapping[str, Any]) -> None:
         """Note what code writes that runs with these global and local variables."""
-        found, variables = analyze_code(code), {**outer, **inner}
-        for write in found.writes:
+        found, variables = analyze_code(code), variables_of(code, outer, inner)
+        for write in (*found.writes, *found.indirect_writes):
             name = write.path[0]
             self._add(write, outer if name in found.globals else None, name, variables.get(name))
         for path in found.reads:
@@ -109,6 +111,32 @@ class SideEffects:
         elif isinstance(value, dict | list | set | deque):
             has_key = isinstance(value, dict) and write.key is not None
             self._written[id(value), write.key if has_key else _ALL] = value
+
+
+class PastWrites(SideEffects):
+    """What code may have written so far. After `self.pool = None`, there would be no pool."""
+
+    def _add(self, write: Mutation, holder: Any, key: object, value: Any) -> None:
+        present = value
+        for attribute in write.path[1:]:
+            present = inspect.getattr_static(present, attribute, None)
+        is_slot = inspect.ismemberdescriptor(present)
+        if is_slot or all(
+            type(each) is type(present) and each == present for each in write.constant
+        ):
+            super()._add(write, holder, key, value)
+
+
+def variables_of(code: CodeType, outer: dict[str, Any], inner: Mapping[str, Any]) -> dict[str, Any]:
+    """The values of the names in code: global, local, and imported if the module is loaded."""
+    found = analyze_code(code)
+    variables = {name: outer[name] for name in found.globals if name in outer}
+    for name in sorted(absolute_names(found.imports, outer.get("__package__"))):
+        package, _, last = name.rpartition(".")
+        first = name.partition(".")[0]
+        variables.setdefault(first, sys.modules.get(first))
+        variables.setdefault(last, inspect.getattr_static(sys.modules.get(package), last, None))
+    return variables | dict(inner)
 
 
 def _class_of(value: Any) -> type:
