@@ -89,7 +89,7 @@ def test_a_wait_for_a_permit_does_not_count(way: str) -> None:
 # --- children -------------------------------------------------------------------------------------
 
 # The shell waits for a child of its own, whose id it writes to a file.
-SHELL = "sleep 60 & echo $! > {}; wait"
+SHELL = "sleep 600 & echo $! > {}; wait"
 
 
 @pytest.fixture
@@ -97,7 +97,7 @@ def file(tmp_path: Path, processes: None) -> Iterator[Path]:
     yield (file := tmp_path / "pid")
     with suppress(FileNotFoundError, psutil.Error):
         child = psutil.Process(int(file.read_text()))
-        if child.cmdline() == ["sleep", "60"]:
+        if child.cmdline() == ["sleep", "600"]:
             child.kill()
 
 
@@ -139,7 +139,7 @@ async def awaits_a_command(file: Path, *, kills: bool = False) -> int:
     finally:
         if kills:  # only the shell
             child.kill()
-        await child.wait()
+        await asyncio.wait_for(child.wait(), PATIENCE_S)
 
 
 async def kills_its_command(file: Path) -> int:
