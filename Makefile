@@ -113,6 +113,7 @@ FEATURES := tests/test_promises.py tests/test_readme.py::test_the_python_blocks_
 	tests/cli/test_etcd.py tests/queues/test_rules.py tests/store tests/databases/test_docs.py \
 	tests/cluster/test_metrics.py tests/dashboard/on_ray/test_browser.py \
 	tests/archive/test_stores.py tests/sources tests/system/test_both.py \
+	tests/shards/test_jobs.py tests/shards/test_stores.py \
 	tests/cli/test_batch_programs.py::test_a_notebook_shows_the_progress_in_the_cell_that_waits \
 	tests/lab/bench/test_peers.py::test_a_peer_answers_what_was_written_and_is_measured
 

@@ -100,6 +100,7 @@ def build_job(given: Arguments) -> Job:
     )
     calls = options.calls
     types = {name: str(kind) for name, kind in (options.column_types or {}).items()}
+    # Footers store the digest of this, so another form would make all rows those of other code.
     decisive = calls.fn_args, calls.fn_kwargs, calls.batch_format, options.columns, types
     spec, code = build_batch_spec(
         given.name,

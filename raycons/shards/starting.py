@@ -12,9 +12,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from raycons.batches.failures import retry_failures
 from raycons.batches.handle import StartOptions, begin_storing_inputs
 from raycons.batches.provenance import CodeVersion
 from raycons.batches.storage.catalogue import BatchCatalog
+from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec, RowCounts
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, FileChanged, FileDamaged, FileUnreachable, OutputUnreachable
@@ -104,9 +106,13 @@ async def start_job(
         for each in inputs:
             if starting.add(each):
                 await starting.flush()
-        return await starting.end()
+        id, spec = await starting.end()
     finally:
         await starting.close()
+    if work.earlier and work.earlier.schema != work.record.schema:  # it mends, as other code does
+        records = BatchRecords(client, id)
+        await retry_failures(BatchCatalog(client), records, await records.selection(spec))
+    return id, spec
 
 
 def report(prepared: Prepared) -> None:
@@ -129,7 +135,7 @@ def report(prepared: Prepared) -> None:
 
 def describe_inputs(work: Work) -> str:
     """How many of the input files are done, new and changed."""
-    earlier = {each.path: each for each in work.earlier}
+    earlier = {each.path: each for each in work.earlier.inputs} if work.earlier else {}
     unfinished = {each.file for each in work.shards if file_name(each) not in work.kept}
     failing = {each.file for each in work.shards}
 

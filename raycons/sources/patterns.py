@@ -10,7 +10,7 @@ _WILDCARD = re.compile(r"[*?]|\[.+\]")
 # What Spark, Dask, Databricks, Hadoop, Windows and raycons itself leave beside the data. Other
 # files that begin with `_` are data: cameras name their pictures so.
 _MARKER = re.compile(
-    r"_(SUCCESS|metadata|common_metadata|(started|committed)_\w+|raycons\.json)"
+    r"_(SUCCESS|metadata|common_metadata|(started|committed)_\w+|raycons\.json|index|schema)"
     r"|.*(\.crc|_\$folder\$)|Thumbs\.db|desktop\.ini|~\$.*",
     re.DOTALL,
 )

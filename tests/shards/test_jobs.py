@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import pickle
+import sys
 import threading
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
@@ -128,6 +130,31 @@ def wait_for_others(batch: Batch) -> Batch:
 
 def test_concurrency_is_among_the_batches_of_one_shard(job: Job) -> None:
     assert not job.run(wait_for_others, batch_size=3, concurrency=3)
+
+
+def shapes(batch: Any) -> Batch:
+    return {"shapes": [str([batch[name][n].shape for name in ("x", "ragged")]) for n in (0, 1)]}
+
+
+@pytest.mark.parametrize("batch_format", ["numpy", "pandas"])
+@pytest.mark.parametrize("shape", [b"[2, 3]", pickle.dumps((2, 3))], ids=["json", "pickle"])
+def test_the_tensors_of_ray_data_have_their_shapes(
+    job: Job, batch_format: str, shape: bytes
+) -> None:
+    def field(name: str, kind: pa.DataType, extension: str, metadata: bytes) -> pa.Field:
+        named = {"ARROW:extension:name": f"ray.data.{extension}"}
+        return pa.field(name, kind, metadata=named | {"ARROW:extension:metadata": metadata})
+
+    if "ray.data" in sys.modules and not shape.startswith(b"["):
+        pytest.skip("then Ray Data reads the shape, and it has stopped to read pickles")
+    flat = pa.large_list(pa.int64())
+    ragged = pa.struct({"data": flat, "shape": pa.list_(pa.int64())})
+    fields = [field("x", flat, "arrow_tensor_v2", shape)]
+    fields.append(field("ragged", ragged, "arrow_variable_shaped_tensor", b"2"))
+    rows = [{"x": [0] * 6, "ragged": {"data": [0] * n, "shape": [1, n]}} for n in (1, 2)]
+    pq.write_table(pa.Table.from_pylist(rows, pa.schema(fields)), job.source / "a.parquet")
+    assert not job.run(shapes, batch_format=batch_format)
+    assert column(job.out, "shapes") == ["[(2, 3), (1, 1)]", "[(2, 3), (1, 2)]"]
 
 
 def test_current_unit_is_refused(job: Job) -> None:
@@ -270,6 +297,14 @@ def test_the_rows_of_a_vanished_input_are_kept_on_request(job: Job) -> None:
     assert not job.run(copy, if_vanished="keep") and column(job.out) == [*range(9)]
 
 
+def test_an_output_is_the_input_of_the_next_job(job: Job, caplog: pytest.LogCaptureFixture) -> None:
+    bad.add(1)
+    job.run(picky)
+    job.source, job.out = job.out, job.out.with_name("second")
+    assert not job.run(copy, name="second") and column(job.out) == [0, *range(2, 8)]
+    assert "skipping" not in caplog.text
+
+
 def test_an_output_that_was_deleted_is_made_again(job: Job) -> None:
     job.run(copy)
     job.out.rename(job.out.with_name("old"))
@@ -325,9 +360,7 @@ def test_a_conflict_of_types_names_its_input_and_schema_ends_it(job: Job) -> Non
     write(job.source / "b.parquet", id=["8", "nine"])
     (error,) = job.run(copy).values()
     assert "b.parquet: the column 'id' has the type string here, and int64 in other" in error
-    started = job.start(copy, schema={"id": "string"})
-    started.retry()
-    assert not started.watch(timeout=60).failed
+    assert not job.run(copy, schema={"id": "string"})
     assert column(job.out) == [*"012345678", "nine"]
 
 

@@ -61,7 +61,7 @@ class Work(NamedTuple):
     """What the first step has found."""
 
     record: OutputRecord
-    earlier: Sequence[File]  # the inputs of the run before
+    earlier: OutputRecord | None  # that of the run before
     shards: list[Shard]  # without a file, or with failed rows
     before: dict[str, Summary]  # the data files that there were
     kept: dict[str, Summary]  # those of them that stay, and belong to the inputs
@@ -104,7 +104,6 @@ def begin_run(output: Output, request: Request, make_plan: Callable[[], ReadPlan
         schema=request.schema,
     )
     shards, before = shards_of(record), output.summaries() if stored else {}
-    earlier = stored.inputs if stored else ()
     _check_vanished(output, record, before)
     kept = _current(record, shards, before)
     if request.if_changed == "raise" and (rows := rows_of_other_code(kept.values(), request.code)):
@@ -118,7 +117,7 @@ def begin_run(output: Output, request: Request, make_plan: Callable[[], ReadPlan
         output.write(RECORD, msgspec.json.encode(record), tag)
     elif len(kept) == len(shards) and output.read(SUCCESS)[0] == _success(record, before):
         if not any(each.failed for each in kept.values()):
-            return Work(record, earlier, [], before, kept, is_complete=True)
+            return Work(record, stored, [], before, kept, is_complete=True)
     output.store.delete(output.store.walk(staging_folder(SUCCESS)))
     output.store.delete([SUCCESS])
     present, outdated = _sort_out(output, record, shards)
@@ -127,7 +126,7 @@ def begin_run(output: Output, request: Request, make_plan: Callable[[], ReadPlan
         output.store.delete([SCHEMA])
     kept = _current(record, shards, present)
     left = [shard for name, shard in shards.items() if name not in kept or kept[name].failed]
-    return Work(record, earlier, left, before, kept, is_complete=False)
+    return Work(record, stored, left, before, kept, is_complete=False)
 
 
 def shards_of(record: OutputRecord) -> dict[str, Shard]:
@@ -246,15 +245,16 @@ def finish_run(
             raise Unwanted(f"{output.store.url}/{lost[0]} has changed while the job ran")
         return Ending(again=again)
     _unify_schemas(output, record, files, fence)
+    own = {name: each for name, each in files.items() if name in shards}
     broken = {n: row for n, end in ends.items() if (row := end.failure) and n not in files}
-    _write_failures(output, files, broken, fence)
+    _write_failures(output, own, broken, fence)
     _delete(output, _parts(output, except_of=[shards[name] for name in broken]), fence)
     output.summaries()
     output.write_index()
-    failed = len(broken) + sum(files[name].failed for name in shards if name in files)
+    failed = len(broken) + sum(each.failed for each in own.values())
     if not failed:
         _write_success(output, record, files, fence)
-    return Ending(sum(files[name].done for name in shards if name in files), failed)
+    return Ending(sum(each.done for each in own.values()), failed)
 
 
 def _fits(file: Summary | None, end: UnitEnd) -> bool:

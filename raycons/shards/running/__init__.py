@@ -3,5 +3,6 @@
 worker       the function of the batch: runs an attempt of a shard with the real world
 calls        calls the user's function, while the attempt goes on in another thread
 conversion   gives it the rows in its `batch_format`, and takes what it returns
+ray_tensors  reads the tensors that Ray Data has written
 last_step    completes the output folder after all units
 """

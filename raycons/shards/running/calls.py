@@ -42,6 +42,7 @@ from raycons.shards.core.contract import (
 from raycons.shards.output.parquet import decode_schema
 from raycons.shards.output.schemas import conform
 from raycons.shards.running.conversion import BatchFormat, from_batch, to_batch
+from raycons.shards.running.ray_tensors import with_arrow_tensors
 
 T = TypeVar("T")
 
@@ -176,6 +177,7 @@ class FunctionCalls:
     def _begin(self, batch: Batch) -> tuple[Deadline | None, pa.Table, Any]:
         options, deadline = self._options, None
         rows = pa.concat_tables([each.table for each in batch.pieces], promote_options="permissive")
+        rows = with_arrow_tensors(rows)
         argument = to_batch(rows, options.batch_format, is_writable=not options.zero_copy_batch)
         if options.at_most_s:
             deadline = self._deadlines[batch] = Deadline(options.at_most_s)

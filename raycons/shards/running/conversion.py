@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from raycons.errors import GiveUp
 from raycons.formatting import brief
+from raycons.shards.running.ray_tensors import ragged_tensors
 
 BatchFormat = Literal["numpy", "pandas", "pyarrow"]
 
@@ -27,7 +28,7 @@ def to_batch(table: pa.Table, batch_format: BatchFormat, *, is_writable: bool = 
         return table
     if batch_format == "pandas":
         return _to_pandas(table, is_writable=is_writable)
-    return {name: _to_numpy(table[name], is_writable=is_writable) for name in table.column_names}
+    return {name: _to_numpy(table, name, is_writable=is_writable) for name in table.column_names}
 
 
 def from_batch(returned: Any, given: pa.Table) -> pa.Table:
@@ -60,7 +61,10 @@ def from_batch(returned: Any, given: pa.Table) -> pa.Table:
 # --- for the function -----------------------------------------------------------------------------
 
 
-def _to_numpy(column: pa.ChunkedArray, *, is_writable: bool) -> np.ndarray[Any, Any]:
+def _to_numpy(table: pa.Table, name: str, *, is_writable: bool) -> np.ndarray[Any, Any]:
+    if (ragged := ragged_tensors(table, name)) is not None:
+        return ragged
+    column = table[name]
     array = column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()
     if pa.types.is_dictionary(array.type):
         array = array.dictionary_decode()
@@ -96,7 +100,9 @@ def _to_pandas(table: pa.Table, *, is_writable: bool) -> Any:
     frame = table.to_pandas(ignore_metadata=True, use_threads=False)
     for name, kind in zip(table.column_names, table.schema.types, strict=True):
         if isinstance(kind, pa.FixedShapeTensorType) or (is_writable and pa.types.is_nested(kind)):
-            frame[name] = [*_to_numpy(table[name], is_writable=is_writable)]
+            frame[name] = [*_to_numpy(table, name, is_writable=is_writable)]
+        elif (ragged := ragged_tensors(table, name)) is not None:
+            frame[name] = ragged
     return frame
 
 
