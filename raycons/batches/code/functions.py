@@ -37,7 +37,9 @@ from raycons.serialization.pickles import dumps_by_value, loads
 
 PROGRAM_VARIABLE = "RAYCONS_PROGRAM"  # of workers; see `BatchSpec.program`
 
-_THIS_RUN = secrets.token_bytes(16)  # the next one may find other modules in the same folders
+# The next run may find other modules in the same folders. The workers of a program count as one
+# run, so that the maps in their units share processes.
+_THIS_RUN = os.environ.get(PROGRAM_VARIABLE, "").encode() or secrets.token_bytes(16)
 _ARCHIVE = re.compile(rb"/python3(\d+)\.zip$")
 _RAY_COPY = re.compile(r"/(session_[^/]+)/runtime_resources/(\w+_files/[^/]+)")
 _loading = False

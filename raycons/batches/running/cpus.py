@@ -123,28 +123,34 @@ def _without_cpu(wait: Callable[[], None]) -> None:
     untyped: Any = ray
     try:
         reference = untyped.ObjectRef(untyped.ObjectRef.from_random().binary())
-        core, (_, owner, status) = _own_object()
-        register = core.deserialize_and_register_object_ref
+        owner, status = _own_object()
+        register = (
+            untyped._private.worker.global_worker.core_worker.deserialize_and_register_object_ref
+        )
         arrive = functools.partial(register, reference.binary(), None, owner)
         arrive(b"")
     except (AttributeError, TypeError, ValueError):  # a later Ray has changed these private calls
         wait()
         return
 
-    def wake() -> None:
+    def wake(_kept: object) -> None:  # the reference must outlive its second arrival
         try:
             wait()
         finally:
             arrive(status)
 
-    threading.Thread(target=wake, name="raycons-wait", daemon=True).start()
+    threading.Thread(target=wake, args=(reference,), name="raycons-wait", daemon=True).start()
     ray.wait([reference], fetch_local=False)
 
 
 @functools.cache
-def _own_object() -> tuple[Any, tuple[Any, bytes, bytes]]:
-    """Ray's core worker, and an object of this process with its owner's address and its status."""
+def _own_object() -> tuple[bytes, bytes]:
+    """The owner's address and the status of an object of this process.
+
+    The object is not kept: Ray does not end an idle worker that owns one.
+    """
     import ray
 
     worker: Any = ray._private.worker.global_worker
-    return worker.core_worker, worker.core_worker.serialize_object_ref(ray.put(None))
+    _, owner, status = worker.core_worker.serialize_object_ref(ray.put(None))
+    return owner, status
