@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Iterable
 from typing import NamedTuple
 
 import msgspec
@@ -75,6 +77,18 @@ async def clear_failures(records: BatchRecords, until: int) -> None:
                     results = enumerate(record.results, record.first % PAGE)
                     failed = sum(1 << position for position, result in results if result.failed)
                     await _remove_from_record(records, page, record, revision, failed)
+
+
+async def release_units(batches: BatchCatalog, records: BatchRecords, units: Iterable[int]) -> None:
+    """Have these units run again, whatever their results are."""
+    by_page: defaultdict[int, int] = defaultdict(int)
+    for unit in units:
+        by_page[unit // PAGE] |= 1 << unit % PAGE
+    condition = records.has_code((await records.code_record())[0])
+    for page, released in by_page.items():
+        await remove_results(records, page, released, condition)
+    revision = await records.revision()  # a new spec has the scheduler look for units again
+    await batches.update(records.id, lambda now: msgspec.structs.replace(now, redone=revision))
 
 
 async def remove_results(

@@ -12,12 +12,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raycons.batches.failures import retry_failures
+from raycons.batches.failures import release_units, retry_failures
 from raycons.batches.handle import StartOptions, begin_storing_inputs
 from raycons.batches.provenance import CodeVersion
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec, RowCounts
+from raycons.batches.summing import count_results
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, FileChanged, FileDamaged, FileUnreachable, OutputUnreachable
 from raycons.shards.arguments import Arguments, Job
@@ -33,7 +34,7 @@ from raycons.shards.core.runs import (
     vanished_inputs,
 )
 from raycons.shards.output import map_in_threads, open_output
-from raycons.shards.running.last_step import LastStep
+from raycons.shards.running.last_step import LastStep, unit_ends
 from raycons.shards.running.worker import ShardInput
 from raycons.sources.file import File
 from raycons.sources.tables.formats import list_tables
@@ -109,10 +110,25 @@ async def start_job(
         id, spec = await starting.end()
     finally:
         await starting.close()
-    if work.earlier and work.earlier.schema != work.record.schema:  # it mends, as other code does
-        records = BatchRecords(client, id)
-        await retry_failures(BatchCatalog(client), records, await records.selection(spec))
+    if work.earlier:
+        await _release_failures(
+            client, id, spec, has_other_schema=work.earlier.schema != work.record.schema
+        )
     return id, spec
+
+
+async def _release_failures(
+    client: AsyncClient, id: str, spec: BatchSpec, *, has_other_schema: bool
+) -> None:
+    """Give another try to what this run may have mended, apart from the code."""
+    batches, records = BatchCatalog(client), BatchRecords(client, id)
+    selection = await records.selection(spec)
+    if has_other_schema:
+        await retry_failures(batches, records, selection)
+    elif (await count_results(records, selection)).failed:
+        # A shard that has failed as a whole has no file, so a new cluster would run it, too.
+        if units := [unit for unit, end in (await unit_ends(records)).values() if end.failure]:
+            await release_units(batches, records, units)
 
 
 def report(prepared: Prepared) -> None:

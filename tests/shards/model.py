@@ -12,7 +12,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache, partial
 from itertools import count
-from random import Random
 from typing import Any, NamedTuple
 
 import msgspec
@@ -104,6 +103,7 @@ class Model:
     batch_size: int = 2
     concurrency: int = 1
     part_s: float = 2.0
+    part_bytes: int = 1000  # a call returns one
     join_dies: bool = False
     cluster: Cluster = field(default_factory=Cluster)
     called: list[Row] = field(default_factory=list)
@@ -244,6 +244,7 @@ class Model:
             self.batch_size,
             self.concurrency,
             part_s=self.part_s,
+            part_bytes=self.part_bytes,
         )
         attempt = partial(
             ShardAttempt,
@@ -393,86 +394,3 @@ class _Unit:
         unit = self._model.unit(self._shard)
         if unit.run != self.run or unit.end or self._shard not in self._model.cluster.selected:
             raise Overtaken("superseded")
-
-
-# --- stories by chance ----------------------------------------------------------------------------
-
-# The second version is cut in other places, and has fewer shards.
-A, EDITED, B = File("/in/a", 18, "1"), File("/in/a", 14, "2"), File("/in/other/a", 5, "1")
-BROKEN = Function(
-    "broken",
-    raises=frozenset({(A.path, 1), (B.path, 4)}),
-    crashes=frozenset({(A.path, 9)}),
-    hangs=frozenset({(A.path, 14)}),
-)
-
-
-def run_story(seed: int) -> None:
-    """Faults and changes at random, and then a calm end; raises AssertionError."""
-    random = Random(seed)
-    functions = [Function("first"), random.choice([Function("second"), BROKEN])]
-    model = Model(
-        {A.path: A, B.path: B},
-        random.choice(functions),
-        torn={(B.path, 2)} if random.random() < 0.1 else set(),
-        if_changed=random.choice(["keep", "redo"]),
-        batch_size=random.choice([1, 2, 4]),
-        concurrency=random.choice([1, 1, 3]),
-        part_s=random.choice([1.0, 2.0, 100.0]),
-    )
-    events = _events(model, random, functions)
-    rate, crashes = random.choice([0.02, 0.05, 0.1]), 2  # a third one could blame a good row
-    model.start_program()
-    for _ in range(random.randrange(100, 700)):
-        model.schedule()
-        awake = model.awake()
-        if not awake or random.random() < rate:
-            random.choice(events)()
-            continue
-        process = random.choice(awake)
-        # The moment before a file gets its name is short, and the most dangerous one.
-        if random.random() >= (0.15 if process.next_step == "publish" else rate / 3):
-            model.advance(process)
-        elif process.can_sleep and random.random() < 0.7:
-            model.give_up(process, random.choice([None, DeathCause.LOST]))
-        else:
-            crashes -= 1
-            model.kill(process, DeathCause.CRASH if crashes >= 0 else None)
-    for program in model.awake("program"):
-        model.kill(program, None)
-    model.settle()
-
-
-def _events(model: Model, random: Random, functions: list[Function]) -> list[Callable[[], None]]:
-    def run_again() -> None:
-        if not model.awake("program"):
-            model.start_program()
-
-    def edit_input() -> None:
-        model.edit_input(A.path, EDITED if model.disk[A.path] == A else A)
-        run_again()
-
-    def add_or_remove_input() -> None:
-        model.edit_input(B.path, None if B.path in model.disk else B)
-        run_again()
-
-    def edit_code() -> None:
-        model.function = functions[functions.index(model.function) - 1]
-        run_again()
-
-    def lose_cluster() -> None:
-        model.lose(everything=True)
-        run_again()
-
-    def wake() -> None:
-        if sleepers := [each for each in model.processes if each.is_asleep]:
-            sleeper = random.choice(sleepers)
-            for _ in range(random.choice([1, 3, 50])):
-                if sleeper in model.processes:
-                    model.advance(sleeper)
-            while sleeper in model.processes and not sleeper.can_sleep:
-                model.advance(sleeper)
-
-    lose_second = partial(model.lose, everything=False)
-    changes = [run_again, edit_input, add_or_remove_input, edit_code, model.retry]
-    return [*changes, lose_cluster, lose_second, wake, wake, wake]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import pickle
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any
@@ -18,6 +19,7 @@ from raycons.errors import GiveUp
 from raycons.shards.core.format import Footer, Round
 from raycons.shards.output.parquet import ParquetCodec
 from raycons.shards.running.conversion import BatchFormat, from_batch, to_batch
+from raycons.shards.running.ray_tensors import with_arrow_tensors
 from raycons.sources.file import File
 
 FOOTER = Footer(File("/a", 1, "1"), 0, 1, (), (), (), Round(CodeVersion("a")))
@@ -78,6 +80,14 @@ def test_a_call_cannot_change_the_rows_of_the_next(batch_format: BatchFormat) ->
     assert table.to_pylist() == before
 
 
+def test_the_pickled_shape_of_an_older_ray_data_is_read() -> None:
+    named = {"ARROW:extension:name": "ray.data.arrow_tensor"}
+    metadata = named | {"ARROW:extension:metadata": pickle.dumps((2, 300))}
+    schema = pa.schema([pa.field("x", pa.list_(pa.int8()), metadata=metadata)])
+    table = with_arrow_tensors(pa.table([[[0] * 600]], schema=schema))
+    assert to_batch(table, "numpy")["x"].shape == (1, 2, 300)
+
+
 class Tensor:
     """As PyTorch's."""
 
@@ -107,6 +117,7 @@ class Tensor:
         ([[Tensor(1.5)]], [1.5]),
         ([pd.Series([np.ones(1), None]), pd.Series([None])], [[1], None, None]),
         ([pd.Series([np.nan]), ["a"]], [None, "a"]),
+        ([np.array([np.nan], object), ["a", np.nan]], [None, "a", None]),
         ([np.ma.array([1, 2], mask=[False, True])], [1, None]),
         ([[1], [0.5], np.array([])], [1, 0.5]),
         ([[[]], [["a"]]], [[], ["a"]]),

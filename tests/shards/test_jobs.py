@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import json
-import pickle
-import sys
 import threading
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
@@ -18,66 +17,17 @@ import pyarrow.parquet as pq
 import pytest
 
 import raycons
-from raycons import BadArgument, BatchPaused, FileBatch, GiveUp, RetryAfter, RowsFailed
+from raycons import BadArgument, BatchPaused, GiveUp, RetryAfter, RowsFailed
 from raycons.kv.handle import AsyncKv
 from tests.batches.in_memory import Killed
 from tests.shards.files import column, write_ids
-from tests.shards.in_memory import MemoryCluster, memory_cluster
+from tests.shards.in_memory import memory_cluster
+from tests.shards.jobs import Batch, Job, bad, calls, copy, is_bad, note, picky, slow_after_failures
 from tests.waiting import eventually
 
-Batch = dict[str, Any]
+pytestmark = pytest.mark.slow
 
-calls: list[list[int]] = []  # the ids of each
-bad: set[int] = set()
 together = threading.Barrier(3)
-
-
-class Job:
-    """Runs functions over the folder `source`, which has the ids 0 to 7."""
-
-    def __init__(self, cluster: MemoryCluster, root: Path) -> None:
-        self.cluster, self.source, self.out = cluster, root / "in", root / "out"
-        write_ids(self.source / "a.parquet", range(8))
-
-    def start(self, function: Any, **options: Any) -> FileBatch:
-        calls.clear()
-        options = {"output": self.out, "errors": "return", "inputs": self.source} | options
-        return self.cluster.map_batches(options.pop("name", "job"), function, **options)
-
-    def run(self, function: Any, **options: Any) -> dict[int | None, str]:
-        """The errors of the failed rows, by number."""
-        job = self.start(function, **options)
-        end, failed = job.watch(timeout=60), job.failed()
-        assert end.failed == len(failed) and (self.out / "_SUCCESS").exists() == (not failed)
-        return {each.number: each.error for each in failed}
-
-
-@pytest.fixture
-def job(tmp_path: Path) -> Iterator[Job]:
-    bad.clear()
-    with memory_cluster() as cluster:
-        yield Job(cluster, tmp_path)
-
-
-def note(batch: Any) -> list[int]:
-    """Changes of the variables here are no changes of the code, because it assigns to them."""
-    calls.append(ids := np.asarray(batch["id"]).tolist())
-    return ids  # type: ignore[no-any-return]
-
-
-def copy(batch: Batch) -> Batch:
-    return {"id": note(batch)}
-
-
-def is_bad(batch: Batch) -> bool:
-    bad.update()
-    return not bad.isdisjoint(note(batch))
-
-
-def picky(batch: Batch) -> Batch:
-    if is_bad(batch):
-        raise ValueError("no good")
-    return batch
 
 
 # --- kinds of functions ---------------------------------------------------------------------------
@@ -137,19 +87,14 @@ def shapes(batch: Any) -> Batch:
 
 
 @pytest.mark.parametrize("batch_format", ["numpy", "pandas"])
-@pytest.mark.parametrize("shape", [b"[2, 3]", pickle.dumps((2, 3))], ids=["json", "pickle"])
-def test_the_tensors_of_ray_data_have_their_shapes(
-    job: Job, batch_format: str, shape: bytes
-) -> None:
+def test_the_tensors_of_ray_data_have_their_shapes(job: Job, batch_format: str) -> None:
     def field(name: str, kind: pa.DataType, extension: str, metadata: bytes) -> pa.Field:
         named = {"ARROW:extension:name": f"ray.data.{extension}"}
         return pa.field(name, kind, metadata=named | {"ARROW:extension:metadata": metadata})
 
-    if "ray.data" in sys.modules and not shape.startswith(b"["):
-        pytest.skip("then Ray Data reads the shape, and it has stopped to read pickles")
     flat = pa.large_list(pa.int64())
     ragged = pa.struct({"data": flat, "shape": pa.list_(pa.int64())})
-    fields = [field("x", flat, "arrow_tensor_v2", shape)]
+    fields = [field("x", flat, "arrow_tensor_v2", b"[2, 3]")]
     fields.append(field("ragged", ragged, "arrow_variable_shaped_tensor", b"2"))
     rows = [{"x": [0] * 6, "ragged": {"data": [0] * n, "shape": [1, n]}} for n in (1, 2)]
     pq.write_table(pa.Table.from_pylist(rows, pa.schema(fields)), job.source / "a.parquet")
@@ -244,12 +189,6 @@ def test_max_failed_counts_rows_and_retry_reaches_an_unfinished_shard(job: Job) 
     assert started.watch(timeout=60)[:3] == (8, 0, 8)
 
 
-def slow_after_failures(folder: Path, batch: Batch) -> Batch:
-    if 2 in batch["id"]:
-        eventually((folder / "_go").exists)
-    return picky(batch)
-
-
 def test_a_damaged_file_fails_alone(job: Job) -> None:
     (job.source / "b.parquet").write_bytes(b"PAR1 and no more")
     (job.source / "empty.parquet").touch()
@@ -258,6 +197,45 @@ def test_a_damaged_file_fails_alone(job: Job) -> None:
     assert json.loads(listed.read_text())["file"] == str(job.source / "b.parquet")
     write_ids(job.source / "b.parquet", [8])
     assert (job.run(copy), calls) == ({}, [[8]])
+
+
+def edit_input(folder: Path, batch: Batch) -> Batch:
+    if 0 in batch["id"]:
+        (folder / "a.csv").write_text("id\n7\n")
+    return batch
+
+
+def test_an_input_that_changes_while_it_is_read_adds_no_row(job: Job) -> None:
+    (job.source / "a.parquet").unlink()
+    (job.source / "a.csv").write_text("id\n" + "".join(f"{n}\n" for n in range(10_000)))
+    function = partial(edit_input, job.source)
+    assert "FileChanged" in job.run(function)[None]
+    assert not job.run(function) and column(job.out) == [7]
+
+
+def test_a_job_waits_while_its_output_is_away(job: Job, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("POLL_S", "MIN_BACKOFF_S", "MAX_BACKOFF_S"):
+        monkeypatch.setattr(f"raycons.batches.running.scheduler.{name}", 0.05)
+    started = job.start(partial(slow_after_failures, job.source))
+    away = job.out.rename(job.out.with_name("unmounted"))
+    (job.source / "_go").touch()
+    assert str(job.out) in eventually(lambda: started.progress().trouble)
+    away.rename(job.out)
+    assert started.watch(timeout=60)[:3] == (8, 0, 8)
+
+
+class Unloadable:
+    def __init__(self) -> None:
+        raise OSError("no such model")
+
+    def __call__(self, batch: Batch) -> Batch:
+        return batch
+
+
+def test_a_class_that_cannot_load_pauses_the_job(job: Job, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raycons.batches.running.scheduler.MIN_BACKOFF_S", 0.001)
+    with pytest.raises(BatchPaused, match=r"cannot make an instance.*no such model"):
+        job.run(Unloadable)
 
 
 # --- later runs -----------------------------------------------------------------------------------
@@ -280,7 +258,7 @@ def test_rows_of_other_code_are_kept_refused_or_redone_also_in_a_new_cluster(job
     with memory_cluster() as job.cluster:
         with pytest.warns(RuntimeWarning, match="other code has computed up to 8 rows") as seen:
             run(fn_kwargs={"second": 10})
-        assert seen[0].filename == __file__ and column(job.out) == [*range(8)]
+        assert seen[0].filename == inspect.getfile(Job) and column(job.out) == [*range(8)]
         for change in ({"fn_kwargs": {"second": 10}}, {"columns": ["id"]}):
             with pytest.raises(BadArgument, match="other code has computed up to 8 rows"):
                 run(**{"fn_kwargs": {"second": 0}, "if_changed": "raise"} | change)
@@ -330,50 +308,6 @@ def test_a_shard_stores_little_in_the_cluster(job: Job) -> None:
         write_ids(job.source / f"more-{number}.parquet", range(100))
     job.run(copy)
     assert stored() - before < 20 * 1000
-
-
-# --- one schema -----------------------------------------------------------------------------------
-
-
-def write(path: Path, **columns: Any) -> None:
-    pq.write_table(pa.table(columns), path)
-
-
-@pytest.mark.parametrize("batch_format", ["numpy", "pandas", "pyarrow"])
-def test_all_files_get_one_schema(job: Job, batch_format: str) -> None:
-    large = 2**62 + 1
-    write(job.source / "a.parquet", id=pa.array([0], pa.int32()), note=[None])
-    write(job.source / "b.parquet", note=["b", "b"], id=[large, None])
-    write(job.source / "c.parquet", id=pa.array([], pa.int64()))
-    write(job.source / "d.parquet", id=[3], extra=[1.5])
-    assert not job.run(lambda batch: batch, batch_format=batch_format)
-    schemas = [pq.read_schema(each) for each in job.out.glob("*.parquet")]
-    assert len(schemas) == 4 and all(each.equals(schemas[0]) for each in schemas)
-    assert pq.read_table(job.out).to_pydict() == {
-        "id": [0, large, None, 3],
-        "note": [None, "b", "b", None],
-        "extra": [None, None, None, 1.5],
-    }
-
-
-def test_a_conflict_of_types_names_its_input_and_schema_ends_it(job: Job) -> None:
-    write(job.source / "b.parquet", id=["8", "nine"])
-    (error,) = job.run(copy).values()
-    assert "b.parquet: the column 'id' has the type string here, and int64 in other" in error
-    assert not job.run(copy, schema={"id": "string"})
-    assert column(job.out) == [*"012345678", "nine"]
-
-
-def test_a_conflict_that_only_the_end_shows_pauses_the_job(job: Job) -> None:
-    write(job.source / "b.parquet", id=[8], late=[1])
-    write(job.source / "c.parquet", id=[9], late=["one"])
-    with pytest.raises(BatchPaused, match=r"c\.parquet: the column 'late' has the type string"):
-        job.run(lambda batch: batch)
-
-
-def test_an_output_without_rows_has_its_columns(job: Job) -> None:
-    assert not job.run(lambda batch: {"id": batch["id"][:0], "score": np.array([])})
-    assert pq.read_table(job.out).to_pydict() == {"id": [], "score": []}
 
 
 # --- refusals -------------------------------------------------------------------------------------

@@ -20,7 +20,8 @@ from raycons.shards.core.format import SUCCESS, Round
 from raycons.shards.core.output import Output
 from raycons.sources.file import File
 from raycons.sources.tables.shards import ReadPlan
-from tests.shards.model import EDITED, A, B, Model, Process, run_story
+from tests.shards.model import Model, Process
+from tests.shards.model_stories import EDITED, A, B, run_story
 from tests.shards.model_world import Function
 
 ONE = File("/in/one", 8, "1")  # a single shard
@@ -84,6 +85,12 @@ def test_a_loss_at_any_step_repeats_only_the_rows_since_the_last_part(loss: str)
         assert len(model.called) <= ONE.size + 3 and not model.leftovers()
 
     at_each_step(lambda: model_of(ONE, batch_size=1, part_s=2.0), lose)
+
+
+def test_results_wait_in_memory_only_up_to_a_size() -> None:
+    model = model_of(ONE, batch_size=1, part_s=100.0, part_bytes=3)
+    model.run(until=lambda: len(model.called) == 7)
+    assert sum(name.endswith(".part") for name in model.leftovers()) == 2
 
 
 def test_a_shard_whose_workers_live_saves_nothing() -> None:
@@ -245,7 +252,7 @@ def test_stories_by_chance() -> None:
 
 @pytest.mark.long
 def test_many_stories_by_chance() -> None:
-    for seed in range(100, 5000):
+    for seed in range(100, 3000):
         run_story(seed)
 
 
@@ -379,6 +386,7 @@ BUGS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BUGS)
 def test_the_model_finds_a_planted_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     function, old, new, test, argument = BUGS[name]

@@ -10,15 +10,12 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 
-from msgspec.structs import replace
-
 from raycons.batches.core.bitmaps import PAGE
-from raycons.batches.failures import remove_results
+from raycons.batches.failures import release_units
 from raycons.batches.pauses import pause
 from raycons.batches.progress import RateMeter
 from raycons.batches.storage.catalogue import BatchCatalog
@@ -157,17 +154,9 @@ class RowScheduler:
             await retry_until_served(partial(pause, self._client, records.id, spec, str(error)))
             return
         if again:
-            await retry_until_served(partial(self._release, again))
+            await retry_until_served(
+                partial(release_units, BatchCatalog(self._client), records, again)
+            )
         else:
             totals = RowTotals(RowCounts(done, failed, done + failed), has_ended=True)
             await retry_until_served(partial(records.rows.put_totals, spec, totals))
-
-    async def _release(self, units: Sequence[int]) -> None:
-        records, by_page = self._records, defaultdict[int, int](int)
-        for unit in units:
-            by_page[unit // PAGE] |= 1 << unit % PAGE
-        condition = records.has_code((await records.code_record())[0])
-        for page, released in by_page.items():
-            await remove_results(records, page, released, condition)
-        revision = await records.revision()  # a new spec has the scheduler look for units again
-        await BatchCatalog(self._client).update(records.id, partial(replace, redone=revision))

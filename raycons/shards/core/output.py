@@ -74,7 +74,7 @@ class Output:
     def __init__(self, store: Store, codec: Codec, map_in_parallel: MapInParallel = map) -> None:
         self.store, self.codec = store, codec
         self.map_in_parallel = map_in_parallel
-        self._schema = b""  # the stored one, which a run never changes
+        self._schema = b""  # the stored one, which only a run with another record deletes
         self._summaries: dict[str, Summary] | None = None
         self._record: tuple[OutputRecord | None, str] = None, ""  # the last one read, and its tag
 
@@ -198,6 +198,7 @@ class Output:
             with self.store.open(RECORD) as (stream, tag):
                 if tag != self._record[1]:  # it lists all inputs, and each shard asks
                     self._record = decode(stream.read(), OutputRecord, self.store.url), tag
+                    self._schema = b""
         except FileNotFoundError:
             self._record = None, ""
         except msgspec.DecodeError:

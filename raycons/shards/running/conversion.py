@@ -127,9 +127,16 @@ def _to_arrow(name: object, values: Any) -> pa.Array | pa.ChunkedArray:
             return pa.array(values)
         if any(getattr(cell, "ndim", 0) or hasattr(cell, "detach") for cell in values):
             values = [*map(_nested, values)]
-        return pa.array(values, from_pandas=is_series)
+        return _from_objects(values, has_gaps=is_series or isinstance(values, np.ndarray))
     except (pa.ArrowException, OverflowError) as error:
         raise GiveUp(f"the column {name!r} of the result cannot be stored: {error}") from None
+
+
+def _from_objects(values: Any, *, has_gaps: bool) -> pa.Array | pa.ChunkedArray:
+    """With `has_gaps`, or among values that are no numbers, NaN is a missing value of pandas."""
+    with suppress(pa.ArrowException):
+        return pa.array(values, from_pandas=has_gaps)
+    return pa.array(values, from_pandas=True)
 
 
 def _as_numpy(values: Any) -> np.ndarray[Any, Any]:

@@ -122,6 +122,23 @@ def test_a_bad_row_fails_alone_and_is_tried_again_alone(cluster: Cluster, tmp_pa
     assert (out / "_SUCCESS").exists() and not (out / "_failed").exists()
 
 
+def test_a_coroutine_that_blocks_its_loop_fails_alone(cluster: Cluster, tmp_path: Path) -> None:
+    class Blocker:
+        async def __call__(self, batch: Batch) -> Batch:
+            if 3 in batch["id"]:
+                time.sleep(600)  # noqa: ASYNC251
+            return batch
+
+    write_ids(source := tmp_path / "a.parquet", range(5))
+    options: dict[str, Any] = {"batch_size": 1, "concurrency": 2, "at_most": 2, "detached": False}
+    job = cluster.map_batches(
+        "blocks", Blocker, source, output=tmp_path / "out", num_gpus=1, errors="return", **options
+    )
+    assert job.watch(timeout=120)[:3] == (4, 1, 5)
+    ((_, number, error, _),) = job.failed()
+    assert number == 3 and "at_most=2 s, in __call__ at" in error
+
+
 def test_a_second_run_does_only_what_is_new(
     cluster: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

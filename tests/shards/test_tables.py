@@ -1,0 +1,130 @@
+"""From untidy input files to an output with one schema, with a cluster in memory."""
+
+from __future__ import annotations
+
+import gzip
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from raycons import BatchPaused
+from tests.shards.files import column, write_ids
+from tests.shards.jobs import Job, bad, calls, copy, picky
+
+pytestmark = pytest.mark.slow
+
+
+# --- files as people save them --------------------------------------------------------------------
+
+
+def test_untidy_files_give_the_rows_of_clean_ones(job: Job) -> None:
+    files = {
+        "a.CSV": '\ufeffid;text\r\n001;"two\r\nlines"\r\n\r\n002;b\r\n'.encode(),
+        "b.tsv": b"Export of Monday\n\ntext\tid\nc\t003\n",
+        "day=2/c.csv.gz": gzip.compress(b"id,text\n004,d\n"),
+        "d.jsonl": b'\xef\xbb\xbf{"text": "e", "id": "005"}\r\n\n',
+        "empty.csv": b"",
+        "header.csv": b"id,text\n",
+        "_SUCCESS": b"",
+        ".a.CSV.crc": b"crc",
+    }
+    (job.source / "a.parquet").unlink()
+    (job.source / "day=2").mkdir()
+    for name, content in files.items():
+        (job.source / name).write_bytes(content)
+    assert not job.run(lambda batch: batch, batch_format="pandas")
+    found = pq.read_table(job.out).sort_by("id").to_pydict()
+    assert [each.split() for each in found.pop("text")] == [["two", "lines"], *map(list, "bcde")]
+    assert found == {"id": ["001", "002", "003", "004", "005"], "day": [None] * 3 + ["2", None]}
+
+
+@pytest.mark.parametrize("suffix", ["csv", "jsonl", "parquet"])
+def test_failed_rows_of_a_large_file_have_their_numbers_in_the_file(job: Job, suffix: str) -> None:
+    (job.source / "a.parquet").unlink()
+    path, ids = job.source / f"a.{suffix}", range(12_000)
+    if suffix == "parquet":
+        write_ids(path, ids)
+    else:
+        lines = [f"{n}" if suffix == "csv" else f'{{"id": {n}}}' for n in ids]
+        path.write_text("\n".join(["id" if suffix == "csv" else "", *lines]))
+    bad.update({5, 11_000})
+    first_line = 0 if suffix == "parquet" else 2
+    assert [*job.run(picky)] == [5 + first_line, 11_000 + first_line]
+    assert len([*job.out.glob("*.parquet")]) > 2
+    with pytest.warns(RuntimeWarning, match="other code"):
+        assert (job.run(copy), calls) == ({}, [[5], [11_000]])
+    assert column(job.out) == [*ids]
+
+
+def test_column_types_mend_the_cells_that_did_not_fit(job: Job) -> None:
+    (job.source / "a.parquet").unlink()
+    (job.source / "a.csv").write_text("id\n1\n")
+    job.run(copy)
+    (job.source / "b.csv").write_text("id\n2\n2.5\n")
+    assert "column_types" in job.run(copy)[3]
+    with pytest.warns(RuntimeWarning, match="other code"):
+        assert not job.run(copy, column_types={"id": pa.float64()})
+    assert column(job.out) == [1, 2, 2.5]
+
+
+# --- one schema -----------------------------------------------------------------------------------
+
+
+def write(path: Path, **columns: Any) -> None:
+    pq.write_table(pa.table(columns), path)
+
+
+@pytest.mark.parametrize("batch_format", ["numpy", "pandas", "pyarrow"])
+def test_all_files_get_one_schema(job: Job, batch_format: str) -> None:
+    large = 2**62 + 1
+    write(job.source / "a.parquet", id=pa.array([0], pa.int32()), note=[None])
+    write(job.source / "b.parquet", note=["b", "b"], id=[large, None])
+    write(job.source / "c.parquet", id=pa.array([], pa.int64()))
+    write(job.source / "d.parquet", id=[3], extra=[1.5])
+    assert not job.run(lambda batch: batch, batch_format=batch_format)
+    schemas = [pq.read_schema(each) for each in job.out.glob("*.parquet")]
+    assert len(schemas) == 4 and all(each.equals(schemas[0]) for each in schemas)
+    assert pq.read_table(job.out).to_pydict() == {
+        "id": [0, large, None, 3],
+        "note": [None, "b", "b", None],
+        "extra": [None, None, None, 1.5],
+    }
+
+
+def test_a_conflict_of_types_names_its_input_and_schema_ends_it(job: Job) -> None:
+    write(job.source / "b.parquet", id=["8", "nine"])
+    (error,) = job.run(copy).values()
+    assert "b.parquet: the column 'id' has the type string here, and int64 in other" in error
+    assert not job.run(copy, schema={"id": "string"})
+    assert column(job.out) == [*"012345678", "nine"]
+
+
+def test_a_mended_input_ends_the_conflict_that_it_has_caused_for_others(job: Job) -> None:
+    write(job.source / "a.parquet", id=["zero"])
+    write(job.source / "b.parquet", id=[1])
+    assert "b.parquet: the column 'id'" in job.run(copy)[None]
+    write(job.source / "a.parquet", id=[0])
+    assert not job.run(copy) and column(job.out) == [0, 1]
+
+
+def test_a_conflict_that_only_the_end_shows_pauses_the_job(job: Job) -> None:
+    write(job.source / "b.parquet", id=[8], late=[1])
+    write(job.source / "c.parquet", id=[9], late=["one"])
+    with pytest.raises(BatchPaused, match=r"c\.parquet: the column 'late' has the type string"):
+        job.run(lambda batch: batch)
+
+
+def test_an_output_without_rows_has_its_columns(job: Job) -> None:
+    assert not job.run(lambda batch: {"id": batch["id"][:0], "score": np.array([])})
+    assert pq.read_table(job.out).to_pydict() == {"id": [], "score": []}
+
+
+def test_a_row_that_does_not_fit_the_schema_runs_again_with_another(job: Job) -> None:
+    write_ids(job.source / "a.parquet", [1, 300])
+    assert "the column 'id' has the type int64 here" in job.run(copy, schema={"id": "int8"})[1]
+    assert (job.run(copy, schema={"id": "int16"}), calls) == ({}, [[300]])
+    assert pq.read_table(job.out).schema.types == [pa.int16()] and column(job.out) == [1, 300]
