@@ -21,6 +21,7 @@ from packaging.requirements import Requirement
 import raycons
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 from tests.docs.pages import ROOT, read
+from tools import lower_bounds
 
 FOR_AN_IMAGE = re.findall(r"^!(.*)", read(".dockerignore"), re.MULTILINE)
 BESIDE = {*FOR_AN_IMAGE, "CHANGELOG.md", "MANIFEST.in"} - {"raycons"}
@@ -69,6 +70,11 @@ def test_the_wheel_has_every_file_of_the_package(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as files:
         packed = {name for name in files.namelist() if ".dist-info/" not in name}
     assert packed == {*package, "pytest_raycons.py"}
+
+
+def test_all_that_users_install_has_a_lower_bound() -> None:
+    pins = [*map(lower_bounds.pinned, lower_bounds.requirements())]
+    assert {"ray", "obstore", "pyarrow"} <= {pin.partition("==")[0] for pin in pins}
 
 
 def required(lines: Iterable[str] | None, found: dict[str, Distribution]) -> None:

@@ -26,7 +26,8 @@ def requirements() -> list[str]:
     project = tomllib.loads(PYPROJECT.read_text())["project"]
     extras = project["optional-dependencies"]
     optional = [each for name in extras if not name.startswith("dev") for each in extras[name]]
-    return [*project["dependencies"], *optional]
+    own = f"{project['name']}["  # one extra includes another, which is listed anyway
+    return [*project["dependencies"], *(each for each in optional if not each.startswith(own))]
 
 
 if __name__ == "__main__":
