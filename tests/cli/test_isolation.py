@@ -96,7 +96,7 @@ def test_a_named_cluster_is_found_as_by_other_commands(
     assert "RAYCONS_HOME" not in seen(f"{command} --name prod")
 
 
-@pytest.mark.parametrize("command", ["bench --ray 127.0.0.1:3 write", "chaos --ray 127.0.0.1:3"])
+@pytest.mark.parametrize("command", ["bench write --ray 127.0.0.1:3", "chaos --ray 127.0.0.1:3"])
 def test_a_named_ray_is_used(command: str, seen: Seen) -> None:
     variables = seen(command)
     assert variables.keys() == {"RAY_ADDRESS", "RAYCONS_HOME"}

@@ -11,7 +11,7 @@ from tests.cli.sandbox import Sandbox
 
 def test_a_suite_that_cannot_begin_says_what_to_do(sandbox: Sandbox) -> None:
     out = sandbox.root / "out"
-    lonely = sandbox.run("bench", "--ray", "127.0.0.1:1", "suite", "--out", str(out))
+    lonely = sandbox.run("bench", "suite", "--ray", "127.0.0.1:1", "--out", str(out))
     assert lonely.returncode == 1
     assert b"raycons: no Ray answers at RAY_ADDRESS=127.0.0.1:1" in lonely.stderr
     assert not out.exists()

@@ -23,7 +23,6 @@ from raycons.cli.tools.isolation import isolated_command, ray_option
 
 
 @click.group()
-@ray_option
 def bench() -> None:
     """Measure throughput, latency and failover.
 
@@ -58,5 +57,5 @@ for command in (
 ):
     assert command.callback is not None
     command.callback = isolated_command(command.callback)
-    bench.add_command(command)
+    bench.add_command(command if command in (archive, elections) else ray_option(command))
 bench.add_command(submit)  # it starts nothing on this host

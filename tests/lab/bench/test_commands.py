@@ -45,7 +45,7 @@ def bench(
         monkeypatch.setattr(module, constant, 0.1)
 
     def run(*arguments: str) -> Any:
-        code = main.run(["bench", "--ray", address, *arguments, "--format=json"])
+        code = main.run(["bench", *arguments, "--ray", address, "--format=json"])
         output = capsys.readouterr()
         assert code == 0, output.err
         return json.loads(output.out)
