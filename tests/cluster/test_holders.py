@@ -155,7 +155,7 @@ def test_a_cluster_that_runs_in_another_ray_is_left_alone_and_named(
     with pytest.raises(ClusterHeld) as refused:
         asyncio.run(opening.create_or_resume("prod", ClusterSettings(), [here]))
     told = str(refused.value)
-    assert f"process {os.getpid()} ({Path(sys.executable).parent}" in told
+    assert f"process {os.getpid()} ({sys.orig_argv[0]} " in told
     assert "RAY_ADDRESS=192.0.2.7:6379" in told
     assert "destroy" not in told
     assert member.poll() is None
