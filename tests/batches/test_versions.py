@@ -61,13 +61,17 @@ def test_a_process_with_another_version_counts_as_one_without_raycons(
 
 def run(sandbox: Sandbox, release: Path, *arguments: str) -> list[str]:
     """The versions of worker and coordinator. Workers also import from the program's folder."""
-    return subprocess.check_output(
+    done = subprocess.run(
         [sys.executable, "-c", PROGRAM, *arguments],
         cwd=sandbox.root,
         env=sandbox.environment | {"PYTHONPATH": str(release)},
+        capture_output=True,
         text=True,
         timeout=TIMEOUT_S * 3,
-    ).split()
+        check=False,
+    )
+    assert done.returncode == 0 and "ImportError" not in done.stderr, done.stderr
+    return done.stdout.split()
 
 
 @pytest.mark.timeout(600)

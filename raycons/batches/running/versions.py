@@ -9,6 +9,7 @@ process fails as if it had no raycons, and so the next one gets a copy (`cluster
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Callable
 
@@ -29,7 +30,10 @@ def version_check(*, accepts_newer: bool = False) -> Callable[[], None]:
         ours, theirs = ([*map(int, re.findall(r"\d+", each)[:3])] for each in (wanted, found))
         if found != wanted and not (accepts_newer and theirs >= ours):
             # `lacks_raycons` looks for these words, which are Ray's.
-            raise ImportError(f"raycons {wanted} failed to import on the worker, which has {found}")
+            why = f"raycons {wanted} failed to import on the worker, which has {found}"
+            # Ray would print the traceback of an actor's start, although the caller handles it.
+            logging.getLogger("ray._raylet").addFilter(lambda line: why not in line.getMessage())
+            raise ImportError(why)
 
     return check
 
