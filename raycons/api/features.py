@@ -241,7 +241,7 @@ class AsyncCoordination:
                 Files have their paths as keys.
             if_changed: what to do with stored results of other code, such as the function before an
                 edit or with other arguments. "keep" returns them and warns, "redo" runs their
-                inputs again, and "raise" refuses.
+                inputs again, and "raise" refuses. Failures of other code run again in any case.
             max_inputs: stops endless inputs after so many; 0: never. None: inputs without a length,
                 such as a generator, may be 5 million with 2 GiB in all.
             detached: False pauses the batch while no program waits for it.

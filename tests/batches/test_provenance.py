@@ -28,6 +28,7 @@ from raycons.batches.provenance import (
 from raycons.batches.reading import OrderedReader
 from raycons.batches.results import Results
 from raycons.batches.running.checkpoints import Checkpoints
+from raycons.batches.running.worker import BatchWorker, CannotRun
 from raycons.batches.starting import BatchStarter
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.keys import DATA
@@ -286,6 +287,25 @@ def test_a_worker_stores_only_while_its_function_is_the_present_one(program: Pro
     assert program.start("a", range(3)) == (0, 0, 0)
     program.call(store)
     assert program.start("b", range(3)) == (2, 0, 0)
+
+
+@pytest.mark.parametrize("is_running", [False, True], ids=["before the run", "during it"])
+def test_a_unit_that_has_killed_the_workers_of_other_code_does_not_fail(
+    program: Program, monkeypatch: pytest.MonkeyPatch, is_running: bool
+) -> None:
+    program.start("a", range(2))
+    _, spec = program.call(lambda records: records.read_spec())
+    worker = BatchWorker(program.client, program.id, spec.code)
+    worker.execute(Run(1, 0, 0b01, {}, given_up="it crashed"))
+    assert program.failures() == 1
+    mend = partial(program.start, "b", range(2))
+    if is_running:
+        monkeypatch.setattr("raycons.batches.running.worker._check_references", lambda _: mend())
+    else:
+        mend()
+    with pytest.raises(CannotRun, match="has changed"):
+        worker.execute(Run(2, 0, 0b10, {}, given_up="it crashed"))
+    assert program.failures() == 0
 
 
 def test_a_batch_without_a_record_is_known_by_its_source(program: Program) -> None:

@@ -106,7 +106,7 @@ def _with_worker(
 @functools.lru_cache(maxsize=4)  # a process may work for several batches in turn
 def _worker(client: BlockingClient, id: str, attempts: int, code: int) -> BatchWorker:
     """The worker for this version of the batch's function."""
-    return BatchWorker(client, id)
+    return BatchWorker(client, id, code)
 
 
 class Instance:

@@ -76,8 +76,10 @@ class BatchWorker:
     carry out runs.
     """
 
-    def __init__(self, client: BlockingClient, id: str) -> None:
+    def __init__(self, client: BlockingClient, id: str, code: int = 0) -> None:
+        """`code` is the `BatchSpec.code` for which the scheduler has planned its runs."""
         self._client = client
+        self._code = code
 
         async def opened(client: AsyncClient) -> BatchRecords:
             return BatchRecords(client, id)
@@ -146,18 +148,20 @@ class BatchWorker:
 
     def _poison_stand_in(self, reason: str) -> _LoadedFunction:
         """What stands in for the function with a unit that kills its workers."""
+        fence = CodeVersionFence(self._records)
+        self._wait(fence.function)
+        _, spec = self._wait(self._records.read_spec)
+        if spec.code != self._code:  # the deaths were those of other code
+            raise CannotRun("the function has changed")
 
         def fail(_: Any) -> None:
             if reason == OVERDUE:
-                _, spec = self._wait(self._records.read_spec)
                 raise TimeoutError(
                     f"{timeout_error(spec.at_most_s)}, in a call that held Python's GIL"
                 )
             raise UnitFailed(f"its workers died too often; the last one: {reason}")
 
-        return _LoadedFunction(
-            UserFunction(fail, False, (), _is_fatal), CodeVersionFence(self._records), []
-        )
+        return _LoadedFunction(UserFunction(fail, False, (), _is_fatal), fence, [])
 
     async def _begin(
         self, run: Run, loaded: _LoadedFunction
