@@ -69,7 +69,7 @@ def present_pickles() -> dict[str, tuple[bytes, pickles.Leaves]]:
         elif "." not in thing[0].__qualname__:  # Ray's pickle of an actor's class has its methods
             made[name] = cloudpickle.dumps(thing), {}
     for function in (tasks.carry_out, tasks.load):
-        task = tasks._remote_task(function, 0)._function
+        task = tasks.remote_task(function, 0)._function
         made[f"task around {function.__name__}"] = pickles.references(task), {}
     # A user's task names in its pickle what its code and annotations use.
     for line in Path(__file__).with_name("interface.txt").read_text().splitlines():

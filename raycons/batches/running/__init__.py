@@ -7,7 +7,8 @@ dispatcher        which batches a coordinator schedules
 prints            shows the output of another job's workers
 scheduler         hands out the units of one batch
 rows              sums their rows, and runs the last step, if the batch has an output
-tasks             runs them in Ray tasks or actors
+executor          starts and ends the workers of its runs
+tasks             the Ray tasks and actors that are these workers
 instances         the actors for a class, or for `concurrency`
 pending_workers   workers that Ray has not started yet
 demand            shows the autoscaler that there is work for more workers

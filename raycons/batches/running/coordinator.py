@@ -20,10 +20,10 @@ from typing import Any
 
 from raycons.autostart import run_actor, running_programs, start_program
 from raycons.batches.running.dispatcher import Dispatcher
+from raycons.batches.running.executor import RayExecutor
 from raycons.batches.running.jobs import coordinator_number, has_started, this_job
 from raycons.batches.running.ray_options import OOM_RETRIES_VARIABLE
 from raycons.batches.running.scheduler import BatchScheduler
-from raycons.batches.running.tasks import RayExecutor
 from raycons.batches.running.versions import is_older, version_check
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.spec import BatchSpec, in_same_ray
