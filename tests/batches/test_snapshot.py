@@ -174,7 +174,7 @@ CHANGES: dict[str, Files] = {
         "main": "import a\na.D.update(k=X)\nf = a.g",
         "a": "D = dict(k=0)\ndef g(): return D['k']",
     },
-    "item of an item": {"main": "import a\na.D['m']['k'] = X\nf = a.g", "a": NESTED},
+    "item of an item": {"main": "import a\na.D['m'][str('k')] = X\nf = a.g", "a": NESTED},
     "update of an item": {"main": "import a\na.D['m'].update(k=X)\nf = a.g", "a": NESTED},
     "item beside one that it writes": {
         "main": "import a\na.D['k'] = X\nf = a.g",

@@ -16,7 +16,6 @@ _MUTATORS = frozenset(
 _VARIABLE_LOADS = ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_DEREF", "LOAD_FAST", "STORE_FAST_LOAD_FAST")
 _ATTRIBUTE_LOADS = ("LOAD_ATTR", "LOAD_METHOD")
 _CONSTANT_LOADS = ("LOAD_CONST", "LOAD_SMALL_INT")
-_NO_OPERANDS = ("PRECALL", "PUSH_NULL", "TO_BOOL")
 
 ANY_ATTRIBUTE = "*"  # ends the path of an assignment whose name is computed
 
@@ -159,28 +158,27 @@ def _indirect_mutations(steps: Sequence[dis.Instruction]) -> Iterator[Mutation]:
     >>> [(each.path, each.key) for each in found.indirect_writes]
     [(('a', 'b'), None), (('c',), 'd')]
     """
-    operands = [each for each in steps if each.opname not in _NO_OPERANDS]
     updated = {each.path for each in _mutations(steps) if each.is_update}
-    for at, step in enumerate(operands):
+    for at, step in enumerate(steps):
         if not step.opname.startswith(_VARIABLE_LOADS):
             continue
-        path, end = _path(operands, at)
-        before = operands[at - 1]
+        path, end = _path(steps, at)
+        before = steps[at - 1 - (steps[at - 1].opname == "PUSH_NULL")]
         called = before.argval if before.opname.startswith(_VARIABLE_LOADS) else None
-        following = operands[end]
+        following = steps[end]
         key = following.argval if following.opname in _CONSTANT_LOADS else None
         if called == "setattr":
-            is_named = isinstance(key, str) and operands[end + 1].opname.startswith("LOAD_")
+            is_named = isinstance(key, str) and steps[end + 1].opname.startswith("LOAD_")
             yield Mutation((*path, str(key) if is_named else ANY_ATTRIBUTE), is_assignment=True)
-        elif called == "vars" and _is_changed(operands, end + 1):
+        elif called == "vars" and _is_changed(steps, end + 1 + (following.opname == "PRECALL")):
             yield Mutation((*path, ANY_ATTRIBUTE), is_assignment=True)
         elif "__dict__" in path:
             length = path.index("__dict__")
-            if _is_changed(operands, at + length + 1):
+            if _is_changed(steps, at + length + 1):
                 yield Mutation((*path[:length], ANY_ATTRIBUTE), is_assignment=True)
-        elif _is_item(operands, end) and _is_changed(operands, end + 2):
+        elif _is_item(steps, end) and _is_changed(steps, end + 2):
             yield Mutation(path, is_assignment=False, key=key)
-        elif path in updated and "_IF_" in operands[end + _is_copy(following, 1)].opname:
+        elif path in updated and _is_test(steps[end + _is_copy(following, 1)]):
             yield Mutation(path, is_assignment=True)
 
 
@@ -217,6 +215,10 @@ def _key_length(steps: Sequence[dis.Instruction], first: int) -> int:
         if above < 1:
             break
     return 0
+
+
+def _is_test(step: dis.Instruction) -> bool:
+    return "_IF_" in step.opname or step.opname == "TO_BOOL"
 
 
 def _is_copy(step: dis.Instruction, depth: int) -> bool:
