@@ -90,6 +90,16 @@ def test_a_batch_says_what_the_ray_cluster_lacks(cluster: Cluster) -> None:
     batch.forget()
 
 
+def test_a_batch_waits_if_ray_has_lost_its_modules(cluster: Cluster) -> None:
+    task: Any = ray.remote(lambda number: number)
+    lost = task.options(runtime_env={"py_modules": ["gcs://_ray_pkg_0.zip"]})
+    batch = cluster.map("modules", lost, range(3))
+    eventually(lambda: batch.progress().trouble)
+    assert "Ray no longer has the py_modules of its job" in batch.progress().trouble
+    assert list(cluster.map("modules", task, range(3))) == [0, 1, 2]
+    batch.forget()
+
+
 def test_a_batch_names_what_ray_does_not_start(cluster: Cluster) -> None:
     class Instance:
         def __call__(self, number: int) -> int:
