@@ -16,6 +16,7 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
+from queue import Empty
 from typing import Any, Generic, TypeVar
 
 import uvloop
@@ -27,27 +28,34 @@ from raycons.green_threads import Executor, new_mailbox, refuse_eventlet, start_
 T = TypeVar("T")
 
 TICK_S = 0.001  # at the end of the program
+# A thread sleeps no longer at a time. A signal that arrives just before it sleeps, or in another
+# thread, does not wake it, and Python runs the handler only when it is awake.
+MAX_SLEEP_S = 0.5
 
 
 class ThreadWaiter(Generic[T]):
     """A thread that waits for a task of the loop."""
 
-    __slots__ = ("_error", "_gate", "_result", "takes_calls")
+    __slots__ = ("_error", "_gate", "_has_ended", "_result", "takes_calls")
 
     def __init__(self) -> None:
         self._result: T | None = None
         self._error: BaseException | None = None
         self._gate = new_mailbox()  # what `ask` gives the thread to do, and None at the end
+        self._has_ended = False  # for a second `wait`, after an interrupt has swallowed that None
         self.takes_calls = False
 
     def wait(self) -> None:
         """Wait until the task has ended, and make the calls that it asks for."""
-        while True:
+        while not self._has_ended:
             if (handler := long_waits.handler) is not None:
                 handler.block(self._gate)
-            if (call := self._gate.get()) is None:
-                return
-            call()
+            try:
+                call = self._gate.get(timeout=MAX_SLEEP_S)
+            except Empty:
+                continue
+            if call is not None:
+                call()
 
     def ask(self, call: Callable[[], None]) -> None:
         """Have the thread make this call, while it `takes_calls`."""
@@ -61,7 +69,7 @@ class ThreadWaiter(Generic[T]):
             self._error = task.exception()
             if self._error is None:
                 self._result = task.result()
-        self.takes_calls = False
+        self.takes_calls, self._has_ended = False, True
         self._gate.put(None)
 
     def outcome(self) -> T:

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from raycons import errors
 from raycons.backoff import doubled
 from raycons.calling.deadlines import clock_stopped
-from raycons.client.background import AwaitedCall, background
+from raycons.client.background import MAX_SLEEP_S, AwaitedCall, background
 from raycons.client.timers import ResettableTimer
 from raycons.exit_hooks import before_ray_ends, is_ending
 from raycons.green_threads import new_lock, new_mailbox
@@ -145,7 +145,7 @@ class PermitPools:
                 if left_s <= 0:
                     return _timed_out(request)
                 with contextlib.suppress(queue.Empty), clock_stopped():
-                    woken.get(timeout=min(left_s, threading.TIMEOUT_MAX))
+                    woken.get(timeout=min(left_s, MAX_SLEEP_S))
             return taken
         finally:
             leave()
