@@ -117,15 +117,22 @@ class AwaitedCall(BlockingCall[T]):
 class BackgroundLoop:
     """An event loop in a daemon thread, for use from other threads."""
 
-    def __init__(self) -> None:
+    def __init__(self, name: str = "raycons") -> None:
         self.loop: asyncio.AbstractEventLoop = uvloop.new_event_loop()
         self._arrived: deque[BlockingCall[Any]] = deque()
         self._woken = False  # set to schedule `_begin`, which clears it
         # With the thread that waits for each. The loop itself keeps only weak references.
         self._tasks: dict[asyncio.Task[Any], ThreadWaiter[Any] | None] = {}
         self.inherited = False  # whether this is a forked child, where the thread does not run
+        self._for_user: BackgroundLoop | None = None
         self.loop.set_default_executor(Executor(thread_name_prefix="asyncio"))
-        start_thread(self._run, "raycons")
+        start_thread(self._run, name)
+
+    def for_user(self) -> BackgroundLoop:
+        """A second loop, for the user's coroutines, which may block; call this on the first."""
+        if self._for_user is None:
+            self._for_user = BackgroundLoop("raycons-user-coroutines")
+        return self._for_user
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run the coroutine on the loop and wait for it, from any thread but the loop's own.
@@ -229,6 +236,8 @@ class BackgroundLoop:
         gone, and the process crashes.
         """
         self.loop.call_later(TICK_S, self.tick)
+        if self._for_user is not None:
+            self._for_user.loop.call_soon_threadsafe(lambda: None)
 
     def _run(self) -> None:
         asyncio.set_event_loop(self.loop)

@@ -3,6 +3,7 @@
 transaction    what users call: `raycons.transaction` and `raycons.aio.transaction`
 interface      the same calls, which can be imported without psycopg
 participants   the contract of a database that takes part
+second_loop    where the user's own participants run in blocking code
 postgres       PostgreSQL as a participant
 branch         the user's transaction in a PostgreSQL database
 adapters       what users pass for a database: connections of drivers, SQLAlchemy and Django

@@ -11,7 +11,8 @@
     with raycons.transaction("prod", orders=orders_db, ledger=Ledger(...)) as t:
         t.ledger.book(...)
 
-The methods run on one event loop: that of the caller, or raycons' own for blocking code.
+The methods run on one event loop: that of the caller, or for blocking code one that only
+participants share.
 """
 
 from __future__ import annotations

@@ -38,7 +38,7 @@ from raycons.kv.fencing import LeaseLike
 from raycons.kv.handle import AsyncKv
 from raycons.kv.transactions import Condition, Step, allow_on_full_disk
 from raycons.machines.kv.commands import Delete
-from raycons.serialization.pickles import dumps, loads
+from raycons.serialization.pickles import loads
 
 ROOT = b"raycons/transactions/"
 DECIDED = ROOT + b"decided/"
@@ -236,12 +236,14 @@ class TransactionRecords:
         precedence = await self.kv.get(_database_key(address, PRECEDENCE), default=b"")
         return StoredDatabase(entry.value or b"", precedence.decode(), entry.mod_revision)
 
-    async def replace_database(self, stored: StoredDatabase, participant: Participant) -> bool:
+    async def replace_database(
+        self, stored: StoredDatabase, participant: Participant, pickled: bytes
+    ) -> bool:
         """Store how to reach a database; returns False if `stored` is no longer current."""
         kv, key = self.kv, _database_key(participant.address)
         txn = kv.txn().when(kv.key(key).mod_revision == stored.revision)
         precedence = _database_key(participant.address, PRECEDENCE)
-        txn.then(kv.op.put(key, dumps(participant)))
+        txn.then(kv.op.put(key, pickled))
         txn.then(kv.op.put(precedence, participant.precedence.encode()))
         return (await txn.commit()).succeeded
 

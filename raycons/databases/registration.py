@@ -50,7 +50,7 @@ class CoordinatorRegistration:
         """
         databases = self._databases
         entered = self._is_announced and self._is_listed() and databases.lockouts.is_watching
-        if not entered or any(map(databases.is_due, participants)):
+        if not entered or any([await databases.is_due(each) for each in participants]):
             async with self._changing:
                 await self._announce(participants, timeout_s)
         databases.warn_of_unreachable(participants)
@@ -63,8 +63,9 @@ class CoordinatorRegistration:
             async with asyncio.timeout(timeout_s):
                 self._resolver_reaches = await self._start_resolver()
         await self._register(timeout_s)
-        for each in filter(self._databases.is_due, participants):
-            await self._databases.register(each, self._resolver_reaches, timeout_s)
+        for each in participants:
+            if await self._databases.is_due(each):
+                await self._databases.register(each, self._resolver_reaches, timeout_s)
         await self._register(timeout_s)  # the lease may have ended meanwhile
         # A cluster that continues from its archive must start a resolver, and know the databases.
         await self.records.archived(timeout_s)

@@ -14,10 +14,12 @@ import asyncio
 import time
 import warnings
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from typing import Any, NamedTuple
 
 from raycons.databases.participants import Participant
 from raycons.databases.records import StoredDatabase, TransactionRecords, participant_of
+from raycons.databases.second_loop import apply
 from raycons.databases.unreachable import UnreachableDatabases, unreachable_warning
 from raycons.errors import Unavailable
 from raycons.serialization.pickles import dumps
@@ -47,14 +49,16 @@ class DatabaseRegistry:
         self.lockouts = UnreachableDatabases(records.kv)
         self._records = records
 
-    def is_due(self, participant: Participant) -> bool:
+    async def is_due(self, participant: Participant) -> bool:
         """Whether `register` has to run before a transaction with this participant."""
         last = self.offers.get(participant.address)
         if last is None or last.identity != participant.identity:
             return True
         if self._is_locked_out(participant) and time.monotonic() >= last.repeat_at:
             return True
-        return participant.precedence >= last.precedence and _state(participant) != last.state
+        if participant.precedence < last.precedence:
+            return False
+        return await apply(lambda it: bool(_state(it) != last.state), participant)
 
     async def register(
         self, participant: Participant, reaches: ReachabilityCheck, timeout_s: float
@@ -63,22 +67,24 @@ class DatabaseRegistry:
 
         Raises Unavailable if the database is new, and the resolver does not reach it.
         """
-        locked_out, pickled = self._is_locked_out(participant), dumps(participant)
+        locked_out, pickled = self._is_locked_out(participant), await apply(dumps, participant)
         while True:
             async with asyncio.timeout(timeout_s):
                 stored = await self._records.database(participant.address)
             if participant.identity is None:
                 better, failure = pickled != stored.pickled, ""
-            elif _identity(stored) != participant.identity:
+            elif not await apply(partial(_has_identity, stored), participant):
                 await _check(participant.address, reaches(pickled))
                 better, failure = True, ""
             else:
-                better, failure = await self._compare(participant, stored, reaches, timeout_s)
+                better, failure = await self._compare(
+                    participant, pickled, stored, reaches, timeout_s
+                )
             async with asyncio.timeout(timeout_s):
-                if not better or await self._records.replace_database(stored, participant):
+                if not better or await self._records.replace_database(stored, participant, pickled):
                     break
         self.offers[participant.address] = RegisteredRoute(
-            _state(participant),
+            await apply(_state, participant),
             participant.identity,
             participant.precedence,
             time.monotonic() + RECHECK_S * locked_out,
@@ -100,12 +106,12 @@ class DatabaseRegistry:
     async def _compare(
         self,
         participant: Participant,
+        pickled: bytes,
         stored: StoredDatabase,
         reaches: ReachabilityCheck,
         timeout_s: float,
     ) -> tuple[bool, str]:
         """Whether the participant should replace the stored one; and why neither works, or ""."""
-        pickled = dumps(participant)
         lockout = self.lockouts.reasons.get(participant.address, "")
         if pickled != stored.pickled and participant.precedence >= stored.precedence:
             reason = await _ask_resolver(reaches(pickled), timeout_s)
@@ -146,12 +152,12 @@ async def _ask_resolver(answer: Awaitable[str | None], timeout_s: float) -> str 
         return None
 
 
-def _identity(stored: StoredDatabase) -> str | None:
-    """The identity of the stored database; None if there is none that this process can read."""
+def _has_identity(stored: StoredDatabase, participant: Participant) -> bool:
+    """Whether this process can read the stored database, and it is that of the participant."""
     try:
-        return participant_of(stored.pickled).identity
+        return participant_of(stored.pickled).identity == participant.identity
     except Exception:  # noqa: BLE001 - unpickling may raise anything
-        return None
+        return False
 
 
 def _state(participant: Participant) -> Any:

@@ -47,6 +47,7 @@ from raycons.databases.passwords import WithPassword
 from raycons.databases.records import FORGOTTEN
 from raycons.databases.registration import CoordinatorRegistration
 from raycons.databases.resolver import start_resolver
+from raycons.databases.second_loop import OnSecondLoop
 from raycons.databases.sessions import (
     XID,
     begin,
@@ -144,8 +145,10 @@ class Transaction(_Transaction):
             for name, given in self._databases.items():
                 if isinstance(given, Cluster):
                     given = OtherCluster(given.name, given._client.run(_itself))
-                if isinstance(given, Participant):
+                if isinstance(given, OtherCluster):
                     self._participants[name] = self._shown[name] = given
+                elif isinstance(given, Participant):
+                    self._participants[name], self._shown[name] = OnSecondLoop(given), given
                 else:
                     self._shown[name], connections[name] = self._open(name, given, opened)
             new = unidentified(connections.values())

@@ -12,13 +12,15 @@ from raycons.databases.branch import PostgresBranch
 from raycons.databases.commit import TwoPhaseCommit
 from raycons.databases.participants import Participant
 from raycons.databases.records import TransactionRecords
+from raycons.serialization.pickles import dumps
 
 Do = Callable[[TwoPhaseCommit, Request], Coroutine[Any, Any, Sequence[Request]]]
 
 
 async def add_database(records: TransactionRecords, participant: Participant) -> None:
     """Store how to reach a database, without asking a resolver."""
-    assert await records.replace_database(await records.database(participant.address), participant)
+    stored = await records.database(participant.address)
+    assert await records.replace_database(stored, participant, dumps(participant))
 
 
 def intervene(monkeypatch: pytest.MonkeyPatch, method: str, action: Callable[[], object]) -> None:
