@@ -11,7 +11,8 @@ with `holding=item` are refused once another program has had the item.
     handle     the queue, for asyncio
     blocking   the same for blocking code
     builder    checks arguments, and builds operations
-    items      takes items, and finishes them
+    items      items, and how they are taken
+    finishing  deletes or returns them
     claims     their claims, without I/O
     tickets    the results of items
     listings   lengths, and the items in a queue

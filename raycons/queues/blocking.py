@@ -36,13 +36,8 @@ from raycons.queues import (
     Schedule,  # noqa: F401
 )
 from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of  # noqa: F401
-from raycons.queues.items import (
-    decode_values,
-    failure_outcome,
-    is_open,
-    stored_result,
-    without_unreadable,
-)
+from raycons.queues.finishing import failure_outcome, is_open, stored_result
+from raycons.queues.items import decode_values, without_unreadable
 from raycons.queues.rules import Missed  # noqa: F401
 from raycons.queues.sigterm import Aborted, SigtermStop
 from raycons.queues.stats import QueueConsumer, QueueStats  # noqa: F401

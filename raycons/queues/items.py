@@ -1,7 +1,7 @@
-"""Takes items from a queue, and finishes them.
+"""Items, and how they are taken from a queue.
 
 `take` makes a claim (`claims`) under the client's lease, and wraps each granted one in an item.
-Items that are finished together end in one operation, which goes on if the caller stops waiting.
+`finishing` ends these claims.
 """
 
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
@@ -10,24 +10,20 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
-from functools import cached_property, partial
+from functools import cached_property
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, overload
 
 from raycons import errors
-from raycons.calling.failures import decisive
 from raycons.client.claims import acquiring
-from raycons.client.claims.acquiring import REPLY_TIMEOUT_S, OnLost
-from raycons.client.claims.claim_session import ClaimHandle, ClaimSession, ignore
-from raycons.client.claims.leases import Callback
+from raycons.client.claims.acquiring import OnLost
+from raycons.client.claims.claim_session import ClaimSession, ignore
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
-from raycons.kv.fencing import HeldClaim, LoopBound, await_outcome
-from raycons.machines.kv.queues.messages import MAX_US, Disposition
+from raycons.kv.fencing import HeldClaim, LoopBound
 from raycons.member.clock import boottime
-from raycons.queues.builder import QueueOperationBuilder, checked_count, checked_timeout, error_text
+from raycons.queues.builder import QueueOperationBuilder, checked_count, checked_timeout
 from raycons.queues.claims import (
     DECLINED,
     DONE,
@@ -36,6 +32,15 @@ from raycons.queues.claims import (
     ItemClaim,
     ItemDisposition,
 )
+from raycons.queues.finishing import (
+    await_finish,
+    begin_finish,
+    exit_block,
+    failure_outcome,
+    finish,
+    is_open,
+    lost_error,
+)
 from raycons.queues.rules import tick_time
 from raycons.serialization.codecs import ValueCodec
 
@@ -43,8 +48,6 @@ if TYPE_CHECKING:
     from datetime import datetime
 
 V = TypeVar("V")
-
-_RESULTS_BYTES = 512 * 1024  # an operation ends with the result that reaches this
 
 
 class ItemSource(NamedTuple, Generic[V]):
@@ -181,7 +184,7 @@ class AsyncItem(NotPicklable, LoopBound, Generic[V]):
         error: BaseException | None,
         at: TracebackType | None,
     ) -> None:
-        await _exit_block([self], error)
+        await exit_block([self], error)
 
     def _held(self) -> ItemClaim:
         if self._is_held:
@@ -311,10 +314,25 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         error: BaseException | None,
         at: TracebackType | None,
     ) -> None:
-        await _exit_block(self._items, error)
+        await exit_block(self._items, error)
 
 
 Unreadables = dict[AsyncItem[V], tuple[Exception, ItemDisposition]]  # and how each one returns
+
+
+def is_suspect(item: AsyncItem[V]) -> bool:
+    """Whether its workers have died so often that it has to run alone; see `TakeShared`."""
+    return item._claim.item.is_suspect
+
+
+def is_from(item: object, builder: QueueOperationBuilder[V]) -> bool:
+    """Whether this is an item of the builder's queue."""
+    return isinstance(item, AsyncItem) and item._source.builder.label == builder.label
+
+
+def cluster_of(item: AsyncItem[V]) -> str:
+    """The uuid of the cluster that an item is from, if it is known."""
+    return item._source.builder.cluster
 
 
 # --- taking ---------------------------------------------------------------------------------------
@@ -336,7 +354,7 @@ async def take(
     held = filter(claim_session.is_held, claims)
     items = [AsyncItem(source, claim_session, claim, on_lost) for claim in held]
     if not items:
-        raise _lost_error(builder.name, "its lease ended when it was granted")
+        raise lost_error(builder.name, "its lease ended when it was granted")
     unreadable = decode_values(items, builder.codec)
     return await without_unreadable(items, unreadable) if unreadable else items
 
@@ -396,7 +414,7 @@ async def without_unreadable(
     for item, (_, outcome) in unreadable.items():
         begin_finish([item], outcome)
     if len(unreadable) == len(items):
-        await _await_finish(items, None)
+        await await_finish(items, None)
         raise unreadable[items[0]][0]
     return [item for item in items if item not in unreadable]
 
@@ -419,158 +437,16 @@ async def _finish_and_take(
     try:
         taken = await take(source, most, False, timeout, on_lost)
     except Exception as error:
-        await _await_finish(items, None)
+        await await_finish(items, None)
         is_early = isinstance(error, errors.QueueEmpty | errors.Unavailable)
         left_s = None if timeout is None else timeout - (boottime() - begun)
         if not (blocking and is_early) or (left_s is not None and left_s <= 0):
             raise
     else:
         try:
-            await _await_finish(items, None)
+            await await_finish(items, None)
         except BaseException:
             begin_finish(taken, DECLINED)
             raise
         return taken
     return await take(source, most, True, left_s, on_lost)
-
-
-# --- finishing ------------------------------------------------------------------------------------
-
-
-def failure_outcome(error: BaseException | str | ItemDisposition | None) -> ItemDisposition:
-    """The end of an item whose attempt has failed with this error.
-
-    The text of an error is the user's code, so blocking handles call this first, and pass the end.
-    """
-    if isinstance(error, ItemDisposition):
-        return error
-    error = decisive(error) if isinstance(error, BaseException) else error
-    if isinstance(error, errors.RetryAfter):
-        return ItemDisposition(
-            Disposition.DECLINED, after_us=round(min(error.seconds * 1e6, MAX_US))
-        )
-    return ItemDisposition(Disposition.FAILED, error_text(error), isinstance(error, errors.GiveUp))
-
-
-def stored_result(
-    item: AsyncItem[V], result: Any, builder: QueueOperationBuilder[Any]
-) -> bytes | None:
-    """The bytes of a result, with the codec of the values; None if the queue keeps none."""
-    return (
-        None
-        if result is None or not item._claim.item.keeps_result
-        else builder.encode_value(result)
-    )
-
-
-def is_open(item: AsyncItem[V]) -> bool:
-    """Whether its end is not known."""
-    return item.in_doubt or not item.finished
-
-
-def is_suspect(item: AsyncItem[V]) -> bool:
-    """Whether its workers have died so often that it has to run alone; see `TakeShared`."""
-    return item._claim.item.is_suspect
-
-
-def is_from(item: object, builder: QueueOperationBuilder[V]) -> bool:
-    """Whether this is an item of the builder's queue."""
-    return isinstance(item, AsyncItem) and item._source.builder.label == builder.label
-
-
-def cluster_of(item: AsyncItem[V]) -> str:
-    """The uuid of the cluster that an item is from, if it is known."""
-    return item._source.builder.cluster
-
-
-def finished_elsewhere(item: AsyncItem[V]) -> None:
-    """A transaction has ended the item's claim."""
-    item.finished, item._may_resume = True, False
-    if item._is_held:
-        item._is_held = False
-        item._claim_session.forget(item._claim)
-
-
-async def finish(
-    items: Sequence[AsyncItem[V]],
-    end: ItemDisposition,
-    results: Sequence[Any],
-    timeout: float | None,
-) -> None:
-    """Delete or return items of one `take`.
-
-    Raises LockLost if another program has had an item, and OutcomeUnknown after `timeout`.
-    """
-    begin_finish(items, end, results)
-    await _await_finish(items, timeout)
-
-
-def begin_finish(
-    items: Sequence[AsyncItem[V]], end: ItemDisposition, results: Sequence[Any] = ()
-) -> None:
-    """Begin to `finish` items, unless that has begun; none, if a result cannot be encoded.
-
-    The operation is submitted before this returns, so the caller can add another to its frame.
-    """
-    if not items:
-        return
-    first, pairs = items[0], zip(items, results, strict=False)
-    encoded = iter([stored_result(item, each, item._source.builder) for item, each in pairs])
-    first.check_loop()
-    releases: list[tuple[ClaimHandle, Callback]] = []
-    size_bytes = 0
-    for item in items:
-        if size_bytes >= _RESULTS_BYTES:
-            first._claim_session.release_all(releases)
-            releases, size_bytes = [], 0
-        result = next(encoded, None)
-        size_bytes += len(result or b"")
-        item.finished = item.in_doubt = True
-        if item._is_held:
-            item._is_held, item._claim.end, item._claim.result = False, end, result
-            item._ending = first._loop.create_future()
-            releases.append((item._claim, partial(item._released, item._ending)))
-        elif item._ending is None:
-            item._ending = asyncio.ensure_future(item._release_lost(end, result))
-    first._claim_session.release_all(releases)
-
-
-async def _await_finish(items: Sequence[AsyncItem[V]], timeout: float | None) -> None:
-    """Wait for all that `begin_finish` has begun, and then raise the first error."""
-    if not items:
-        return
-    endings = [item._ending for item in items if item._ending is not None]
-    name = items[0]._source.builder.name
-    if not all(ending.done() for ending in endings):
-        await await_outcome(_all_of(endings), timeout, f"{name!r} is released")
-    failed = next((each.result() for each in endings if each.result() is not True), None)
-    for item in items:
-        item._ending, item.in_doubt = None, isinstance(failed, errors.OutcomeUnknown)
-    if failed is False or isinstance(failed, errors.LockLost):
-        raise _lost_error(name, failed or f"{name!r} was lost while it was being released")
-    if failed is not None:
-        raise failed
-
-
-async def _all_of(endings: Sequence[asyncio.Future[Any]]) -> None:
-    """Wait for releases, most of which come with one answer; they go on if this is cancelled."""
-    for ending in reversed(endings):
-        if not ending.done():
-            await asyncio.shield(ending)
-
-
-async def _exit_block(items: Sequence[AsyncItem[V]], error: BaseException | None) -> None:
-    """Finish the items of a `with` block; raises only if the block did not: `error`."""
-    unfinished = [item for item in items if not item.finished]
-    if error is None:
-        await finish(unfinished, DONE, (), None)
-        return
-    with suppress(errors.LockLost, errors.OutcomeUnknown):
-        await finish(unfinished, failure_outcome(error), (), REPLY_TIMEOUT_S)
-
-
-def _lost_error(name: str, reason: object) -> errors.LockLost:
-    return errors.LockLost(
-        f"an item of queue {name!r} was lost before its work was done ({reason}):"
-        " another program may have taken it"
-    )

@@ -15,15 +15,13 @@ from raycons.machines.kv.queues.messages import (
     RetryOrDiscard,
 )
 from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of
-from raycons.queues.items import (
-    AsyncItem,
+from raycons.queues.finishing import (
     begin_finish,
-    cluster_of,
     failure_outcome,
     finished_elsewhere,
-    is_from,
     stored_result,
 )
+from raycons.queues.items import AsyncItem, cluster_of, is_from
 
 if TYPE_CHECKING:
     from raycons.queues.blocking import Item

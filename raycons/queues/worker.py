@@ -39,16 +39,8 @@ from raycons.queues import listings
 from raycons.queues.builder import QueueOperationBuilder, checked_count, checked_timeout, error_text
 from raycons.queues.claims import DECLINED, DONE, ItemDisposition
 from raycons.queues.extending import ClaimExtender
-from raycons.queues.items import (
-    AsyncItem,
-    AsyncItems,
-    ItemSource,
-    failure_outcome,
-    finish,
-    is_suspect,
-    stored_result,
-    take,
-)
+from raycons.queues.finishing import failure_outcome, finish, stored_result
+from raycons.queues.items import AsyncItem, AsyncItems, ItemSource, is_suspect, take
 from raycons.queues.sigterm import Aborted, SigtermStop
 
 T = TypeVar("T")
