@@ -73,6 +73,18 @@ def environment(pid: int) -> dict[str, str]:
     return _ask(pid, psutil.Process.environ, {})
 
 
+def peak_bytes(pid: int) -> int:
+    """The most memory that a process has held. Only Linux knows it; elsewhere, the present one.
+
+    >>> peak_bytes(os.getpid()) > 1 << 20
+    True
+    """
+    if not LINUX:
+        return _ask(pid, lambda it: int(it.memory_info().rss), 0)
+    status = _ask(pid, lambda _: Path(f"/proc/{pid}/status").read_bytes(), b"")
+    return sum(int(line.split()[1]) << 10 for line in status.splitlines() if b"VmHWM:" in line)
+
+
 def ancestors(pid: int) -> list[int]:
     """The parent of a process, or the process that has adopted it, then that one's parent, ..."""
     return [each.pid for each in _ask(pid, psutil.Process.parents, list[Any]())]

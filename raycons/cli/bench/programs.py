@@ -9,9 +9,11 @@ import click
 import msgspec
 from rich.table import Table
 
+from raycons.cli.bench.files import CASES, compare_files
 from raycons.cli.bench.options import BenchTarget, cluster_options
 from raycons.cli.bench.running import on_cluster, progress
 from raycons.cli.output import Format, emit, fields, format_option, text
+from raycons.cli.tools.isolation import has_chosen_ray
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
@@ -24,7 +26,7 @@ if TYPE_CHECKING:
 @click.command(name="map")
 @click.option(
     "--job",
-    type=click.Choice(["tasks", "waits", "embed", "stages", "hang"]),
+    type=click.Choice(["tasks", "waits", "embed", "stages", "hang", "files"]),
     default="tasks",
     show_default=True,
 )
@@ -36,11 +38,23 @@ if TYPE_CHECKING:
     show_default=True,
     help="How long each unit of --job tasks sleeps.",
 )
+@click.option("--case", type=click.Choice(CASES), help="Of --job files; by default vectors.")
+@click.option("--minio", is_flag=True, help="The files of --job files are in a MinIO on this host.")
+@click.option("--alone", is_flag=True, help="Run --job files without Ray Data.")
 @click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
 @cluster_options
 @format_option
 def parallel_map(
-    job: str, units: int | None, unit_ms: float, rounds: int, place: BenchTarget, form: Format
+    *,
+    job: str,
+    units: int | None,
+    unit_ms: float,
+    case: str | None,
+    minio: bool,
+    alone: bool,
+    rounds: int,
+    place: BenchTarget,
+    form: Format,
 ) -> None:
     """Run `cluster.map` and the plainest way to do the same job without it, in turns.
 
@@ -50,10 +64,31 @@ def parallel_map(
     embed   4,000 texts with sentence-transformers, and an ActorPool and Ray Data
     stages  two maps of 400 units of 50 ms at once, and one after the other
     hang    a unit that hangs, with at_most=2, and ray.cancel
+    files   cluster.map_batches and Ray Data; the units are rows, and --case is one of these:
+
+    \b
+    vectors     1,000,000 rows become vectors of 1.5 KB, by a function that costs nothing
+    model       2,000 paragraphs with sentence-transformers
+    large-file  as vectors, from one file with 2 KB in each row
+    loss        100,000 rows of 1 ms; Ray and all disks are lost at half time
+    new-file    a second run, with one new file among 1,000
+    situations  what becomes of bad rows, edits and a lost cluster; it runs once
     """  # noqa: D301 - click keeps the lines after \b
+    if job != "tasks" and unit_ms:
+        raise click.UsageError(f"--unit-ms is for --job tasks, not for {job}")
+    if job == "files":
+        from raycons.lab.bench.harness.arena import Shape
+
+        if place != BenchTarget(None, Shape()) or has_chosen_ray():
+            raise click.UsageError(
+                "--job files starts and kills Rays and clusters of its own: omit the options that "
+                "choose one"
+            )
+        compare_files(case or CASES[0], units, rounds, form, minio=minio, alone=alone)
+        return
+    if case or minio or alone:
+        raise click.UsageError(f"--case, --minio and --alone are for --job files, not for {job}")
     if job != "tasks":
-        if unit_ms:
-            raise click.UsageError(f"--unit-ms is for --job tasks, not for {job}")
         _compare_job(job, units, rounds, place, form)
         return
     from raycons.lab.bench.work.maps import map_report

@@ -7,6 +7,7 @@ keys/           writes, reads and watches
 availability/   failovers, elections and partitions
 coordination/   locks and rate limits
 work/           maps, queues, durable actors, and the start of a program
+files/          `map_batches` beside Ray Data
 databases/      transactions over databases
 archive/        what an archive costs, with a real S3 server
 dashboard       the dashboard in a large cluster

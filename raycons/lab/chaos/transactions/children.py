@@ -56,7 +56,7 @@ class ChildProcess:
             )
         self._line.send(self._order)
 
-    def ask(self, question: str) -> Any:
+    def ask(self, question: object) -> Any:
         """The program's answer; raises ClusterError if there is none."""
         with contextlib.suppress(EOFError, OSError):
             self._line.send(question)

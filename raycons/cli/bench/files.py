@@ -1,0 +1,56 @@
+"""`raycons bench map --job files`: `map_batches` beside Ray Data."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from importlib.util import find_spec
+from typing import TYPE_CHECKING
+
+import click
+import msgspec
+from rich.table import Table
+
+from raycons.cli.bench.running import progress
+from raycons.cli.output import Format, emit, text
+from raycons.errors import BadArgument
+
+if TYPE_CHECKING:
+    from raycons.lab.bench.files.program import System
+
+CASES = ("vectors", "model", "large-file", "loss", "new-file", "situations")
+
+
+def compare_files(
+    case: str, rows: int | None, rounds: int, form: Format, *, minio: bool, alone: bool
+) -> None:
+    """Run one case, and print its report."""
+    if not all(map(find_spec, ("pyarrow", "pandas"))):
+        raise BadArgument("--job files needs more packages: pip install 'raycons[data]' pandas")
+    from raycons.lab.bench.files.measuring import files_report
+    from raycons.lab.bench.files.program import SYSTEMS
+
+    systems = SYSTEMS[:1] if alone else SYSTEMS
+    if case == "situations":
+        if rows or minio:
+            raise click.UsageError("--case situations has its own files: omit --units and --minio")
+        _show_situations(systems, form)
+        return
+    with progress(f"{' and '.join(systems)}, in turns", rounds) as done:
+        report = files_report(case, systems, rows=rows, minio=minio, rounds=rounds, progress=done)
+    title = f"case: {case}, rows: {report.rows:,}, rounds: {rounds}"
+    emit(report, form, lambda: _table(title, report.contenders))
+
+
+def _show_situations(systems: Sequence[System], form: Format) -> None:
+    from raycons.lab.bench.files.situations import ROWS, observe_situations
+
+    with progress("six situations", len(systems)) as done:
+        found = sorted(observe_situations(systems, done), key=lambda each: each.situation)
+    emit(found, form, lambda: _table(f"a job of {ROWS:,} rows", found))
+
+
+def _table(title: str, rows: Sequence[msgspec.Struct]) -> Table:
+    table = Table(*(name.replace("_", " ") for name in rows[0].__struct_fields__), title=title)
+    for row in msgspec.to_builtins(rows):
+        table.add_row(*("" if value is None else text(value) for value in row.values()))
+    return table

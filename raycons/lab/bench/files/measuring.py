@@ -1,0 +1,180 @@
+"""Measures a job with both systems in turns. Each turn has new files, a new Ray and a new program.
+
+The time begins with the call, when Ray and the cluster run, and includes the start of the workers.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Sequence
+from importlib.util import find_spec
+from pydoc_data.topics import topics
+from typing import Any, NamedTuple
+
+import msgspec
+import numpy as np
+import pyarrow as pa
+import pyarrow.fs
+
+from raycons.errors import BadArgument, ClusterError
+from raycons.lab.bench.archive.minio import minio_server
+from raycons.lab.bench.files import site
+from raycons.lab.bench.files.functions import Model, Vectors
+from raycons.lab.bench.files.program import WORKERS, Place, RayDataSettings, Run, System
+from raycons.lab.bench.runs import Progress, Spread, spread
+
+MB = 1e6
+LARGE_ROW_BYTES = 2000
+SLOW_ROW_S = 0.001
+ROWS_OF_SMALL_FILE = 100
+MIN_WORDS = 10  # of a paragraph; shorter ones are headings and code
+
+
+class Turn(NamedTuple):
+    """The figures of one system in one round."""
+
+    seconds: float  # of the last run
+    worker_mb: float  # the peak of the largest process that runs tasks or an actor
+    program_mb: float
+    bytes_per_shard: float | None  # of the job's keys and values in the cluster, at its end
+    repeated_s: float | None = None  # by each worker
+
+
+class Contender(msgspec.Struct, frozen=True, kw_only=True):
+    """One system. Each figure is the median of the rounds, with its range; see `Turn`."""
+
+    name: System
+    seconds: Spread
+    ratio: Spread  # this time divided by that of `map_batches` in the same round
+    worker_mb: Spread
+    program_mb: Spread
+    bytes_per_shard: Spread | None
+    repeated_s: Spread | None
+
+
+class FilesReport(msgspec.Struct, frozen=True, kw_only=True):
+    """A job, by `map_batches` first."""
+
+    case: str
+    rows: int
+    minio: bool
+    rounds: int
+    contenders: list[Contender]
+
+
+class Case(NamedTuple):
+    """A job, and how it is measured."""
+
+    measure: Callable[[System, Place, Run, int], Turn]
+    run: Run
+    texts: Callable[[Any], Any]  # for these ids
+    rows: int  # unless the user chooses
+    files: int | None  # None: as many small ones as the rows fill
+
+
+def files_report(
+    name: str,
+    systems: Sequence[System],
+    *,
+    rows: int | None,
+    minio: bool,
+    rounds: int,
+    progress: Progress,
+) -> FilesReport:
+    """Measure some rounds; raises ClusterError if an output lacks a row, or has one twice."""
+    case = CASES[name]
+    if isinstance(case.run.function, Model) and find_spec("sentence_transformers") is None:
+        raise BadArgument(f"--case {name} needs a model: pip install sentence-transformers")
+    rows = rows or case.rows
+    files = min(case.files or -(-rows // ROWS_OF_SMALL_FILE), rows)
+    taken: dict[System, list[Turn]] = {system: [] for system in systems}
+    with minio_server() if minio else contextlib.nullcontext() as server:
+        for done in range(rounds):
+            for system in systems:
+                with site.new_place(server) as place:
+                    for number, ids in enumerate(np.array_split(np.arange(rows), files)):
+                        site.write_input(place, number, ids, case.texts(ids))
+                    taken[system].append(case.measure(system, place, case.run, rows))
+            progress(done + 1)
+    contenders = [_contender(system, taken[system], taken[systems[0]]) for system in systems]
+    return FilesReport(case=name, rows=rows, minio=minio, rounds=rounds, contenders=contenders)
+
+
+def _contender(system: System, turns: Sequence[Turn], ours: Sequence[Turn]) -> Contender:
+    stored = [each.bytes_per_shard for each in turns if each.bytes_per_shard is not None]
+    repeated = [each.repeated_s for each in turns if each.repeated_s is not None]
+    return Contender(
+        name=system,
+        seconds=spread([each.seconds for each in turns], 2),
+        ratio=spread([it.seconds / own.seconds for it, own in zip(turns, ours, strict=True)], 2),
+        worker_mb=spread([each.worker_mb for each in turns], 0),
+        program_mb=spread([each.program_mb for each in turns], 0),
+        bytes_per_shard=spread(stored, 0) if stored else None,
+        repeated_s=spread(repeated, 2) if repeated else None,
+    )
+
+
+def _complete(program: site.Program, system: System, place: Place, run: Run, rows: int) -> Turn:
+    outcome = program.run(place, run)
+    if outcome.error:
+        raise ClusterError(f"the job of {system} has failed: {outcome.error}")
+    site.check_each_row_once(place, system, rows)
+    stored = None
+    if system == "map_batches":
+        found = place.filesystem().get_file_info(pyarrow.fs.FileSelector(f"{place.root}/out"))
+        stored = program.stored_bytes() / sum(each.extension == "parquet" for each in found)
+    return Turn(outcome.seconds, program.worker_peak_bytes / MB, program.peak_bytes / MB, stored)
+
+
+def _once(system: System, place: Place, run: Run, rows: int) -> Turn:
+    with site.new_program(system, place.server) as program:
+        return _complete(program, system, place, run, rows)
+
+
+def _with_a_loss(system: System, place: Place, run: Run, rows: int) -> Turn:
+    with site.new_program(system, place.server) as program:
+        program.run_until(place, run, rows // 2)
+    turn = _once(system, place, run, rows)
+    repeated_s = (site.rows_computed(place) - rows) * SLOW_ROW_S / WORKERS
+    # The new cluster has stored only the shards that were left.
+    return turn._replace(repeated_s=repeated_s, bytes_per_shard=None)
+
+
+def _with_a_new_file(system: System, place: Place, run: Run, rows: int) -> Turn:
+    with site.new_program(system, place.server) as program:
+        _complete(program, system, place, run, rows)
+        ids = np.arange(rows, rows + ROWS_OF_SMALL_FILE)
+        site.write_input(place, rows, ids, _short_texts(ids))
+        return _complete(program, system, place, run, rows + len(ids))
+
+
+def _short_texts(ids: Any) -> list[str]:
+    return [f"text number {number}" for number in ids.tolist()]
+
+
+def _real_texts(ids: Any) -> list[str]:
+    """Paragraphs of Python's language reference, which comes with the interpreter."""
+    paragraphs = (each.split() for topic in topics.values() for each in topic.split("\n\n"))
+    texts = [" ".join(words) for words in paragraphs if len(words) >= MIN_WORDS]
+    return [texts[number % len(texts)] for number in ids.tolist()]
+
+
+def _large_texts(ids: Any) -> Any:
+    """Random bytes, so that the file is as large as its rows."""
+    offsets = np.arange(len(ids) + 1, dtype="int64") * LARGE_ROW_BYTES
+    data = np.random.default_rng(0).bit_generator.random_raw(int(offsets[-1]) // 8)
+    buffers = [None, pa.py_buffer(offsets), pa.py_buffer(data)]
+    return pa.Array.from_buffers(pa.large_binary(), len(ids), buffers)
+
+
+_FREE = Run(Vectors(), batch_size=500)
+_RESUMABLE = _FREE._replace(ray_data=RayDataSettings(checkpoints=True))
+_SLOW = _RESUMABLE._replace(function=Vectors(SLOW_ROW_S))
+
+CASES = {
+    "vectors": Case(_once, _FREE, _short_texts, rows=1_000_000, files=40),
+    "model": Case(_once, Run(Model(), batch_size=32), _real_texts, rows=2000, files=8),
+    "large-file": Case(_once, _FREE, _large_texts, rows=1_000_000, files=1),
+    "loss": Case(_with_a_loss, _SLOW, _short_texts, rows=100_000, files=40),
+    "new-file": Case(_with_a_new_file, _RESUMABLE, _short_texts, rows=100_000, files=None),
+}

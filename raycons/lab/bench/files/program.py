@@ -1,0 +1,152 @@
+"""The user's program: it starts a Ray, and runs the jobs that it is given with one system."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import os
+import time
+import warnings
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from functools import partial
+from typing import Any, Literal, NamedTuple
+
+import pyarrow.fs
+
+from raycons.api.blocking import Cluster, start
+from raycons.batches.storage.keys import ROOT
+from raycons.cluster.runtime.connecting import start_local_ray
+from raycons.lab.bench.archive.minio import S3Server
+from raycons.lab.bench.files.functions import Function
+from raycons.lab.chaos.transactions.children import parent_connection
+
+WORKERS = 2
+START_S = 120.0
+ANSWER_S = 0.25  # how long a question for the outcome waits for one
+
+System = Literal["map_batches", "Ray Data"]
+SYSTEMS: tuple[System, ...] = ("map_batches", "Ray Data")
+
+
+class Place(NamedTuple):
+    """The files of a job: the folders `in`, `out` and `checkpoints` below `root`."""
+
+    root: str  # with a server, it begins with the bucket
+    server: S3Server | None
+    journal: str
+
+    def filesystem(self) -> Any:
+        """Arrow's access to them. For an `s3://` address, it would ask Amazon for the region."""
+        if self.server is None:
+            return pyarrow.fs.LocalFileSystem()
+        return pyarrow.fs.S3FileSystem(
+            endpoint_override=self.server.endpoint,
+            access_key=self.server.key,
+            secret_key=self.server.secret,
+            region=self.server.environment["AWS_REGION"],
+        )
+
+
+class RayDataSettings(NamedTuple):
+    """What differs from Ray Data's defaults."""
+
+    checkpoints: bool = False  # they are kept after a success
+    context: Mapping[str, Any] = {}
+    read: Mapping[str, Any] = {}
+    map: Mapping[str, Any] = {}
+    write: Mapping[str, Any] = {}
+
+
+class Run(NamedTuple):
+    """One run of a job, for either system."""
+
+    function: Function
+    batch_size: int
+    options: Mapping[str, Any] = {}  # of `cluster.map_batches`
+    ray_data: RayDataSettings = RayDataSettings()
+
+
+class Outcome(NamedTuple):
+    """How a run has ended."""
+
+    seconds: float  # from the call until the output is complete
+    error: str = ""  # the name of its class, and its message
+    warnings: tuple[str, ...] = ()
+
+
+def _by_map_batches(cluster: Cluster, place: Place, run: Run) -> None:
+    root = place.root if place.server is None else f"s3://{place.root}"
+    cluster.map_batches(
+        os.path.basename(root),
+        run.function.build(place.journal),
+        f"{root}/in",
+        output=f"{root}/out",
+        batch_size=run.batch_size,
+        parallel=WORKERS,
+        **run.options,
+    ).watch()
+
+
+def _by_ray_data(data: Any, place: Place, run: Run) -> None:
+    settings, files = run.ray_data, place.filesystem()
+    context = data.DataContext(enable_progress_bars=False, **settings.context)
+    if settings.checkpoints:
+        context.checkpoint_config = importlib.import_module("ray.data.checkpoint").CheckpointConfig(
+            id_column="id",
+            checkpoint_path=f"{place.root}/checkpoints",
+            delete_checkpoint_on_success=False,
+            override_filesystem=files,
+        )
+    function = run.function.build(place.journal)
+    pool = data.ActorPoolStrategy if isinstance(function, type) else data.TaskPoolStrategy
+    with data.DataContext.current(context):
+        rows = data.read_parquet(f"{place.root}/in", filesystem=files, **settings.read)
+        results = rows.map_batches(
+            function, batch_size=run.batch_size, compute=pool(size=WORKERS), **settings.map
+        )
+        # Arrow's default first tries a dictionary for the vectors, which only costs time.
+        results.write_parquet(
+            f"{place.root}/out", filesystem=files, use_dictionary=False, **settings.write
+        )
+
+
+def _outcome(job: Callable[[], None]) -> Outcome:
+    error, began = "", time.perf_counter()
+    with warnings.catch_warnings(record=True) as caught:
+        try:
+            job()
+        except Exception as raised:  # noqa: BLE001 - it is the result; not all can be pickled
+            error = f"{type(raised).__name__}: {raised}"
+    seconds = time.perf_counter() - began
+    told = [str(each.message) for each in caught if issubclass(each.category, UserWarning)]
+    return Outcome(seconds, error, tuple(told))
+
+
+def _stored_bytes(cluster: Cluster) -> int:
+    return sum(len(entry.key) + len(entry.value or b"") for entry in cluster.kv().scan(ROOT))
+
+
+def main() -> None:
+    """Answer the bench's questions, also while a job runs."""
+    bench = parent_connection()
+    system: System = bench.recv()
+    start_local_ray()
+    if system == "map_batches":
+        cluster = start("bench", archive=False, timeout=START_S)
+        job = partial(_by_map_batches, cluster)
+    else:
+        job = partial(_by_ray_data, importlib.import_module("ray.data"))
+    running: Future[Outcome] = Future()
+    with ThreadPoolExecutor(1) as thread, contextlib.suppress(EOFError):
+        while True:
+            match bench.recv():
+                case "pid":
+                    bench.send(os.getpid())
+                case "stored":
+                    bench.send(_stored_bytes(cluster))
+                case "outcome":
+                    bench.send(running.result() if wait([running], ANSWER_S).done else None)
+                case place, run:
+                    running = thread.submit(_outcome, partial(job, place, run))
+                    bench.send(None)
