@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tools.figures import comparisons, features, printed
+from tools.figures import comparisons, features, files, printed
 from tools.figures.cells import Bench, Rows
 
 TABLES: dict[str, Callable[[Bench], Rows]] = {
@@ -15,6 +15,7 @@ TABLES: dict[str, Callable[[Bench], Rows]] = {
         *(features.coordination, features.levels, features.maps, features.actors, features.queues),
         *(features.limiters, features.transactions, features.large, features.partition),
         *(features.jobs, features.dashboard, features.archive),
+        *(files.files, files.large_files, files.second_runs),
         *(printed.fixture, printed.deletion, printed.footprint, printed.pieces),
     )
 }

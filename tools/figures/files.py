@@ -1,0 +1,44 @@
+"""The tables of `map_batches` beside Ray Data. One run gives time, memory and stored bytes."""
+
+from __future__ import annotations
+
+from raycons.lab.bench.files.measuring import FilesReport
+from tools.figures.cells import Bench, Rows, median, ranged
+
+FILES = "map --job files"
+
+
+def files(bench: Bench) -> Rows:
+    """Whole jobs."""
+    memory = "largest worker, MB", "program, MB"
+    yield "job", "done by", "time, s", "times `map_batches`", *memory, "stored for a shard, bytes"
+    for job, arguments in {
+        "1,000,000 vectors, in a folder": "--rounds 1",
+        "the same in MinIO": "--minio --rounds 1",
+        "2,000 paragraphs, all-MiniLM-L6-v2": "--case model --rounds 2",
+    }.items():
+        for it in bench(FilesReport, f"{FILES} {arguments}").contenders:
+            sizes = map(median, (it.worker_mb, it.program_mb, it.bytes_per_shard))
+            yield job, it.name, median(it.seconds), ranged(it.ratio), *sizes
+
+
+def large_files(bench: Bench) -> Rows:
+    """Larger jobs, by `map_batches` alone."""
+    yield "job", "time, s", "largest worker, MB", "program, MB", "stored for a shard, bytes"
+    for job, arguments in {
+        "10,000,000 vectors": "--units 10000000",
+        "1,000,000, from one file of 2 GB": "--case large-file",
+    }.items():
+        (it,) = bench(FilesReport, f"{FILES} {arguments} --alone --rounds 1").contenders
+        yield job, *map(median, (it.seconds, it.worker_mb, it.program_mb, it.bytes_per_shard))
+
+
+def second_runs(bench: Bench) -> Rows:
+    """Runs that find a part of their work done."""
+    loss, new = (
+        bench(FilesReport, f"{FILES} --case {case} --rounds 1").contenders
+        for case in ("loss", "new-file")
+    )
+    yield "a second run", "`map_batches`", "Ray Data with `CheckpointConfig`"
+    yield "work that a worker repeats after the loss, s", *(median(it.repeated_s) for it in loss)
+    yield "with one new file among 1,000, s", *(median(it.seconds) for it in new)
