@@ -185,7 +185,13 @@ def _output(output: object) -> str:
         raise BadArgument(
             f"output is {brief(output)}; give a folder, or an address such as s3://bucket/path"
         )
-    return address(output)
+    url = address(output)
+    if url.startswith("/") and "/runtime_resources/working_dir_files/" in url:
+        raise BadArgument(
+            f"the output {url} would be deleted with the working directory of this Ray job: name a "
+            "bucket, or the absolute path of a shared folder"
+        )
+    return url
 
 
 def _columns(columns: object) -> tuple[str, ...] | None:

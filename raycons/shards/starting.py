@@ -30,7 +30,6 @@ from raycons.shards.core.runs import (
     Work,
     begin_run,
     describe_other_code,
-    rows_of_other_code,
     vanished_inputs,
 )
 from raycons.shards.output import map_in_threads, open_output
@@ -137,11 +136,11 @@ def report(prepared: Prepared) -> None:
     if work.earlier and sys.stderr is not None:
         with suppress(OSError, ValueError):  # a daemon has closed the stream
             sys.stderr.write(f"raycons: job {spec.name!r} has {describe_inputs(work)}\n")
-    if rows := rows_of_other_code(work.kept.values(), CodeVersion.of(spec)):
+    if work.stale:
         caller = sys._getframe(2)
         warnings.warn_explicit(  # see `warn_of_code_change`
-            f"{describe_other_code(spec.name, rows)}. They stay, and the present function runs for "
-            'the others; if_changed="redo" computes them again',
+            f"{describe_other_code(spec.name, work.stale)}. They stay, and the present function "
+            'runs for the others; if_changed="redo" computes them again',
             RuntimeWarning,
             caller.f_code.co_filename,
             caller.f_lineno,

@@ -327,6 +327,7 @@ def test_a_shard_stores_little_in_the_cluster(job: Job) -> None:
         ({"if_vanished": "ignore"}, 'give "raise", "keep" or "delete"'),
         ({"if_changed": None}, 'give "keep", "redo" or "raise"'),
         ({"errors": "skip"}, "errors is 'skip'"),
+        ({"output": "/ray/runtime_resources/working_dir_files/a/out"}, "would be deleted with"),
         ({"output": "out/*.parquet"}, "give a folder"),
     ],
 )

@@ -194,6 +194,15 @@ def test_the_rows_of_a_vanished_input_stay_until_the_user_chooses() -> None:
     assert model.store.files == before
 
 
+def test_parts_of_other_code_are_refused_also_in_a_new_cluster() -> None:
+    model = model_of(ONE, if_changed="raise")
+    model.run(until=lambda: any(name.endswith(".part") for name in model.leftovers()))
+    model.lose(everything=True)
+    model.function = Function("second")
+    with pytest.raises(BadArgument, match="other code has computed up to 4 rows"):
+        model.run_program()
+
+
 # --- blame ----------------------------------------------------------------------------------------
 
 
@@ -379,6 +388,12 @@ BUGS = {
     ),
     "redo accepts rows of other code": Bug(
         ShardAttempt._is_usable, " and self._record.accepts(footer.code)", "", _after_redo
+    ),
+    "if_changed ignores parts": Bug(
+        runs._rows_of_other_code,
+        ", *map(Summary.of, parts)",
+        "",
+        test_parts_of_other_code_are_refused_also_in_a_new_cluster,
     ),
     "failures of other code stand": Bug(
         Round.accepts, "self.code.matches(earlier.code) and ", "", _bad_rows, 1

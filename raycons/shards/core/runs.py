@@ -65,6 +65,7 @@ class Work(NamedTuple):
     shards: list[Shard]  # without a file, or with failed rows
     before: dict[str, Summary]  # the data files that there were
     kept: dict[str, Summary]  # those of them that stay, and belong to the inputs
+    stale: int  # rows of other code that stay
     is_complete: bool  # `_SUCCESS` holds, so there is no last step either
 
 
@@ -106,9 +107,10 @@ def begin_run(output: Output, request: Request, make_plan: Callable[[], ReadPlan
     shards, before = shards_of(record), output.summaries() if stored else {}
     _check_vanished(output, record, before)
     kept = _current(record, shards, before)
-    if request.if_changed == "raise" and (rows := rows_of_other_code(kept.values(), request.code)):
+    stale = _rows_of_other_code(output, shards, kept, request)
+    if stale and request.if_changed == "raise":
         raise BadArgument(
-            f"{describe_other_code(request.job, rows)}. Choose another name and output, or pass "
+            f"{describe_other_code(request.job, stale)}. Choose another name and output, or pass "
             'if_changed="redo" to compute them again, or "keep" to accept them'
         )
     if record != stored:
@@ -117,7 +119,7 @@ def begin_run(output: Output, request: Request, make_plan: Callable[[], ReadPlan
         output.write(RECORD, msgspec.json.encode(record), tag)
     elif len(kept) == len(shards) and output.read(SUCCESS)[0] == _success(record, before):
         if not any(each.failed for each in kept.values()):
-            return Work(record, stored, [], before, kept, is_complete=True)
+            return Work(record, stored, [], before, kept, stale, is_complete=True)
     output.store.delete(output.store.walk(staging_folder(SUCCESS)))
     output.store.delete([SUCCESS])
     present, outdated = _sort_out(output, record, shards)
@@ -126,7 +128,7 @@ def begin_run(output: Output, request: Request, make_plan: Callable[[], ReadPlan
         output.store.delete([SCHEMA])
     kept = _current(record, shards, present)
     left = [shard for name, shard in shards.items() if name not in kept or kept[name].failed]
-    return Work(record, stored, left, before, kept, is_complete=False)
+    return Work(record, stored, left, before, kept, stale, is_complete=False)
 
 
 def shards_of(record: OutputRecord) -> dict[str, Shard]:
@@ -134,9 +136,16 @@ def shards_of(record: OutputRecord) -> dict[str, Shard]:
     return {file_name(shard): shard for file in record.inputs for shard in record.plan.cut(file)}
 
 
-def rows_of_other_code(files: Iterable[Summary], code: CodeVersion) -> int:
-    """The input rows in the files that other code has worked on."""
-    return sum(each.done for each in files if not all(map(code.matches, each.code)))
+def _rows_of_other_code(
+    output: Output, shards: Mapping[str, Shard], kept: Mapping[str, Summary], request: Request
+) -> int:
+    """The input rows in the files and the parts that other code has worked on, and that stay."""
+    if request.if_changed == "redo":
+        return 0
+    left = {parts_folder(shards[name]) for name in shards.keys() - kept.keys()}
+    parts = [each for each in output.parts(PARTS) if each.name.rpartition("/")[0] in left]
+    found = [*kept.values(), *map(Summary.of, parts)]
+    return sum(each.done for each in found if not all(map(request.code.matches, each.code)))
 
 
 def describe_other_code(job: str, rows: int) -> str:
