@@ -31,6 +31,7 @@ from raycons.shards.core.format import Footer, Round
 from raycons.shards.core.output import Output
 from raycons.shards.output import open_output
 from raycons.shards.running.calls import CallOptions, FunctionCalls
+from raycons.sources.tables.parquet import Bookmark
 from raycons.sources.tables.reading import locate, read_shard, with_column_types
 from raycons.sources.tables.shards import BadRow, ReadPlan, Rows, Shard
 
@@ -62,6 +63,7 @@ class ShardWorker:
     def __init__(self, function: Callable[..., Any], options: WorkerOptions) -> None:
         self._options = options
         self._plans: dict[str, tuple[ReadPlan, Output]] = {}  # by the identity of the folder
+        self._bookmark = Bookmark()
         self._function = function
         if is_callable_class(function):  # then this is a worker, and not the program
             self._adopt_classes()
@@ -134,7 +136,7 @@ class ShardWorker:
             unit.max_failed,
             options.calls.schema,
         )
-        source = _Input(given.shard, plan, options.columns)
+        source = _Input(given.shard, plan, options.columns, self._bookmark)
         return ShardAttempt(given.shard, rules, source, output, calls, _Unit(unit, calls))
 
     def _open(self, id: str) -> tuple[ReadPlan, Output]:
@@ -154,9 +156,10 @@ class _Input(NamedTuple):
     shard: Shard
     plan: ReadPlan
     columns: tuple[str, ...] | None
+    bookmark: Bookmark
 
     def read(self, start: int) -> Iterator[Rows | BadRow]:
-        return read_shard(self.shard, self.plan, self.columns, start)
+        return read_shard(self.shard, self.plan, self.columns, start, self.bookmark)
 
     def locate(self, positions: Sequence[int]) -> Sequence[int]:
         return [each.number for each in locate(self.shard, self.plan, positions)]

@@ -5,11 +5,12 @@ from __future__ import annotations
 import bisect
 import itertools
 from collections.abc import Iterator, Sequence
-from typing import IO
+from typing import IO, NamedTuple
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from raycons.sources.file import File
 from raycons.sources.tables.columns import columns_to_read
 from raycons.sources.tables.shards import Location, Rows, Shard
 
@@ -19,24 +20,65 @@ _MAX_PIECE_ROWS = 8192  # the sizes in the footer are far too small where values
 _MAX_BUFFER_BYTES, _ALL_BUFFERS_BYTES = 1 << 20, 64 << 20
 
 
+class _Place(NamedTuple):
+    """The batches of a row group, from row `at` of the file on."""
+
+    at: int
+    decoded: list[pa.RecordBatch]
+    rest: Iterator[pa.RecordBatch]
+
+
+class Bookmark:
+    """Where a worker's last shard has ended inside a row group.
+
+    pyarrow cannot seek in a row group, so the rows before a shard are decoded and dropped. With a
+    bookmark, a worker does that once for all its shards of a group, which it gets in their order.
+    """
+
+    def __init__(self) -> None:
+        self._kept: tuple[object, _Place] | None = None
+
+    def keep(self, group: object, place: _Place) -> None:
+        """A shard ends at this place of the group."""
+        self._kept = group, place
+
+    def take(self, group: object, wanted: int) -> _Place | None:
+        """What `keep` has got, once; None unless it leads to the wanted row."""
+        kept, self._kept = self._kept, None
+        return kept[1] if kept and kept[0] == group and kept[1].at <= wanted else None
+
+
 def read(
-    stream: IO[bytes], shard: Shard, columns: Sequence[str] | None, start: int
+    stream: IO[bytes],
+    shard: Shard,
+    columns: Sequence[str] | None,
+    start: int,
+    bookmark: Bookmark | None = None,
 ) -> Iterator[Rows]:
     """The rows from position `start` on, without the partitions."""
-    file = _open(stream)
+    file, bookmark = _open(stream), bookmark or Bookmark()
     starts = _group_starts(file)
     begin, end = (_boundary(starts, shard.number + step, shard.total) for step in (0, 1))
     if columns is not None:
         columns = columns_to_read(shard.file, file.schema_arrow.names, columns)
     wanted = begin + start
-    for group, (at, group_end) in enumerate(itertools.pairwise(starts)):
-        if max(at, wanted) >= min(group_end, end):
+    for group, (first, group_end) in enumerate(itertools.pairwise(starts)):
+        if max(first, wanted) >= min(group_end, end):
             continue
-        row_bytes = file.metadata.row_group(group).total_byte_size // (group_end - at) + 1
+        row_bytes = file.metadata.row_group(group).total_byte_size // (group_end - first) + 1
         rows = max(1, min(_PIECE_BYTES // row_bytes, _MAX_PIECE_ROWS))
-        # pyarrow cannot seek in a row group, so the rows before the shard are decoded and dropped.
-        for batch in file.iter_batches(rows, [group], columns, use_threads=False):
+        key = shard.file, columns, group
+        if (place := bookmark.take(key, wanted)) is None:
+            if end < group_end:
+                batches = _lasting_batches(shard.file, file.metadata, rows, group, columns)
+            else:
+                batches = file.iter_batches(rows, [group], columns, use_threads=False)
+            place = _Place(first, [], batches)
+        at = place.at
+        for batch in itertools.chain(place.decoded, place.rest):
             low, high = max(at, wanted), min(at + batch.num_rows, end)
+            if high == end < group_end:  # before the last rows, after which a caller may stop
+                bookmark.keep(key, _Place(at, [batch], place.rest))
             if low < high:
                 yield Rows(low - begin, pa.Table.from_batches([batch.slice(low - at, high - low)]))
             at += batch.num_rows
@@ -44,6 +86,14 @@ def read(
                 return
         if at != group_end:
             raise pa.ArrowInvalid(f"row group {group} has other rows than its footer says")
+
+
+def _lasting_batches(
+    file: File, footer: pq.FileMetaData, rows: int, group: int, columns: Sequence[str] | None
+) -> Iterator[pa.RecordBatch]:
+    """A row group, from a stream that outlives that of the shard."""
+    with file.open() as stream:
+        yield from _open(stream, footer).iter_batches(rows, [group], columns, use_threads=False)
 
 
 def locate(stream: IO[bytes], shard: Shard, positions: Sequence[int]) -> list[Location]:
@@ -57,8 +107,8 @@ def count_rows(stream: IO[bytes]) -> int:
     return _group_starts(_open(stream))[-1]
 
 
-def _open(stream: IO[bytes]) -> pq.ParquetFile:
-    footer = pq.read_metadata(stream)
+def _open(stream: IO[bytes], footer: pq.FileMetaData | None = None) -> pq.ParquetFile:
+    footer = pq.read_metadata(stream) if footer is None else footer
     return pq.ParquetFile(
         stream,
         metadata=footer,

@@ -81,15 +81,20 @@ def with_column_types(plan: ReadPlan, column_types: Mapping[str, Any] | None) ->
 
 
 def read_shard(
-    shard: Shard, plan: ReadPlan, columns: Sequence[str] | None = None, start: int = 0
+    shard: Shard,
+    plan: ReadPlan,
+    columns: Sequence[str] | None = None,
+    start: int = 0,
+    bookmark: parquet.Bookmark | None = None,
 ) -> Iterator[Rows | BadRow]:
     """The rows of a shard from position `start` on, in order and in pieces of a few megabytes.
 
     In JSON Lines, a piece may have keys that the plan's sample and other pieces lack. Raises
-    FileChanged, FileDamaged and FileUnreachable, possibly after some rows.
+    FileChanged, FileDamaged and FileUnreachable, possibly after some rows. A reader of many shards
+    passes the same `bookmark` for all.
     """
     with _opened(shard.file) as stream:
-        for piece in _pieces(stream, shard, plan, columns, start):
+        for piece in _pieces(stream, shard, plan, columns, start, bookmark):
             if isinstance(piece, Rows):
                 piece = Rows(piece.first, _with_partitions(piece.table, shard.file, columns))
             yield piece
@@ -119,11 +124,16 @@ def count_rows(file: File) -> int | None:
 
 
 def _pieces(
-    stream: IO[bytes], shard: Shard, plan: ReadPlan, columns: Sequence[str] | None, start: int
+    stream: IO[bytes],
+    shard: Shard,
+    plan: ReadPlan,
+    columns: Sequence[str] | None,
+    start: int,
+    bookmark: parquet.Bookmark | None,
 ) -> Iterator[Rows | BadRow]:
     file = shard.file
     if format_of(file) == "parquet":
-        yield from parquet.read(stream, shard, columns, start) if file.size else ()
+        yield from parquet.read(stream, shard, columns, start, bookmark) if file.size else ()
     elif syntax := _open_text(file, stream):
         types = decode_types(plan.csv_types if isinstance(syntax, CsvFile) else plan.json_types)
         yield from records.read(syntax, syntax.parser(types, columns), shard, start)
