@@ -15,6 +15,7 @@ from raycons.batches import handle
 from raycons.batches.blocking import Batch, start_batch
 from raycons.batches.handle import ResultOptions, StartOptions
 from raycons.batches.storage.spec import BatchSpec
+from raycons.client.background import ThreadWaiter
 from raycons.client.calling_thread import in_calling_thread
 from raycons.errors import BadArgument
 from raycons.kv.blocking import Kv
@@ -205,3 +206,12 @@ def test_an_unreadable_item_returns_and_the_others_are_taken(program: Program) -
     with queue.take_many(3) as items:
         assert [item.value for item in items] == ["a", "b"]
     assert program.left() == [("aside", 1)] * 2
+
+
+def test_inputs_with_other_pickles_are_compared_together(scene: Scene) -> None:
+    scene.map([{"a": number, "b": 0} for number in range(50)])
+    with mock.patch.object(
+        ThreadWaiter, "ask", autospec=True, side_effect=ThreadWaiter.ask
+    ) as asked:
+        assert len([*scene.map([{"b": 0, "a": number} for number in range(50)])]) == 50
+    assert asked.call_count < 5  # each wakes two threads

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -104,11 +104,13 @@ class InputMatcher:
 
     async def add_inputs(self, inputs: Iterable[DigestedInput]) -> None:
         """Take the next inputs; without keys, raises BadArgument if the batch has others."""
+        inputs = [*inputs]
+        same = await self._same_in_other_bytes(inputs)
         for each in inputs:
             position = len(self.units)
             if self._length is not None and position >= self._length:
                 raise await self._too_many(each.pickled)
-            unit = await self._find(each, position)
+            unit = same[position] if position in same else await self._find(each, position)
             self.units.append(0 if unit is None else unit)
             if unit is None:
                 await self._add(each, position)
@@ -192,6 +194,23 @@ class InputMatcher:
             else:
                 self.units[each.position] = unit
         self._new = left
+
+    async def _same_in_other_bytes(self, inputs: Sequence[DigestedInput]) -> dict[int, int]:
+        """The units of some of the next inputs, by position, for one use of the calling thread.
+
+        `_find` would use it for each input whose pickle differs from run to run, as a set's does.
+        """
+        digests, size_bytes = self._input_digests, 0
+        pairs: list[tuple[int, int, bytes, bytes]] = []
+        for position, each in enumerate(inputs, len(self.units)):
+            units = digests.candidates(each.key, position)
+            if len(units) == 1 and not digests.has(units[0], each.content):
+                stored = await self._stored_input(units[0])
+                pairs.append((position, units[0], stored, each.pickled))
+                if (size_bytes := size_bytes + len(stored)) > MAX_BUFFERED_BYTES:
+                    break
+        same = ((position, unit) for position, unit, old, new in pairs if _is_same(old, new))
+        return await in_calling_thread(dict, same) if pairs else {}
 
     async def _find(self, wanted: DigestedInput, position: int) -> int | None:
         """The unit with this input; raises BadArgument if another one has its position."""
