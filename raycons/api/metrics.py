@@ -46,13 +46,19 @@ DELAYED = Gauge("raycons_queue_delayed_items", "queue", sum, "Items that wait fo
 FAILED = Gauge("raycons_queue_failed_items", "queue", sum, "Items without attempts left")
 OLDEST = Gauge("raycons_queue_oldest_seconds", "queue", max, "Age of the oldest free item")
 IDLE = Gauge("raycons_queue_idle_seconds", "queue", max, "Time with free items, and none taken")
-DONE_UNITS = Gauge("raycons_batch_done_units", "batch", sum, "Units with a result")
-FAILED_UNITS = Gauge("raycons_batch_failed_units", "batch", sum, "Units without attempts left")
-LEFT_UNITS = Gauge("raycons_batch_left_units", "batch", sum, "Units that have yet to run")
+DONE_UNITS = Gauge("raycons_batch_done_units", "batch", sum, "Units or rows with a result")
+FAILED_UNITS = Gauge("raycons_batch_failed_units", "batch", sum, "Failed units or rows")
+LEFT_UNITS = Gauge("raycons_batch_left_units", "batch", sum, "Units or rows yet to run")
 BLOCKED = Gauge("raycons_batch_blocked", "batch", sum, "1 if no unit can run")
-GAUGES = FREE, TAKEN, DELAYED, FAILED, OLDEST, IDLE, DONE_UNITS, FAILED_UNITS, LEFT_UNITS, BLOCKED
+# A series of its own, so that those above keep their labels if a name is used for another job.
+OUTPUT = Gauge("raycons_batch_output_info", "output", max, "1 for the output of a job over files")
+GAUGES = (
+    *(FREE, TAKEN, DELAYED, FAILED, OLDEST, IDLE),
+    *(DONE_UNITS, FAILED_UNITS, LEFT_UNITS, BLOCKED, OUTPUT),
+)
 
-Sample = tuple[Gauge, str, float]  # with the name of the queue or batch
+Name = str | tuple[str, str]  # of a queue or batch; for OUTPUT, the batch and the address
+Sample = tuple[Gauge, Name, float]
 
 
 def samples(queues: Iterable[QueueStats], batches: Mapping[str, Progress]) -> Iterator[Sample]:
@@ -69,20 +75,23 @@ def samples(queues: Iterable[QueueStats], batches: Mapping[str, Progress]) -> It
         yield FAILED_UNITS, name, batch.failed
         yield LEFT_UNITS, name, 0 if batch.cancelled else batch.total - batch.done - batch.failed
         yield BLOCKED, name, bool(batch.trouble)
+        if batch.output:
+            yield OUTPUT, (name, batch.output), 1
 
 
 class BoundedSeries:
     """Assigns samples to a bounded number of series."""
 
     def __init__(self) -> None:
-        self._names: dict[str, set[str]] = {"queue": set(), "batch": set()}
-        self._series: set[tuple[Gauge, str]] = set()
+        self._names: dict[str, set[Name]] = {gauge.tag: set() for gauge in GAUGES}
+        self._series: set[tuple[Gauge, Name]] = set()
 
-    def values(self, found: Iterable[Sample]) -> dict[tuple[Gauge, str], float]:
+    def values(self, found: Iterable[Sample]) -> dict[tuple[Gauge, Name], float]:
         """The value of each series so far; that of a queue or batch that is gone is 0."""
-        parts: dict[tuple[Gauge, str], list[float]] = {series: [0.0] for series in self._series}
+        parts: dict[tuple[Gauge, Name], list[float]] = {series: [0.0] for series in self._series}
         for gauge, name, value in found:
-            names, label = self._names[gauge.tag], printable(shortened(name, 200))
+            names = self._names[gauge.tag]
+            label = _label(name) if isinstance(name, str) else (_label(name[0]), _label(name[1]))
             if len(names) < MAX_NAMES:
                 names.add(label)
             parts.setdefault((gauge, label if label in names else OTHER), []).append(value)
@@ -144,14 +153,29 @@ class MetricsService(Service):
                 self._ended[id] = now, progress
         return found
 
-    def _publish(self, values: Mapping[tuple[Gauge, str], float]) -> None:
+    def _publish(self, values: Mapping[tuple[Gauge, Name], float]) -> None:
         from ray.util import metrics
 
         for (gauge, name), value in values.items():
+            tags = {"cluster": self._cluster, **_tags(gauge, name)}
             if gauge not in self._gauges:
-                tags = "cluster", gauge.tag
-                self._gauges[gauge] = metrics.Gauge(gauge.name, gauge.description, tag_keys=tags)
-            self._gauges[gauge].set(value, tags={"cluster": self._cluster, gauge.tag: name})
+                self._gauges[gauge] = metrics.Gauge(gauge.name, gauge.description, (*tags,))
+            self._gauges[gauge].set(value, tags=tags)
+
+
+def _label(name: str) -> str:
+    return printable(shortened(name, 200))
+
+
+def _tags(gauge: Gauge, name: Name) -> dict[str, str]:
+    """The labels of a series, apart from its cluster.
+
+    >>> _tags(OUTPUT, ("embed", "s3://out")), _tags(OUTPUT, OTHER)
+    ({'batch': 'embed', 'output': 's3://out'}, {'batch': '(other)', 'output': '(other)'})
+    """
+    if not isinstance(name, str):
+        return {"batch": name[0], gauge.tag: name[1]}
+    return {"batch": name, gauge.tag: name} if gauge is OUTPUT else {gauge.tag: name}
 
 
 async def _queues(client: AsyncClient) -> list[QueueStats]:

@@ -14,19 +14,22 @@ from rich.table import Table
 
 from raycons.cli.output import Format, Text, emit, format_option
 from raycons.cli.session import connected, running_option
-from raycons.errors import BadArgument
+from raycons.errors import BadArgument, OutputUnreachable
 from raycons.formatting import printable
 
 if TYPE_CHECKING:
     from raycons.api.blocking import Cluster
     from raycons.batches.blocking import Batch
+    from raycons.shards.blocking import FileBatch
 
 
 class BatchJson(msgspec.Struct, frozen=True):
     """A batch and its progress, for JSON."""
 
     name: str
-    state: str  # running, reading (its inputs, while it runs), waiting, cancelled or finished
+    # running, reading (its inputs, while it runs), finishing (its output), waiting, cancelled or
+    # finished
+    state: str
     done: int
     failed: int
     total: int
@@ -34,6 +37,8 @@ class BatchJson(msgspec.Struct, frozen=True):
     left_s: float | None
     trouble: str  # why it is waiting
     straggler: str
+    output: str = ""  # of a job over files, whose counts and rate are of input rows
+    estimated: bool = False  # whether `total` is a guess
 
 
 class FailedUnitJson(msgspec.Struct, frozen=True):
@@ -41,6 +46,15 @@ class FailedUnitJson(msgspec.Struct, frozen=True):
 
     number: int
     input: str  # shortened
+    error: str
+    traceback: str
+
+
+class FailedRowJson(msgspec.Struct, frozen=True):
+    """A failed row of a job over files, for JSON; see `FailedRow`."""
+
+    file: str
+    number: int | None
     error: str
     traceback: str
 
@@ -63,24 +77,24 @@ class ChangeResult(msgspec.Struct, frozen=True, omit_defaults=True):
     name: str
     cancelled: bool = False
     deleted: bool = False
-    retried: int | None = None  # units
+    retried: int | None = None  # units or rows
 
 
 @click.command(name="batch")
 @click.argument("batch_name", metavar="[BATCH]", required=False)
 @click.option("--watch", is_flag=True, help="Show a progress bar until its end.")
 @click.option("--running", is_flag=True, help="List the units that run now, the oldest first.")
-@click.option("--failed", is_flag=True, help="List its failed units with their errors.")
-@click.option("--retry", is_flag=True, help="Run its failed units again, and go on after --cancel.")
+@click.option("--failed", is_flag=True, help="List its failed units or rows, with errors.")
+@click.option("--retry", is_flag=True, help="Run what has failed again, and go on after --cancel.")
 @click.option("--cancel", is_flag=True, help="Run no more units; the results stay.")
-@click.option("--delete", is_flag=True, help="Delete it with its results.")
+@click.option("--delete", is_flag=True, help="Delete it with its results; output files stay.")
 @running_option
 @format_option
 def command(batch_name: str | None, name: str | None, form: Format, **flags: bool) -> int:
-    """List the batches that `cluster.map` has started, or show or change BATCH.
+    """List the batches that `map` and `map_batches` have started, or show or change BATCH.
 
-    With --watch, the exit code is 1 if a unit has failed, or the batch was cancelled. Ctrl-C ends
-    only the command, not the batch.
+    A job over files counts input rows. With --watch, the exit code is 1 if a unit or a row has
+    failed, or the batch was cancelled. Ctrl-C ends only the command, not the batch.
     """
     chosen = [flag for flag, is_set in flags.items() if is_set]
     if len(chosen) > 1:
@@ -92,12 +106,20 @@ def command(batch_name: str | None, name: str | None, form: Format, **flags: boo
             found = _list_batches(cluster)
             emit(found, form, lambda: _table(found))
             return 0
-        return _run_action(cluster.batch(batch_name), chosen[0] if chosen else "", form)
+        batch = cluster.batch(batch_name, errors="return")
+        return _run_action(batch, chosen[0] if chosen else "", form)
 
 
 def _run_action(batch: Batch[Any], action: str, form: Format) -> int:
-    named = f"batch {batch.name!r}"
+    from raycons.shards.blocking import FileBatch
+
+    named, noun, kept = f"batch {batch.name!r}", "units", ""
+    if isinstance(batch, FileBatch):
+        noun, kept = "rows", f"; its files stay in {printable(batch.output)}"
     match action:
+        case "failed" if isinstance(batch, FileBatch):
+            rows = _failed_rows(batch)
+            emit(rows, form, lambda: _failed_row_list(rows))
         case "failed":
             failures = _failures(batch)
             emit(failures, form, lambda: _failure_list(failures))
@@ -107,13 +129,14 @@ def _run_action(batch: Batch[Any], action: str, form: Format) -> int:
         case "retry":
             count = batch.retry()
             changed = ChangeResult(batch.name, retried=count)
-            emit(changed, form, lambda: f"{named} goes on; failed units to run again: {count:,}")
+            emit(changed, form, lambda: f"{named} goes on; failed {noun} to run again: {count:,}")
         case "cancel":
             batch.cancel()
             emit(ChangeResult(batch.name, cancelled=True), form, lambda: f"{named} was cancelled")
         case "delete":
             batch.delete()
-            emit(ChangeResult(batch.name, deleted=True), form, lambda: f"{named} was deleted")
+            changed = ChangeResult(batch.name, deleted=True)
+            emit(changed, form, lambda: f"{named} was deleted{kept}")
         case _:
             has_failed = action == "watch" and batch.watch().failed > 0
             shown = _to_json(batch)
@@ -132,7 +155,8 @@ def _list_batches(cluster: Cluster) -> list[BatchJson]:
 
 def _to_json(batch: Batch[Any]) -> BatchJson:
     progress = batch.progress()
-    state = "waiting" if progress.trouble else "reading" if progress.reading else "running"
+    state = "reading" if progress.reading else "finishing" if progress.finishing else "running"
+    state = "waiting" if progress.trouble else state
     return BatchJson(
         batch.name,
         "finished" if progress.finished else "cancelled" if progress.cancelled else state,
@@ -143,6 +167,8 @@ def _to_json(batch: Batch[Any]) -> BatchJson:
         progress.left_s,
         progress.trouble,
         progress.straggler,
+        progress.output,
+        progress.estimated,
     )
 
 
@@ -161,28 +187,51 @@ def _table(found: Sequence[BatchJson]) -> RenderableType:
         table.add_row(
             printable(each.name),
             each.state,
-            *(f"{count:,}" for count in (each.done, each.failed, each.total)),
+            *(f"{count:,}" for count in (each.done, each.failed)),
+            f"{'about ' * each.estimated}{each.total:,}{' rows' * bool(each.output)}",
             format_rate(each.per_second) if each.per_second else "",
             format_duration(each.left_s) if each.left_s else "",
         )
     waiting = [f"{printable(each.name)} waits: {each.trouble}" for each in found if each.trouble]
     slow = [f"{printable(each.name)}: {each.straggler}" for each in found if each.straggler]
-    return Group(table, *waiting, *slow)
+    outputs = [printable(f"{each.name} writes to {each.output}") for each in found if each.output]
+    return Group(table, *outputs, *waiting, *slow)
 
 
 def _failures(batch: Batch[Any]) -> list[FailedUnitJson]:
     from raycons.batches.storage.outcomes import describe_failure
-    from raycons.shards.blocking import FileBatch
 
-    if isinstance(batch, FileBatch):
-        return [
-            FailedUnitJson(row.number or 0, row.file, row.error, row.traceback)
-            for row in batch.failed()
-        ]
     return [
         FailedUnitJson(each.number, _shortened(each.input), *describe_failure(each.error))
         for each in batch.failed()
     ]
+
+
+def _failed_rows(job: FileBatch) -> list[FailedRowJson]:
+    counted = job.progress().failed
+    rows = [FailedRowJson(*row) for row in job.failed()]
+    if counted and not rows:
+        raise OutputUnreachable(
+            f"job {job.name!r} has failed rows ({counted:,}), but this host finds none in "
+            f"{job.output}: run the command where that output is visible. A running job lists "
+            "them some seconds after it has counted them"
+        )
+    return rows
+
+
+def _failed_row_list(rows: Sequence[FailedRowJson]) -> RenderableType:
+    """All errors, and the traceback of the first one."""
+    if not rows:
+        return "no row has failed"
+    table = Table()
+    table.add_column("file", overflow="fold")
+    table.add_column("number", justify="right")
+    table.add_column("error", overflow="fold")
+    for each in rows:
+        number = "" if each.number is None else str(each.number)
+        table.add_row(printable(each.file), number, each.error)
+    heading = Text("the first one (--format json has the other tracebacks):", "bold")
+    return Group(table, heading, rows[0].traceback.rstrip()) if rows[0].traceback else table
 
 
 def _shortened(value: object) -> str:
@@ -192,7 +241,16 @@ def _shortened(value: object) -> str:
 
 
 def _running(batch: Batch[Any]) -> list[Running]:
-    return [Running(*each._replace(input=_shortened(each.input))) for each in batch.running()]
+    from raycons.shards.blocking import FileBatch
+    from raycons.sources.tables.shards import describe_shard
+
+    def describe(given: Any) -> str:
+        if not isinstance(batch, FileBatch) or not hasattr(given, "shard"):  # it needs pyarrow
+            return _shortened(given)
+        file, number, total = given.shard
+        return printable(describe_shard(file.path, number, total))
+
+    return [Running(*each._replace(input=describe(each.input))) for each in batch.running()]
 
 
 def _running_list(units: Sequence[Running]) -> RenderableType:

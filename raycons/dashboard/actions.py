@@ -13,6 +13,7 @@ from raycons.aio import AsyncBatch, AsyncCluster
 from raycons.dashboard.formatting import counted
 from raycons.dashboard.parameters import Missing, Query
 from raycons.errors import BadArgument, ClusterError
+from raycons.shards.handle import AsyncFileBatch
 
 Action = Callable[[AsyncCluster, Query], Awaitable[str]]
 
@@ -22,8 +23,10 @@ async def batch_retry(cluster: AsyncCluster, query: Query) -> str:
     # The handle that retries also waits for the batch, which with `detached=False` would keep it
     # running after its own program has ended.
     async with await aio.connect(cluster.name) as own:
-        count = await (await _batch(own, query)).retry()
-    return f"Retrying {counted(count, 'unit')}." if count else "The batch goes on."
+        batch = await _batch(own, query)
+        count = await batch.retry()
+    noun = "row" if isinstance(batch, AsyncFileBatch) else "unit"
+    return f"Retrying {counted(count, noun)}." if count else "The batch goes on."
 
 
 async def batch_cancel(cluster: AsyncCluster, query: Query) -> str:

@@ -67,7 +67,7 @@ def of_batches(batches: Iterable[BatchRow]) -> list[Problem]:
     for each in batches:
         name, link = each.name, url("batch", name=each.name)
         if each.failed:
-            text = f"has {counted(each.failed, 'failed unit')}"
+            text = f"has {counted(each.failed, f'failed {each.noun}')}"
             found.append(Problem(level="error", kind="batch", subject=name, text=text, url=link))
         if each.blocked_reason:
             text = f"is blocked: {each.blocked_reason}"

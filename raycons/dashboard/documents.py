@@ -73,6 +73,13 @@ class BatchRow(Document, frozen=True, kw_only=True):
     left_s: float | None = None
     blocked_reason: str = ""
     straggler: str = ""
+    output: str = ""  # of a job over files, whose counts and rate are of input rows
+    estimated: bool = False  # whether `total` is a guess
+
+    @property
+    def noun(self) -> str:
+        """What it counts."""
+        return "row" if self.output else "unit"
 
 
 class Overview(Document, frozen=True, kw_only=True):
@@ -114,9 +121,9 @@ class Unit(Document, frozen=True, kw_only=True):
 
 
 class FailedInput(Document, frozen=True, kw_only=True):
-    """A unit that has failed."""
+    """A unit that has failed; or a row, whose input is its file."""
 
-    number: int
+    number: int | None  # None: not one row, but a whole shard
     input: str
     error: str
 
@@ -139,6 +146,7 @@ class Batch(Document, frozen=True, kw_only=True):
     failures: list[FailureGroup]  # of the first failed units
     durations: list[tuple[float, int]]  # an upper bound in seconds, and the units up to it
     median_s: float | None
+    failures_error: str = ""  # why the failed rows could not be read from the output
 
 
 # --- queues, schedules and limits -----------------------------------------------------------------

@@ -18,11 +18,12 @@ from raycons.cluster.deadline import with_deadline
 from raycons.dashboard import documents as doc
 from raycons.dashboard.connection import Connection
 from raycons.dashboard.parameters import Missing, Query
-from raycons.dashboard.values import HIDDEN, as_text, is_secret, without_passwords
+from raycons.dashboard.values import HIDDEN, as_text, is_secret, shard_of, without_passwords
 from raycons.databases.listing import decided
 from raycons.errors import Unsupported
 from raycons.formatting import shortened
 from raycons.kv.entries import Entry
+from raycons.sources.tables.shards import describe_shard
 
 D = TypeVar("D")
 Read = Callable[[Connection, Query], Awaitable[Any]]
@@ -45,6 +46,13 @@ def converted(values: Iterable[Any], kind: type[D]) -> list[D]:
 def input_text(pickled: bytes) -> str:
     """The input of a unit, for a row."""
     return as_text(pickled, IN_A_ROW) if pickled else "<a large input>"
+
+
+def shard_text(pickled: bytes) -> str:
+    """The input of a unit of a job over files, for a row."""
+    if (shard := shard_of(pickled)) is None:
+        return input_text(pickled)
+    return as_text(describe_shard(*shard).encode(errors="replace"), IN_A_ROW)
 
 
 def traceback_text(traceback: str) -> str:

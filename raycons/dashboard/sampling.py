@@ -27,7 +27,7 @@ class BatchSampler:
 
     def __init__(self) -> None:
         self.rows: dict[str, BatchRow] = {}  # by name
-        self.units = 0  # that have ended between two readings of their batch
+        self.units = 0  # or rows, that have ended between two readings of their batch
         # The last handle that was read holds the batch's selection, which the next one then shares.
         self._last: dict[str, tuple[float, AsyncBatch[Any]]] = {}
 
@@ -81,5 +81,7 @@ class BatchSampler:
             left_s=progress.left_s,
             blocked_reason=without_passwords(progress.trouble),
             straggler=progress.straggler,
+            output=without_passwords(progress.output),
+            estimated=progress.estimated,
         )  # fmt: skip
         return row

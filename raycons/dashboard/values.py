@@ -77,6 +77,18 @@ def as_text(data: bytes, max_length: int) -> str:
     return text if len(text) <= max_length else f"{text[:max_length]}…"
 
 
+def shard_of(pickled: bytes) -> tuple[str, int, int] | None:
+    """For a unit of `map_batches`: its file, its number there, and the shards of that file."""
+    try:
+        given = _Unpickler(io.BytesIO(pickled[:MAX_DECODED_BYTES])).load()
+        file, number, total = given.arguments[0].arguments
+        path = file.state["path"]
+    except Exception:  # noqa: BLE001 - any client can store any pickle
+        return None
+    is_valid = isinstance(path, str) and type(number) is type(total) is int
+    return (path, number, total) if is_valid else None
+
+
 def _parts_of(data: bytes, max_bytes: int) -> Iterable[str]:
     is_short = len(data) <= max_bytes
     if len(data) > 2 and data[0] == pickle.PROTO[0] and 2 <= data[1] <= pickle.HIGHEST_PROTOCOL:

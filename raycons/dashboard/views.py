@@ -20,12 +20,14 @@ from raycons.dashboard import attention, listings
 from raycons.dashboard import documents as doc
 from raycons.dashboard.cache import Cache, Reading
 from raycons.dashboard.connection import Connection
+from raycons.dashboard.failed_rows import FailedRows
 from raycons.dashboard.history import History
 from raycons.dashboard.listings import ROWS, TIMEOUT_S, converted
 from raycons.dashboard.parameters import Missing, Query
 from raycons.dashboard.sampling import BatchSampler
 from raycons.dashboard.values import as_text, without_passwords
 from raycons.queues.stats import QueuePage
+from raycons.shards.handle import AsyncFileBatch
 
 PROMPT_S = 0.2  # a view that was read before waits no longer for a new reading
 FIRST_S = 3.0  # and this long for its first
@@ -60,6 +62,7 @@ class Views:
         self._sampler = BatchSampler()
         self._cache = Cache()
         self._failures: dict[str, _Failures] = {}
+        self._failed_rows: dict[str, FailedRows] = {}
         self._status = Reading(connection.look)
         self._totals = Reading(self._read_totals)
         self._batches = Reading(self._read_batches)
@@ -233,10 +236,11 @@ class Views:
             raise Missing(f"There is no batch {name!r}.")
         ended = progress.done + progress.failed
         self._history.count(("batch", name), batches.read_at, ended, steps=RATE_STEPS)
-        running, durations, failures = await asyncio.gather(
-            batch.running(MAX_RUNNING, load=listings.input_text, timeout=TIMEOUT_S),
+        load = listings.shard_text if progress.output else listings.input_text
+        running, durations, (failures, failures_error) = await asyncio.gather(
+            batch.running(MAX_RUNNING, load=load, timeout=TIMEOUT_S),
             batch.durations(timeout=TIMEOUT_S),
-            self._failure_groups(batch, progress.failed),
+            self._failures_of(batch, progress.failed),
         )
         return doc.Batch(
             progress=progress,
@@ -245,7 +249,24 @@ class Views:
             failures=failures,
             durations=durations.buckets(),
             median_s=durations.quantile(0.5),
+            failures_error=failures_error,
         )
+
+    async def _failures_of(
+        self, batch: AsyncBatch[Any], failed: int
+    ) -> tuple[list[doc.FailureGroup], str]:
+        """The failed units or rows; and why these rows cannot be read."""
+        if not isinstance(batch, AsyncFileBatch):
+            return await self._failure_groups(batch, failed), ""
+        if not failed:
+            self._failed_rows.pop(batch.name, None)
+            return [], ""
+        if len(self._failed_rows) > ROWS:
+            self._failed_rows.clear()
+        rows = self._failed_rows.get(batch.name)
+        if rows is None or rows.output != batch.output:
+            rows = self._failed_rows[batch.name] = FailedRows(batch, batch.output)
+        return await rows.groups(batch, failed), rows.error
 
     async def _failure_groups(self, batch: AsyncBatch[Any], failed: int) -> list[doc.FailureGroup]:
         if not failed:

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from itertools import islice
 
-from raycons.errors import FileChanged
-from raycons.shards.core.format import PARTS, FailedRow, Footer, parts_folder
+from raycons.errors import FileChanged, OutputUnreachable
+from raycons.shards.core.format import PARTS, FailedRow, Footer, OutputRecord, parts_folder
 from raycons.shards.core.output import Output
 from raycons.shards.core.ranges import merged, within
 from raycons.shards.core.runs import UnitEnd, failed_rows, shards_of
+from raycons.shards.output import open_output
 from raycons.sources.tables.reading import locate
 from raycons.sources.tables.shards import ReadPlan, Shard
 
@@ -18,22 +20,35 @@ from raycons.sources.tables.shards import ReadPlan, Shard
 def list_failed_rows(output: Output, ends: Mapping[str, UnitEnd]) -> list[FailedRow]:
     """Those of the shards with these names, also of unfinished ones, in order. It blocks."""
     record, _ = output.record()
+    return [] if record is None else [*_failed_rows(output, record, ends)]
+
+
+def first_failed_rows(url: str, limit: int) -> list[FailedRow]:
+    """The first that the output at `url` lists, without asking the cluster. It blocks."""
+    output = open_output(url)
+    record, _ = output.record()
     if record is None:
-        return []
+        raise OutputUnreachable(f"this host does not see the output {url}, or it was deleted")
+    ends = dict.fromkeys(shards_of(record), UnitEnd())
+    return [*islice(_failed_rows(output, record, ends), limit)]
+
+
+def _failed_rows(
+    output: Output, record: OutputRecord, ends: Mapping[str, UnitEnd]
+) -> Iterator[FailedRow]:
     shards = {name: shard for name, shard in shards_of(record).items() if name in ends}
     parts: defaultdict[str, list[Footer]] = defaultdict(list)
     for part in output.parts(PARTS):  # first: a shard deletes them after it has its file
         parts[part.name.rpartition("/")[0]].append(part.footer)
-    files, found = output.summaries(), list[FailedRow]()
+    files = output.summaries()
     for name, shard in shards.items():
         if name in files:
             piece = output.piece(name) if files[name].failed else None
-            found += failed_rows(piece.footer) if piece else []
+            yield from failed_rows(piece.footer) if piece else []
         elif failure := ends[name].failure:
-            found.append(failure)
+            yield failure
         else:
-            found += _in_parts(shard, record.plan, parts[parts_folder(shard)])
-    return found
+            yield from _in_parts(shard, record.plan, parts[parts_folder(shard)])
 
 
 def _in_parts(shard: Shard, plan: ReadPlan, parts: list[Footer]) -> Iterator[FailedRow]:

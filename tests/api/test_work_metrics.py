@@ -48,10 +48,19 @@ def test_a_paused_queue_is_not_idle_and_a_cancelled_batch_has_nothing_left() -> 
     assert values[metrics.IDLE, "a"] == values[metrics.LEFT_UNITS, "b"] == 0
 
 
+def test_a_job_over_files_has_its_rows_and_only_its_present_output() -> None:
+    series = BoundedSeries()
+    for output in ("s3://old", "s3://new"):
+        values = series.values(samples([], {"embed": Progress(700, 2, 1000, output=output)}))
+    assert values[metrics.LEFT_UNITS, "embed"] == 298
+    outputs = {name: value for (gauge, name), value in values.items() if gauge is metrics.OUTPUT}
+    assert outputs == {("embed", "s3://old"): 0, ("embed", "s3://new"): 1}
+
+
 def test_the_service_publishes_all_pages_of_queues(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(metrics, "EVERY_S", 0.01)
 
-    async def scenario() -> Mapping[tuple[metrics.Gauge, str], float]:
+    async def scenario() -> Mapping[tuple[metrics.Gauge, metrics.Name], float]:
         group, settings = Cluster(), ClientSettings()
         group.version = VERSION
         client = AsyncClient(group.transport, ADDRESSES, None, settings)

@@ -31,6 +31,15 @@ class Shard(NamedTuple):
     total: int
 
 
+def describe_shard(path: str, number: int, total: int) -> str:
+    """A shard, for people.
+
+    >>> describe_shard("/in/a.csv", 0, 1), describe_shard("/in/a.csv", 2, 8)
+    ('/in/a.csv', '/in/a.csv, shard 3 of 8')
+    """
+    return path if total == 1 else f"{path}, shard {number + 1:,} of {total:,}"
+
+
 class ReadPlan(msgspec.Struct, frozen=True):
     """All that decides which rows a shard has. A job makes it once, and stores it as JSON."""
 

@@ -19,6 +19,7 @@ from tests.browser import Browser, needs_browser
 from tests.cluster.cluster_factory import is_healthy
 from tests.dashboard.samples import MARKUP
 from tests.dashboard.served import Served
+from tests.shards.files import write_ids
 from tests.waiting import eventually
 
 pytestmark = needs_browser
@@ -46,6 +47,32 @@ def click(browser: Browser, selector: str) -> None:
 
 def until(condition: Callable[[], Any], what: str) -> Any:
     return eventually(condition, within_s=60, what=what)
+
+
+def test_find_the_failed_row_of_a_job_and_retry_it(
+    cluster: Cluster, served: Served, browser: Browser, tmp_path: Path
+) -> None:
+    def score(batch: dict[str, Any]) -> dict[str, Any]:
+        if 7 in batch["id"] and not (tmp_path / "mended").exists():
+            raise ValueError("no text")
+        if 30 in batch["id"]:
+            time.sleep(600)  # until the job is deleted
+        return batch
+
+    write_ids(first := tmp_path / "in/a.parquet", range(30))
+    write_ids(second := tmp_path / "in/b.parquet", [30])
+    job = cluster.map_batches("score", score, first.parent, output=tmp_path / "out", parallel=2)
+    browser.open(served.url)
+    shows(browser, "score has 1 failed row", "#problems")
+    click(browser, "#problems a[href='batch?name=score']")
+    shows(browser, f"{first}:7", "#failures")
+    shows(browser, str(second), "#units")
+    assert job.output in text(browser, "#output") and "of 31 rows" in text(browser, "#tiles")
+    (tmp_path / "mended").touch()
+    click(browser, "form[action^=batch-retry] button")
+    shows(browser, "Retrying 1 row", "#toast")
+    until(lambda: not text(browser, "#failures"), "the failure is gone")
+    job.delete()
 
 
 def test_find_the_failed_unit_and_retry_it_and_name_the_straggler(
