@@ -41,8 +41,9 @@ if TYPE_CHECKING:
 def demo(page: Path, dashboard: bool, port: int | None, form: Format) -> int:
     """Kill leaders under load, and check the result.
 
-    It also kills the holders of a lock and the program of a parallel map, cuts the leader off, and
-    restarts everything. Last, a job loses its Ray and all disks, and goes on from its archive.
+    It also kills the holders of a lock and the program of a job over files (a plain map without
+    pyarrow), cuts the leader off, and restarts everything. Last, a job loses its Ray and all disks,
+    and goes on from its archive.
 
     It runs three members in a Ray of its own, on temporary data. Exit code 1 if a proof fails; a
     history that is not linearizable is kept. The measurements and proofs are also written as a web

@@ -1,4 +1,7 @@
-"""A program starts a parallel map and is killed. The work goes on, and another one gets it."""
+"""A program starts a job over files and is killed. The work goes on, and another one gets it.
+
+Without pyarrow, the job is a `map` over the same numbers.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,8 @@ import os
 import signal
 import time
 from collections.abc import Callable, Sequence
+from importlib.util import find_spec
+from pathlib import Path
 from typing import Any
 
 import ray
@@ -15,11 +20,13 @@ import raycons
 from raycons.aio import AsyncCluster
 from raycons.batches.progress import Progress
 from raycons.lab.bench.harness.placement import on_this_node
+from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.chaos.proofs import Proof
 
 NAME = "squares"
 UNITS = 200
 UNIT_S = 0.02
+FILES = 8
 RUNS = "squares/runs"  # counts the calls of the function
 KILLED = "squares/killed"
 POLL_INTERVAL_S = 0.05
@@ -29,8 +36,8 @@ TIMEOUT_S = 120.0
 class Program:
     """The program that is killed."""
 
-    def begin(self, name: str) -> int:
-        """Start the batch; returns the process."""
+    def begin(self, name: str, folder: Path | None) -> int:
+        """Start the batch, over the files in `folder` if there is one; returns the process."""
         cluster = raycons.connect(name)
         kv = cluster.kv()
 
@@ -41,15 +48,43 @@ class Program:
                 time.sleep(POLL_INTERVAL_S)
             return number * number
 
-        cluster.map(NAME, square, range(UNITS), parallel=2)
+        def squares(rows: dict[str, Any]) -> dict[str, Any]:
+            return {**rows, "square": [*map(square, rows["number"].tolist())]}
+
+        if folder is None:
+            cluster.map(NAME, square, range(UNITS), parallel=2)
+        else:
+            inputs, output = folder / "in", folder / "out"
+            cluster.map_batches(NAME, squares, inputs, output=output, batch_size=5, parallel=2)
         return os.getpid()
 
 
 async def check_job_resumes(cluster: AsyncCluster) -> Proof:
     """Kill the program of a batch as soon as it has results, and prove that the rest follows."""
+    if find_spec("pyarrow") is None:
+        return await _kill_and_check(cluster, None)
+    with scratch_directory("job") as folder:
+        await asyncio.to_thread(_write_numbers, folder / "in")
+        return await _kill_and_check(cluster, folder)
+
+
+def _write_numbers(folder: Path) -> None:
+    folder.mkdir()
+    for file in range(FILES):
+        numbers = range(file * UNITS // FILES, (file + 1) * UNITS // FILES)
+        (folder / f"{file}.csv").write_text("\n".join(["number", *map(str, numbers)]))
+
+
+def _read_squares(folder: Path) -> list[int]:
+    import pyarrow.parquet as pq
+
+    return [*pq.read_table(folder).sort_by("number")["square"].to_pylist()]
+
+
+async def _kill_and_check(cluster: AsyncCluster, folder: Path | None) -> Proof:
     kind: Any = ray.remote(max_restarts=0, **on_this_node())(Program)
     program = kind.remote()
-    process = await program.begin.remote(cluster.name)
+    process = await program.begin.remote(cluster.name, folder)
     batch = await cluster.batch(NAME, bar=False)
 
     async def until(is_reached: Callable[[Progress], bool]) -> Progress:
@@ -63,12 +98,15 @@ async def check_job_resumes(cluster: AsyncCluster) -> Proof:
         before = (await batch.progress()).done
         await cluster.kv().put(KILLED, b"")
         await until(lambda progress: progress.finished)
-    results = [result async for result in batch]
+    if folder is None:
+        results = [result async for result in batch]
+    else:
+        results = await asyncio.to_thread(_read_squares, folder / "out")
     await batch.delete()
-    return check_results(results, before, runs=await cluster.kv().add(RUNS, 0))
+    return check_results(results, before, await cluster.kv().add(RUNS, 0), FILES if folder else 0)
 
 
-def check_results(results: Sequence[int], before: int, runs: int) -> Proof:
+def check_results(results: Sequence[int], before: int, runs: int, files: int = 0) -> Proof:
     """Check the results, of which `before` existed at the kill, and the calls of the function.
 
     >>> squares = [number * number for number in range(UNITS)]
@@ -78,8 +116,9 @@ def check_results(results: Sequence[int], before: int, runs: int) -> Proof:
     (False, False)
     """
     right = sum(result == number * number for number, result in enumerate(results))
+    job, noun = (f"a job over {files} files", "rows") if files else ("a job", "units")
     return Proof(
-        "a job went on after kill -9 of its program",
+        f"{job} went on after kill -9 of its program",
         right == len(results) == runs == UNITS > before,
-        f"{before} of {UNITS} units were done then; {right} right results from {runs} calls",
+        f"{before} of {UNITS} {noun} were done then; {right} right results from {runs} calls",
     )

@@ -115,7 +115,7 @@ async def run_demo(progress: Progress, records: ResultStore) -> DemoReport:
             begun = await cluster.kv().put(KEY, b"0")
             handovers_s = await measure_handovers(cluster, HANDOVERS)
             alone = await check_mutual_exclusion(cluster, after=begun)
-            progress("kill -9 of a program in the middle of its parallel map")
+            progress("kill -9 of a program in the middle of its job")
             went_on = await check_job_resumes(cluster)
             progress("stopping all members, and starting them from their disks")
             await cluster.close()
