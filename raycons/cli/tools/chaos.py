@@ -53,6 +53,12 @@ SVG = ".svg"
     help="With --faults everything, in place of --minutes: how often a job loses its Ray and all "
     f"disks, and continues from its archive.  [default: {chaos_losses.LOSSES}]",
 )
+@click.option(
+    "--minio",
+    is_flag=True,
+    help="With --faults everything: keep the archive and the output of the job over files in a "
+    "temporary MinIO, and not in folders.",
+)
 @click.option("--seed", default=0, show_default=True, help="Selects the schedule of faults.")
 @click.option(
     "--transactions",
@@ -102,6 +108,7 @@ def chaos(
     minutes: float,
     kinds: str | None,
     losses: int | None,
+    minio: bool,
     seed: int,
     transactions: bool,
     etcd: bool,
@@ -129,11 +136,11 @@ def chaos(
     others = {"name": name, "nodes": nodes, "hosts": hosts, "picture": picture, "etcd": etcd}
     others |= {"ray-failures": failing, "ray": chosen_address()}
     settings = {"replicas": replicas, "protocol": protocol, "transport": transport, "roles": roles}
-    if losses or chaos_losses.FAULT in (kinds or "").split(","):
+    if losses or minio or chaos_losses.FAULT in (kinds or "").split(","):
         chaos_losses.check_options(kinds, protocol, others)
         settings["storage"] = storage
         lost = chaos_losses.run(
-            losses or chaos_losses.LOSSES, seed, settings, transfers=transactions
+            losses or chaos_losses.LOSSES, seed, settings, transfers=transactions, minio=minio
         )
         emit(lost, form, lambda: chaos_losses.table(lost))
         return 0 if lost.verdict else 1

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from rich.console import Group, RenderableType
@@ -28,7 +30,7 @@ def check_options(kinds: str | None, protocol: str, others: Mapping[str, object]
     """Raise BadArgument for options that do not fit; none of the `others` does."""
     if kinds != FAULT:
         raise BadArgument(
-            f"--losses counts the fault {FAULT!r}, which comes alone: --faults {FAULT}"
+            f"--losses and --minio are for the fault {FAULT!r}, which comes alone: --faults {FAULT}"
         )
     for option, value in others.items():
         if value:
@@ -39,8 +41,10 @@ def check_options(kinds: str | None, protocol: str, others: Mapping[str, object]
         )
 
 
-def run(losses: int, seed: int, settings: Mapping[str, Any], *, transfers: bool) -> LossReport:
-    """Carry out a run with a folder as the archive; `settings` are those of `raycons.start`."""
+def run(
+    losses: int, seed: int, settings: Mapping[str, Any], *, transfers: bool, minio: bool
+) -> LossReport:
+    """Carry out a run, in folders or in a bucket; `settings` are those of `raycons.start`."""
     from raycons.databases.interface import check_psycopg
     from raycons.lab.bench.databases.postgres import PostgresServer
     from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
@@ -52,19 +56,43 @@ def run(losses: int, seed: int, settings: Mapping[str, Any], *, transfers: bool)
     with contextlib.ExitStack() as stack:
         databases = [stack.enter_context(PostgresServer()) for _ in range(2 * transfers)]
         scratch = stack.enter_context(scratch_directory("loss"))
+        output = str(scratch / "output")
+        if minio:
+            bucket = stack.enter_context(_temporary_bucket())
+            settings, output = {**settings, "archive": f"{bucket}/archive"}, f"{bucket}/output"
+        if find_spec("pyarrow") is None:
+            note("no job over files runs: that needs pip install 'raycons[data]'")
+            output = ""
         report = run_losses(
             settings,
-            LossPlan(losses=losses, seed=seed),
+            LossPlan(losses=losses, seed=seed, output=output),
             scratch=scratch,
             progress=lambda done, doing: note(f"{done} of {losses} losses: {doing}"),
             databases=databases,
         )
         if not report.verdict:
             kept = tempfile.mkdtemp(prefix="raycons-losses-", dir=scratch_root())
-            for folder in ("logs", "archive"):
+            folders = [each for each in ("logs", "archive", "output") if (scratch / each).exists()]
+            for folder in folders:
                 shutil.copytree(scratch / folder, f"{kept}/{folder}")
-            note(f"the archive, the journals and the output of the programs are kept in {kept}")
+            note(f"kept in {kept}: {', '.join(folders)}")
     return report
+
+
+@contextlib.contextmanager
+def _temporary_bucket() -> Iterator[str]:
+    """An address in a new MinIO, whose settings meanwhile replace the user's for AWS."""
+    from raycons.lab.bench.archive.minio import minio_server
+
+    with minio_server() as server:
+        hidden = {name: os.environ.pop(name) for name in [*os.environ] if name.startswith("AWS_")}
+        os.environ.update(server.environment)
+        try:
+            yield server.new_url()
+        finally:
+            for name in server.environment:
+                del os.environ[name]
+            os.environ.update(hidden)
 
 
 def table(report: LossReport) -> RenderableType:

@@ -6,13 +6,17 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 from raycons.cli.main import run
 from raycons.lab.bench.archive.minio import minio_server
 from raycons.lab.bench.databases.postgres import PostgresServer
+from raycons.lab.chaos.losses.files import FIRST_BAD, OutputReader
 from raycons.lab.chaos.losses.journal import (
     Journal,
     Kind,
@@ -56,6 +60,44 @@ def test_each_proof_fails_where_its_claim_is_not_true() -> None:
     assert failing(Note(Kind.TICKET, 13, "2")) == ["ticket 2 came after 2"]
 
 
+@pytest.mark.parametrize(
+    ("fault", "found"),
+    [
+        ("", []),
+        ("partial", ["the output cannot be read"]),
+        ("repeated", ["row 9 was there twice"]),
+        ("changed", ["row 0 has changed"]),
+        ("early", ["_SUCCESS was there with 10 of 20 rows"]),
+        ("unfinished", ["without _SUCCESS"]),
+        ("blamed", ["2 were listed, for 1 bad ones"]),
+    ],
+)
+def test_the_reader_finds_each_fault_of_an_output(
+    fault: str, found: list[str], tmp_path: Path
+) -> None:
+    def write(name: str, ids: Iterable[int], value: str = "first") -> None:
+        rows = [{"id": id, "value": value} for id in ids]
+        pq.write_table(pa.Table.from_pylist(rows), tmp_path / f"{name}.parquet")
+
+    reader = OutputReader(str(tmp_path), 20)
+    write("a", range(10))
+    if fault == "partial":
+        (tmp_path / "b.parquet").write_bytes(b"PAR1")
+    if fault == "repeated":
+        write("b", [9])
+    if fault == "early":
+        (tmp_path / "_SUCCESS").touch()
+    reader.look()
+    write("b", range(10, 20))  # most of the faults are gone by the end
+    if fault == "changed":
+        write("a", range(10), "the second")
+    if fault != "unfinished":
+        (tmp_path / "_SUCCESS").touch()
+    proofs = reader.proofs([FIRST_BAD, 14] if fault == "blamed" else [FIRST_BAD])
+    details = [proof.detail for proof in proofs if not proof.holds]
+    assert all(words in detail for words, detail in zip(found, details, strict=True))
+
+
 def test_a_sync_confirms_only_the_answers_before_it(tmp_path: Path) -> None:
     file = tmp_path / "journal"
     file.write_text("write 1 1")  # torn by a kill
@@ -73,6 +115,7 @@ def test_a_sync_confirms_only_the_answers_before_it(tmp_path: Path) -> None:
     ("options", "said"),
     [
         ("--losses=2", "--faults everything"),
+        ("--minio", "--faults everything"),
         ("--faults=everything,kill", "comes alone"),
         ("--faults=everything --name=prod", "not with --name"),
         ("--faults=everything --protocol=caspaxos", "a protocol with a log"),
@@ -85,9 +128,12 @@ def test_options_that_do_not_fit(
     assert said in capsys.readouterr().err
 
 
-@pytest.mark.long  # the demo in `tests/test_promises.py` has such a loss, too
-def test_a_map_and_a_queue_go_on_after_a_loss(sandbox: Sandbox) -> None:
-    options = ("--faults=everything", "--losses=1", "--replicas=1")
+@pytest.mark.parametrize("place", [[], pytest.param(["--minio"], marks=pytest.mark.long)])
+@pytest.mark.usefixtures("processes")
+def test_a_map_a_queue_and_a_job_over_files_go_on_after_a_loss(
+    sandbox: Sandbox, place: list[str]
+) -> None:
+    options = ("--faults=everything", "--losses=1", "--replicas=1", *place)
     done = subprocess.run(
         [sys.executable, "-m", "raycons.cli", "chaos", *options, "--format=json"],
         env=sandbox.environment,
@@ -97,7 +143,8 @@ def test_a_map_and_a_queue_go_on_after_a_loss(sandbox: Sandbox) -> None:
     )
     assert done.returncode == 0, (done.stdout + done.stderr).decode()
     report = json.loads(done.stdout)
-    assert (report["losses"], len(report["proofs"])) == (1, 5)
+    assert (report["losses"], len(report["proofs"])) == (1, 8)
+    assert ("s3://" in report["proofs"][5]["detail"]) == bool(place)
 
 
 @pytest.mark.long
@@ -114,7 +161,7 @@ def test_twenty_losses_with_a_bucket(
                 monkeypatch.setenv(name, value)
         report = run_losses(
             {"archive": server.new_url()},
-            LossPlan(losses=20, seed=first_seed(0)),
+            LossPlan(losses=20, seed=first_seed(0), output=server.new_url()),
             scratch=tmp_path,  # kept after a failure, with the programs' output
             progress=print,
             databases=(left, right),

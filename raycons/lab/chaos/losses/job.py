@@ -14,13 +14,16 @@ import traceback
 import warnings
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raycons.api.blocking import Cluster, start
 from raycons.cluster.runtime.connecting import start_local_ray
 from raycons.errors import QueueEmpty
 from raycons.lab.chaos.losses.journal import Journal, Kind, Note, Outcome, append
 from raycons.lab.chaos.transactions.children import parent_connection
+
+if TYPE_CHECKING:
+    from raycons.lab.chaos.losses.files import FileOrder
 
 CLUSTER = "chaos"
 START_S = 120.0
@@ -38,17 +41,19 @@ class Order(NamedTuple):
     journal: Path
     units: int
     parts: tuple[str, ...]  # those of `Job.PARTS` that run beside the map
+    files: FileOrder | None = None  # a job over files, beside these
 
 
 def _unit(number: int, journal: Path) -> tuple[int, str]:
     """Each call has another result, so one that was replaced is noticed."""
     append(journal, Note(Kind.CALL, number))
-    if not _hurry(journal).exists():
+    if not hurry_file(journal).exists():
         time.sleep(UNIT_S)
     return number, secrets.token_hex(8)
 
 
-def _hurry(journal: Path) -> Path:
+def hurry_file(journal: Path) -> Path:
+    """Once it exists, the work takes no time."""
     return journal.with_suffix(".hurry")
 
 
@@ -64,13 +69,16 @@ class Job:
         self._kv = cluster.kv()
         self._queue = cluster.queue("queue", attempts=0, keep=0)
         self._results: list[tuple[int, str]] = []
+        self.failed_rows: list[int] = []  # of the job over files, after `finish`
         self._finishing = threading.Event()
         self._threads = [_begin(self._map)]
         self._threads += [_begin(self._repeat, getattr(self, f"_{part}")) for part in order.parts]
+        if order.files is not None:
+            self._threads.append(_begin(self._map_files, order.files))
 
     def finish(self) -> Outcome:
         """Finish the map and the queue, and read what the cluster holds."""
-        _hurry(self._order.journal).touch()
+        hurry_file(self._order.journal).touch()
         self._finishing.set()
         for thread in self._threads:
             thread.join()
@@ -94,6 +102,11 @@ class Job:
             self._results.append(result)
             if not self._finishing.is_set():
                 self._journal.note(Kind.RESULT, *result)
+
+    def _map_files(self, order: FileOrder) -> None:
+        from raycons.lab.chaos.losses.files import run_job  # needs pyarrow
+
+        self.failed_rows = run_job(self._cluster, order)
 
     def _put(self) -> None:
         item = secrets.randbits(62)
@@ -147,6 +160,8 @@ def main() -> None:
                 question = run.recv()
                 if question == "finish":
                     run.send(job.finish())
+                elif question == "failed rows":
+                    run.send(job.failed_rows)
                 elif question == "uuid":
                     run.send(cluster.uuid)
                 else:

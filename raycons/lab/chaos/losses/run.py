@@ -21,6 +21,7 @@ from raycons.lab.chaos.proofs import Proof
 from raycons.lab.chaos.transactions.children import SHORT_ROOT, ChildProcess, private_environment
 
 if TYPE_CHECKING:
+    from raycons.lab.chaos.losses.files import OutputReader
     from raycons.lab.chaos.transactions.run import BankWorkload, Database
 
 UNITS_PER_LOSS = 1_000  # more than are done between two losses
@@ -41,6 +42,7 @@ class LossPlan(msgspec.Struct, frozen=True, kw_only=True):
     parts: tuple[str, ...] = job.Job.PARTS  # what the job does beside its map
     work_s: tuple[float, float] = WORK_S
     interrupts_starts: bool = True
+    output: str = ""  # a new folder, or an address in a bucket, for a job over files; "": none runs
 
 
 class LossReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -123,7 +125,7 @@ def repeated_work_s(notes: Sequence[journal.Note], losses: Sequence[int]) -> lis
 
 
 class _Site:
-    """The job with its Ray and its disks, and the programs that transfer money."""
+    """The job with its Ray and its disks, the reader of its output, and the bank's programs."""
 
     def __init__(
         self,
@@ -143,6 +145,15 @@ class _Site:
         self._units = UNITS_PER_LOSS * (plan.losses + 1)
         settings = {"archive": str(scratch / "archive"), **settings}
         order = job.Order(settings, self.journal, self._units, plan.parts)
+        self._reader: OutputReader | None = None
+        if plan.output:
+            from raycons.lab.chaos.losses import files  # it needs pyarrow
+
+            given = files.FileOrder(scratch / "inputs", plan.output, job.hurry_file(self.journal))
+            order = order._replace(files=given)
+            rows = files.write_inputs(given.inputs, plan.losses)
+            self._reader = files.OutputReader(plan.output, rows)
+            self._reader.start()
         self._job = ChildProcess(job.__name__, order, logs / "job.log", environment)
         self._uuid = ""
         self._start_s = 0.0  # of the last start
@@ -174,7 +185,7 @@ class _Site:
         stuck = self._bank.wait_for_commits() if self._bank is not None else []
         return f"no transfer of {stuck[0]}" if stuck else ""
 
-    def _counts(self) -> dict[Kind, int]:
+    def _counts(self) -> dict[str, int]:
         """How many results and other answers there are; only confirmed ones if the job syncs."""
         parts = self._plan.parts
         notes = journal.read(self.journal)
@@ -182,7 +193,10 @@ class _Site:
         found = {(n.kind, n.subject, n.value) for n in notes if n.confirmed == ("sync" in parts)}
         counts = Counter(kind for kind, _, _ in found)
         kinds = (Kind.RESULT, *(SIGNS[part] for part in parts if part in SIGNS))
-        return {kind: counts[kind] for kind in kinds}
+        signs: dict[str, int] = {kind: counts[kind] for kind in kinds}
+        if self._reader is not None:
+            signs["file or part in the output"] = len(self._reader.saved)
+        return signs
 
     def lose_everything(self) -> None:
         """Kill the job and its Ray, and delete the disks. Programs outside of Ray survive."""
@@ -202,6 +216,8 @@ class _Site:
         outcome: Outcome = self._job.ask("finish")
         notes = journal.read(self.journal)
         others = journal.other_proofs(notes, outcome) if {*self._plan.parts} & {*SIGNS} else []
+        if self._reader is not None:
+            others += self._reader.proofs(self._job.ask("failed rows"))
         return [journal.one_result_each(notes, outcome, self._units), *others, *proofs]
 
     def close(self) -> None:
@@ -209,4 +225,6 @@ class _Site:
         if self._bank is not None:
             self._bank.close()
         self._job.kill()
+        if self._reader is not None:
+            self._reader.stop()
         shutil.rmtree(self._of_ray, ignore_errors=True)
