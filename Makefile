@@ -93,7 +93,7 @@ test-all: test test-rest ## both; about 25 minutes on two cores
 test-full: FIRST_SEED := $(shell date +%s)
 test-full: check setup newest-ray lower-bounds kubernetes docs ## the long tests too
 	@echo "The long campaigns begin with seed $(FIRST_SEED). To repeat them: make test-full FIRST_SEED=$(FIRST_SEED)"
-	@$(PINNED) '.[dev-aws,dev-etcd,dev-frameworks]'
+	@$(PINNED) '.[dev-aws,dev-etcd,dev-frameworks,dev-models]'
 	FIRST_SEED=$(FIRST_SEED) $(PYTEST) --fresh-workers -m 'not alone'
 	$(BIN)/pytest --fresh-workers -m alone
 

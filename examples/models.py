@@ -1,4 +1,4 @@
-"""The models of the examples with `cluster.map`: replace them by your own."""
+"""The models of the examples with `map` and `map_batches`: replace them by your own."""
 
 from collections.abc import Sequence
 
@@ -20,6 +20,24 @@ class Embedder:
         so.
         """
         return self.model.encode([text for _, text in documents], normalize_embeddings=True)
+
+
+class Answerer:
+    """A small language model that follows instructions, for `map_batches`."""
+
+    def __init__(self) -> None:
+        from transformers import AutoModelForSeq2SeqLM, AutoTokenizer
+
+        self.tokenizer = AutoTokenizer.from_pretrained("google/flan-t5-small")
+        self.model = AutoModelForSeq2SeqLM.from_pretrained("google/flan-t5-small")
+
+    def __call__(self, batch: dict[str, np.ndarray]) -> dict[str, object]:
+        """The rows, with an answer to the column `prompt`."""
+        tokens = self.tokenizer(
+            batch["prompt"].tolist(), padding=True, truncation=True, return_tensors="pt"
+        )
+        answers = self.model.generate(**tokens, max_new_tokens=64)
+        return {**batch, "answer": self.tokenizer.batch_decode(answers, skip_special_tokens=True)}
 
 
 async def ask(url: str, limit: raycons.Limiter, prompt: str) -> str:
