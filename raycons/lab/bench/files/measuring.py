@@ -167,13 +167,16 @@ def _large_texts(ids: Any) -> Any:
     return pa.Array.from_buffers(pa.large_binary(), len(ids), buffers)
 
 
+# With its default blocks, Ray Data would give all of a small input to one worker, and save once.
 _FREE = Run(Vectors(), batch_size=500)
+_VECTORS = _FREE._replace(ray_data=RayDataSettings(blocks=40))
+_MODEL = Run(Model(), batch_size=32, ray_data=RayDataSettings(blocks=8))
+_SLOW = Run(Vectors(SLOW_ROW_S), 500, ray_data=RayDataSettings(checkpoints=True, blocks=40))
 _RESUMABLE = _FREE._replace(ray_data=RayDataSettings(checkpoints=True))
-_SLOW = _RESUMABLE._replace(function=Vectors(SLOW_ROW_S))
 
 CASES = {
-    "vectors": Case(_once, _FREE, _short_texts, rows=1_000_000, files=40),
-    "model": Case(_once, Run(Model(), batch_size=32), _real_texts, rows=2000, files=8),
+    "vectors": Case(_once, _VECTORS, _short_texts, rows=1_000_000, files=40),
+    "model": Case(_once, _MODEL, _real_texts, rows=2000, files=8),
     "large-file": Case(_once, _FREE, _large_texts, rows=1_000_000, files=1),
     "loss": Case(_with_a_loss, _SLOW, _short_texts, rows=100_000, files=40),
     "new-file": Case(_with_a_new_file, _RESUMABLE, _short_texts, rows=100_000, files=None),

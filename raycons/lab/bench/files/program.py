@@ -52,8 +52,8 @@ class RayDataSettings(NamedTuple):
     """What differs from Ray Data's defaults."""
 
     checkpoints: bool = False  # they are kept after a success
+    blocks: int | None = None  # by default, up to 128 MiB of small files make one block
     context: Mapping[str, Any] = {}
-    read: Mapping[str, Any] = {}
     map: Mapping[str, Any] = {}
     write: Mapping[str, Any] = {}
 
@@ -91,6 +91,8 @@ def _by_map_batches(cluster: Cluster, place: Place, run: Run) -> None:
 def _by_ray_data(data: Any, place: Place, run: Run) -> None:
     settings, files = run.ray_data, place.filesystem()
     context = data.DataContext(enable_progress_bars=False, **settings.context)
+    if settings.blocks:  # the newer reader of Parquet ignores `override_num_blocks`
+        context.use_datasource_v2 = False
     if settings.checkpoints:
         context.checkpoint_config = importlib.import_module("ray.data.checkpoint").CheckpointConfig(
             id_column="id",
@@ -101,7 +103,9 @@ def _by_ray_data(data: Any, place: Place, run: Run) -> None:
     function = run.function.build(place.journal)
     pool = data.ActorPoolStrategy if isinstance(function, type) else data.TaskPoolStrategy
     with data.DataContext.current(context):
-        rows = data.read_parquet(f"{place.root}/in", filesystem=files, **settings.read)
+        rows = data.read_parquet(
+            f"{place.root}/in", filesystem=files, override_num_blocks=settings.blocks
+        )
         results = rows.map_batches(
             function, batch_size=run.batch_size, compute=pool(size=WORKERS), **settings.map
         )
@@ -119,7 +123,7 @@ def _outcome(job: Callable[[], None]) -> Outcome:
         except Exception as raised:  # noqa: BLE001 - it is the result; not all can be pickled
             error = f"{type(raised).__name__}: {raised}"
     seconds = time.perf_counter() - began
-    told = [str(each.message) for each in caught if issubclass(each.category, UserWarning)]
+    told = [str(it.message) for it in caught if it.category in (UserWarning, RuntimeWarning)]
     return Outcome(seconds, error, tuple(told))
 
 

@@ -23,15 +23,14 @@ NO_PROGRESS_S = 45.0  # Ray Data's default is half an hour; this limit includes 
 SLOW_ROW_S = 0.01
 TEXT, EDITED_TEXT = "a text", "an edited text"
 
-_BLOCKS = {"override_num_blocks": FILES}
 _CAREFUL = RayDataSettings(
     checkpoints=True,
     context={"max_errored_blocks": -1, "retried_map_errors": True, "max_map_retries": 2},
-    read=_BLOCKS,
+    blocks=FILES,
     map={"max_retries": 2},  # by default, a task whose worker dies is tried without end
 )
 _GOOD = Run(Lengths(), BATCH_SIZE, ray_data=_CAREFUL)
-_ANEW = RayDataSettings(read=_BLOCKS, write={"mode": "overwrite"})
+_ANEW = RayDataSettings(blocks=FILES, write={"mode": "overwrite"})
 
 
 class Observation(msgspec.Struct, frozen=True, kw_only=True):
