@@ -60,6 +60,15 @@ def test_failed_rows_of_a_large_file_have_their_numbers_in_the_file(job: Job, su
     assert column(job.out) == [*ids]
 
 
+def test_only_the_first_failures_of_a_shard_have_long_errors(
+    job: Job, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raycons.shards.core.attempt.MAX_LONG_ERRORS", 1)
+    (job.source / "b.jsonl").write_text("{}\n" + ("{" + "x" * 300 + "\n") * 2)
+    errors = job.run(lambda batch: {})
+    assert len(errors[2]) > 300 > len(errors[3]) and "invalid JSON" in errors[3]
+
+
 def test_column_types_mend_the_cells_that_did_not_fit(job: Job) -> None:
     (job.source / "a.parquet").unlink()
     (job.source / "a.csv").write_text("id\n1\n")

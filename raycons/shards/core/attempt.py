@@ -43,6 +43,7 @@ from raycons.sources.tables.shards import BadRow, Shard
 COUNT_S = 1.0  # between two reports of the rows
 MAX_DELAYED = 64  # batches, beyond those of the calls; the reader waits for them
 MAX_TRACEBACKS = 100  # in one footer
+MAX_LONG_ERRORS, SHORT_ERROR_CHARS = 10_000, 100  # a million rows of a shard may fail
 FIRST_FAILURES = 10  # are written at once if no row has succeeded, so that the job can pause early
 
 
@@ -241,13 +242,18 @@ class ShardAttempt:
 
     def _fail(self, failure: Failure) -> None:
         self._error = self._error or failure.traceback or failure.error
-        if len(self._failures) + len(self._new_failures) >= MAX_TRACEBACKS:
-            failure = replace(failure, traceback="")
-        self._new_failures[failure.position] = failure
+        self._add_failure(failure)
 
     def _reject(self, row: BadRow) -> None:
-        error = f"FileDamaged: {row.cause}: {row.text}"
-        self._new_failures[row.position] = Failure(row.position, error)
+        self._add_failure(Failure(row.position, f"FileDamaged: {row.cause}: {row.text}"))
+
+    def _add_failure(self, failure: Failure) -> None:
+        earlier = len(self._failures) + len(self._new_failures)
+        if earlier >= MAX_TRACEBACKS:
+            failure = replace(failure, traceback="")
+        if earlier >= MAX_LONG_ERRORS:
+            failure = replace(failure, error=failure.error[:SHORT_ERROR_CHARS])
+        self._new_failures[failure.position] = failure
 
     def _count(self) -> None:
         # Only the failures in parts: `failed()` lists each one that has paused the job.

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import base64
+import binascii
 import functools
 import io
+import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import IO
@@ -18,6 +21,8 @@ from raycons.shards.output import schemas
 
 KEY = b"raycons"
 ROW_GROUP_BYTES = 32 << 20
+# A footer lists each failed row, and pyarrow cannot open a file with 100 MB of metadata.
+MAX_PLAIN_FOOTER_BYTES = 1 << 20
 # DuckDB refuses a file without columns.
 _NO_COLUMNS = pa.schema({"_empty": pa.null()})
 
@@ -30,8 +35,8 @@ class ParquetCodec:
         try:
             file = pq.ParquetFile(stream)
             data = (file.metadata.metadata or {}).get(KEY, b"")
-            return decode(data, Footer, where), _encode(file.schema_arrow)
-        except (pa.ArrowInvalid, msgspec.DecodeError):
+            return decode(_unpacked(data), Footer, where), _encode(file.schema_arrow)
+        except (pa.ArrowInvalid, msgspec.DecodeError, binascii.Error, zlib.error):
             return None
 
     def unify(self, encoded: Iterable[bytes], results: Iterable[pa.Table] = ()) -> bytes:
@@ -59,7 +64,7 @@ class ParquetCodec:
         with pq.ParquetWriter(sink, wanted, use_dictionary=flat, write_statistics=flat) as writer:
             for group in _in_groups(schemas.conform(each, wanted) for each in tables if len(each)):
                 writer.write_table(group)
-            writer.add_key_value_metadata({KEY: msgspec.json.encode(footer)})
+            writer.add_key_value_metadata({KEY: _packed(msgspec.json.encode(footer))})
 
 
 def as_stored(schema: pa.Schema) -> bytes:
@@ -78,6 +83,14 @@ def as_stored(schema: pa.Schema) -> bytes:
 def decode_schema(encoded: bytes) -> pa.Schema:
     """The schema with this stored form."""
     return pa.ipc.read_schema(pa.py_buffer(encoded)) if encoded else _NO_COLUMNS
+
+
+def _packed(text: bytes) -> bytes:
+    return text if len(text) <= MAX_PLAIN_FOOTER_BYTES else base64.b64encode(zlib.compress(text))
+
+
+def _unpacked(data: bytes) -> bytes:
+    return data if data.startswith(b"{") else zlib.decompress(base64.b64decode(data))
 
 
 def _encode(schema: pa.Schema) -> bytes:
