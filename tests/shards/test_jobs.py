@@ -351,3 +351,18 @@ def test_folders_of_others_are_refused(job: Job) -> None:
     with pytest.raises(BadArgument, match=r"contains theirs\.parquet"):
         job.start(copy, if_vanished="delete")
     assert (job.out / theirs.name).exists() and (job.out / "_SUCCESS").exists()
+
+
+def test_only_files_of_the_job_are_deleted(job: Job) -> None:
+    theirs = [job.out / "_parts/a/notes.txt", job.out / "_failed/mended.jsonl"]
+    write_ids(theirs[0], [1])
+    bad.add(2)
+    job.run(picky)
+    write_ids(theirs[1], [2])
+    job.run(copy, if_changed="redo")
+    assert {each for each in job.out.glob("_*/**/*") if each.is_file()} >= {*theirs}
+    assert [*(job.out / "_failed").iterdir()] == theirs[1:]
+    (own,) = job.out.glob("*.parquet")
+    (job.out / "backup.parquet").write_bytes(own.read_bytes())
+    with pytest.raises(BadArgument, match=r"contains backup\.parquet"):
+        job.start(copy)

@@ -36,6 +36,10 @@ RECORD, SUCCESS, SCHEMA, INDEX = "_raycons.json", "_SUCCESS", "_schema", "_index
 PARTS, FAILED = "_parts", "_failed"
 PART_SUFFIX, STAGED_SUFFIX = ".part", ".tmp"
 
+_BY_PRODUCT = re.compile(
+    rf"{PARTS}/[^/]+/[^/]+(\{PART_SUFFIX}|\{STAGED_SUFFIX})"
+    rf"|{FAILED}/[^/]+-[0-9a-f]{{16}}-\d{{5,}}\.jsonl"
+)
 _STEM_CHARS = 40  # of up to four bytes, in a name of up to 255
 
 
@@ -150,6 +154,11 @@ def parts_folder(shard: Shard) -> str:
 def failures_name(name: str) -> str:
     """The file that lists the failed rows of the data file with this name."""
     return f"{FAILED}/{name.removesuffix('.parquet')}.jsonl"
+
+
+def is_by_product(name: str) -> bool:
+    """Whether this is the name of a part, of a staged file, or of a list of failed rows."""
+    return _BY_PRODUCT.fullmatch(name) is not None
 
 
 def _digest(text: str) -> str:

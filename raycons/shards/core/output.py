@@ -158,8 +158,12 @@ class Output:
         return self._summaries
 
     def _summary(self, name: str) -> tuple[str, Summary] | None:
-        piece = self.piece(name)
-        return None if piece is None else (name, Summary.of(piece))
+        if (piece := self.piece(name)) is None:
+            return None
+        footer = piece.footer
+        if name != file_name(Shard(footer.input, footer.shard, footer.shards)):
+            raise self.foreign_error(name)  # a user's copy has the footer, too
+        return name, Summary.of(piece)
 
     def _indexed(self) -> dict[str, Summary]:
         with suppress(zlib.error, msgspec.DecodeError):  # it is only a cache

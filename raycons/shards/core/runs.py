@@ -37,6 +37,7 @@ from raycons.shards.core.format import (
     Success,
     failures_name,
     file_name,
+    is_by_product,
     parts_folder,
 )
 from raycons.shards.core.output import Fence, Output, Summary, staging_folder
@@ -205,9 +206,14 @@ def _sort_out(
 
 def _parts(output: Output, *, except_of: Iterable[Shard]) -> list[str]:
     """The parts and the staged files of shards."""
-    names = [name for name in output.store.walk(PARTS) if not name.startswith(f"{PARTS}/_")]
+    names = [name for name in _own(output, PARTS) if not name.startswith(f"{PARTS}/_")]
     folders = set(map(parts_folder, except_of)) if names else set()
     return [name for name in names if name.rpartition("/")[0] not in folders]
+
+
+def _own(output: Output, folder: str) -> list[str]:
+    """The files below a folder, without those that a user has put there."""
+    return [*filter(is_by_product, output.store.walk(folder))]
 
 
 def _delete(output: Output, names: Sequence[str], fence: Fence) -> None:
@@ -309,11 +315,11 @@ def _write_failures(
         lines = (msgspec.json.encode(row._asdict()) + b"\n" for row in rows)
         output.overwrite(failures_name(name), b"".join(lines), fence)
 
-    staged = [name for name in output.store.walk(PARTS) if name.startswith(staging_folder(FAILED))]
+    staged = [name for name in _own(output, PARTS) if name.startswith(staging_folder(FAILED))]
     _delete(output, staged, fence)  # of an earlier last step
     names = [*broken, *(name for name, each in files.items() if each.failed)]
     [*output.map_in_parallel(write, names)]
-    _delete(output, sorted({*output.store.walk(FAILED)} - {*map(failures_name, names)}), fence)
+    _delete(output, sorted({*_own(output, FAILED)} - {*map(failures_name, names)}), fence)
 
 
 def _write_success(
