@@ -13,10 +13,11 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from msgspec.structs import replace
 
 from raycons.batches.provenance import CodeVersion
 from raycons.errors import GiveUp
-from raycons.shards.core.format import Footer, Round
+from raycons.shards.core.format import Failure, Footer, Round
 from raycons.shards.output.parquet import ParquetCodec
 from raycons.shards.running.conversion import BatchFormat, from_batch, to_batch
 from raycons.shards.running.ray_tensors import with_arrow_tensors
@@ -57,6 +58,33 @@ def test_columns_that_are_passed_on_keep_their_values(batch_format: BatchFormat)
     rows = [TABLE.slice(0, 1), TABLE.slice(1), pa.concat_tables([TABLE, TABLE]).slice(1, 2)]
     for given in rows:
         assert stored(to_batch(given, batch_format), given=given).to_pylist() == given.to_pylist()
+
+
+@pytest.mark.parametrize("batch_format", ["numpy", "pandas"])
+@pytest.mark.parametrize(
+    "column",
+    [
+        pa.array([[("a", 1)], None, []], pa.map_(pa.string(), pa.int8())),
+        pa.array([{"id": 2**60 + 1}, None, {"id": None}]),
+        pa.array([[{"id": 2**60 + 1}, {"id": None}], None, []]),
+    ],
+)
+def test_maps_and_ids_in_structs_keep_their_values(batch_format: BatchFormat, column: Any) -> None:
+    given = pa.table({"x": column})
+    assert stored(to_batch(given, batch_format), given=given).to_pylist() == given.to_pylist()
+
+
+def test_masks_are_tensors_too() -> None:
+    masks = np.arange(12).reshape(3, 2, 2) % 5 == 0
+    assert np.array_equal(to_batch(stored({"x": masks})[1:], "numpy")["x"], masks[1:])
+
+
+def test_a_file_with_many_failed_rows_can_be_read() -> None:
+    failures = tuple(Failure(at, "ValueError: " + "no " * 150) for at in range(30_000))
+    codec, sink, footer = ParquetCodec(), io.BytesIO(), replace(FOOTER, failures=failures)
+    codec.write(sink, (), [], b"", footer)
+    pq.read_table(sink, thrift_string_size_limit=1_000_000)  # a hundredth of the default
+    assert codec.describe(sink, "") == (footer, b"")
 
 
 @pytest.mark.slow
@@ -122,7 +150,12 @@ class Tensor:
         ([[1], [0.5], np.array([])], [1, 0.5]),
         ([[[]], [["a"]]], [[], ["a"]]),
         ([[{"a": 1}], [{"b": "b"}]], [{"a": 1, "b": None}, {"a": None, "b": "b"}]),
-        ([[{}], [{"a": 1}]], [{"a": None}, {"a": 1}]),
+        ([[{}, {"a": 1}]], [{"a": None}, {"a": 1}]),
+        ([[{}], [{"a": {}, "b": 1}]], [None, {"a": None, "b": 1}]),
+        ([[{"boxes": np.ones((1, 2)), "p": Tensor(0.5)}]], [{"boxes": [[1, 1]], "p": 0.5}]),
+        ([[[np.ones((1, 1))]]], [[[[1]]]]),
+        ([[np.array([])], [np.array([]), np.array(["a"])]], [[], [], ["a"]]),
+        ([pd.cut(pd.Series([1]), [0, 2])], [{"left": 0, "right": 2}]),
         ([pa.array(["a"]).dictionary_encode(), ("b",)], ["a", "b"]),
     ],
 )

@@ -39,10 +39,7 @@ def from_batch(returned: Any, given: pa.Table) -> pa.Table:
     if isinstance(returned, pa.Table):
         columns = [*zip(returned.column_names, returned.columns, strict=True)]
     elif isinstance(returned, Mapping) or (pandas and isinstance(returned, pandas.DataFrame)):
-        columns = [
-            (str(name), _as_given(str(name), _to_arrow(name, values), given))
-            for name, values in returned.items()
-        ]
+        columns = [(str(name), _column(str(name), each, given)) for name, each in returned.items()]
     else:
         raise GiveUp(
             "the function of map_batches must return or yield a dict of columns, a DataFrame "
@@ -71,6 +68,8 @@ def _to_numpy(table: pa.Table, name: str, *, is_writable: bool) -> np.ndarray[An
     found = _as_tensor(array)
     if found is None:
         found = array.to_numpy(zero_copy_only=False)
+    if _has_gaps_in_ids(array):
+        _restore_integers(found, array.to_pylist())
     if not is_writable:
         return found
     if found.dtype == object:
@@ -83,6 +82,9 @@ def _as_tensor(array: pa.Array) -> np.ndarray[Any, Any] | None:
     """The array with a dimension for each of a column's fixed lengths; None: it has none."""
     if array.null_count:
         return None
+    if isinstance(array, pa.FixedShapeTensorArray) and array.type.value_type == pa.bool_():
+        flags = array.storage.flatten().to_numpy(zero_copy_only=False)  # Arrow packs them in bits
+        return np.reshape(flags, (len(array), *array.type.shape))
     if isinstance(array, pa.FixedShapeTensorArray):
         tensor: np.ndarray[Any, Any] = array.to_numpy_ndarray()
         tensor.flags.writeable = False  # it shares the memory that the halves of a batch get
@@ -96,10 +98,38 @@ def _as_tensor(array: pa.Array) -> np.ndarray[Any, Any] | None:
     return np.reshape(values.to_numpy(zero_copy_only=False), shape)
 
 
+def _has_gaps_in_ids(array: pa.Array) -> bool:
+    """Whether a struct in it has a field of integers with missing values."""
+    if pa.types.is_struct(array.type):
+        return any(
+            (pa.types.is_integer(field.type) and field.null_count) or _has_gaps_in_ids(field)
+            for field in array.flatten()
+        )
+    is_list = pa.types.is_list(array.type) or pa.types.is_large_list(array.type)
+    return is_list and _has_gaps_in_ids(array.values)
+
+
+def _restore_integers(cell: Any, exact: Any) -> None:
+    """Arrow has made floats of such fields, also in dicts, and these do not hold large ids."""
+    if isinstance(exact, dict):
+        for key, value in exact.items():
+            if type(value) is int:
+                cell[key] = value
+            else:
+                _restore_integers(cell[key], value)
+    elif isinstance(exact, list) and getattr(cell, "dtype", None) == np.dtype(object):
+        for pair in zip(cell, exact, strict=True):
+            _restore_integers(*pair)
+
+
 def _to_pandas(table: pa.Table, *, is_writable: bool) -> Any:
     frame = table.to_pandas(ignore_metadata=True, use_threads=False)
     for name, kind in zip(table.column_names, table.schema.types, strict=True):
-        if isinstance(kind, pa.FixedShapeTensorType) or (is_writable and pa.types.is_nested(kind)):
+        if (
+            isinstance(kind, pa.FixedShapeTensorType)
+            or (is_writable and pa.types.is_nested(kind))
+            or any(map(_has_gaps_in_ids, table[name].chunks))
+        ):
             frame[name] = [*_to_numpy(table, name, is_writable=is_writable)]
         elif (ragged := ragged_tensors(table, name)) is not None:
             frame[name] = ragged
@@ -107,6 +137,13 @@ def _to_pandas(table: pa.Table, *, is_writable: bool) -> Any:
 
 
 # --- from the function ----------------------------------------------------------------------------
+
+
+def _column(name: str, values: Any, given: pa.Table) -> pa.Array | pa.ChunkedArray:
+    if name in given.column_names and pa.types.is_map(kind := given[name].type):
+        with suppress(pa.ArrowException, TypeError):  # no type is inferred from lists of pairs
+            return pa.array(values, kind)
+    return _as_given(name, _to_arrow(name, values), given)
 
 
 def _to_arrow(name: object, values: Any) -> pa.Array | pa.ChunkedArray:
@@ -124,7 +161,10 @@ def _to_arrow(name: object, values: Any) -> pa.Array | pa.ChunkedArray:
         if isinstance(values, np.ndarray) and values.dtype != object:
             return _from_numpy(values)
         if is_series and values.dtype != object:
-            return pa.array(values)
+            array = pa.array(values)
+            # The intervals of `pandas.cut`: Arrow cannot read the schema of such a dictionary.
+            is_odd = isinstance(getattr(array.type, "value_type", None), pa.ExtensionType)
+            return array.dictionary_decode() if is_odd and hasattr(array, "indices") else array
         if any(getattr(cell, "ndim", 0) or hasattr(cell, "detach") for cell in values):
             values = [*map(_nested, values)]
         return _from_objects(values, has_gaps=is_series or isinstance(values, np.ndarray))
@@ -135,8 +175,23 @@ def _to_arrow(name: object, values: Any) -> pa.Array | pa.ChunkedArray:
 def _from_objects(values: Any, *, has_gaps: bool) -> pa.Array | pa.ChunkedArray:
     """With `has_gaps`, or among values that are no numbers, NaN is a missing value of pandas."""
     with suppress(pa.ArrowException):
-        return pa.array(values, from_pandas=has_gaps)
-    return pa.array(values, from_pandas=True)
+        if not _has_empty_struct((array := pa.array(values, from_pandas=has_gaps)).type):
+            return array
+    return pa.array([*map(_storable, values)], from_pandas=True)
+
+
+def _has_empty_struct(kind: pa.DataType) -> bool:
+    inner = (kind.field(at).type for at in range(kind.num_fields))
+    return kind == pa.struct([]) or any(map(_has_empty_struct, inner))
+
+
+def _storable(cell: Any) -> Any:
+    """With lists for the tensors in dicts and lists, and None for {}, which Parquet lacks."""
+    if isinstance(cell, dict):
+        return {key: _storable(value) for key, value in cell.items()} or None
+    if isinstance(cell, list | tuple) or (isinstance(cell, np.ndarray) and cell.dtype.hasobject):
+        return [*map(_storable, cell)]
+    return _nested(cell)
 
 
 def _as_numpy(values: Any) -> np.ndarray[Any, Any]:
@@ -164,6 +219,8 @@ def _nested(cell: Any) -> Any:
     if not hasattr(cell, "__array__"):
         return cell
     cell = _as_numpy(cell)
+    if cell.shape == (0,) and cell.dtype == np.float64:  # numpy's type for what has none
+        return []
     return cell[()] if cell.ndim < 2 else [*map(_nested, cell)]
 
 
