@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import stat
 from collections.abc import Iterator
@@ -10,6 +11,8 @@ from collections.abc import Iterator
 from raycons.errors import FileChanged, FileUnreachable
 from raycons.sources.patterns import Pattern, Positions
 from raycons.sources.versions import Version
+
+logger = logging.getLogger(__name__)
 
 
 def find(path: str) -> Version | None:
@@ -23,11 +26,18 @@ def find(path: str) -> Version | None:
 
 def walk(pattern: Pattern) -> Iterator[Version]:
     """The files that match. A folder that cannot be read raises: its files have not vanished."""
-    return _walk(pattern, pattern.root, pattern.start, ())
+    broken: list[str] = []  # their targets may lie on a volume that is not mounted
+    yield from _walk(pattern, pattern.root, pattern.start, (), broken)
+    if broken:
+        logger.warning("skipping links to nothing, such as %s", min(broken))
 
 
 def _walk(
-    pattern: Pattern, folder: str, positions: Positions, parents: tuple[tuple[int, int], ...]
+    pattern: Pattern,
+    folder: str,
+    positions: Positions,
+    parents: tuple[tuple[int, int], ...],
+    broken: list[str],
 ) -> Iterator[Version]:
     with _errors(folder):
         try:
@@ -40,9 +50,12 @@ def _walk(
         for entry in entries:
             if entry.is_dir():
                 if inside := pattern.enter(positions, entry.name):
-                    yield from _walk(pattern, entry.path, inside, (*parents, identity))
-            elif pattern.accepts(positions, entry.name) and (file := find(entry.path)):
-                yield file
+                    yield from _walk(pattern, entry.path, inside, (*parents, identity), broken)
+            elif pattern.accepts(positions, entry.name):
+                if file := find(entry.path):
+                    yield file
+                elif entry.is_symlink() and not os.path.exists(entry.path):
+                    broken.append(entry.path)
 
 
 class Reader:

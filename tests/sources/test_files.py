@@ -166,7 +166,9 @@ class TestBucket(Rules):
         assert [each.path for each in raycons.files(url)] == [f"{url}/x/y/a"]
 
 
-def test_relative_paths_and_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_relative_paths_and_links(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     write(tmp_path / "real/a", "1")
     (tmp_path / "in").mkdir()
     for name, target in (("linked", "real"), ("up", "in"), ("broken", "gone")):
@@ -174,6 +176,7 @@ def test_relative_paths_and_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     os.mkfifo(tmp_path / "in/pipe")
     monkeypatch.chdir(tmp_path)
     assert [each.path for each in raycons.files(Path("in"))] == [f"{tmp_path}/in/linked/a"]
+    assert caplog.messages == [f"skipping links to nothing, such as {tmp_path}/in/broken"]
     assert list(asyncio.run(raycons.aio.files("in"))) == list(raycons.files("in"))
     with pytest.raises(BadArgument, match="has only others, such as linked/a"):
         raycons.files("in/*.pdf")

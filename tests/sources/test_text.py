@@ -162,6 +162,12 @@ def test_columns_that_the_sample_lacked_are_not_lost(tmp_path: Path) -> None:
     write(tmp_path / "a.jsonl", json.dumps(row))
     assert read(tmp_path, plan=plan) == [{"a": 1, "c": 2}, row]
     assert read(tmp_path, ["c", "a"], plan) == [{"c": 2, "a": 1}, {"c": 3, "a": "2026-01-31"}]
+    assert read(tmp_path / "a.jsonl", ["b"], plan) == [{"b": row["b"]}]
+
+
+def test_a_malformed_line_does_not_make_the_header_a_title(tmp_path: Path) -> None:
+    first, bad, _ = read(write(tmp_path / "a.csv", "id,tags\n1,a|b\n2,c,d|e\n3,f|g\n"))
+    assert first == {"id": 1, "tags": "a|b"} and bad.startswith("line 3: expected 2 fields")
 
 
 def test_what_a_user_may_not_expect_is_logged(

@@ -142,6 +142,14 @@ def find_header(head: bytes, offset: int, usual: bytes) -> Header | None:
             choices.append((rank, delimiter, rows, at))
     if not choices:
         return None
+    # A line that fits a header above it is a row, however well another delimiter splits the rest.
+    in_tables = {
+        row.line
+        for (share, _, _), _, rows, at in choices
+        for row in rows[at + 1 :]
+        if share and _fits(rows[at].cells, row.cells)
+    }
+    choices = [choice for choice in choices if choice[2][choice[3]].line not in in_tables]
     _, delimiter, rows, at = max(choices, key=lambda choice: choice[0])
     return _header(delimiter, rows, at)
 

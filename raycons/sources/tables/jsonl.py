@@ -81,7 +81,8 @@ class JsonParser:
         self._types = types
         self._takes_others = takes_others
         self._known = {name: each for name, each in types.items() if not _has_null(each.type)}
-        self._infers = takes_others or len(self._known) < len(types) or not types
+        may_grow = any(_has_null(each.type) or _has_keys(each.type) for each in types.values())
+        self._infers = takes_others or may_grow or not types
 
     def parse(self, records: Sequence[bytes]) -> pa.Table:
         """See Parser."""
@@ -195,6 +196,11 @@ def _load(record: bytes) -> dict[str, Any]:
 def _has_null(kind: pa.DataType) -> bool:
     inner = (kind.field(at).type for at in range(kind.num_fields))
     return pa.types.is_null(kind) or any(map(_has_null, inner))
+
+
+def _has_keys(kind: pa.DataType) -> bool:
+    inner = (kind.field(at).type for at in range(kind.num_fields))
+    return pa.types.is_struct(kind) or any(map(_has_keys, inner))
 
 
 def _without_dates(kind: pa.DataType, known: pa.DataType | None) -> pa.DataType:
