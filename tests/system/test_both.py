@@ -120,7 +120,7 @@ def test_a_notice_lasts_as_long_as_its_process(start: Start, tmp_path: Path) -> 
 FAMILY = """
 sleep 600 & echo $!
 (sleep 600 & echo $!)
-(setsid sleep 600 & echo $!)
+(setsid sh -c 'echo $$; exec sleep 600' &)
 sh -c 'trap "" TERM; echo $$; exec sleep 600' &
 read end; exit 7
 """
