@@ -10,6 +10,7 @@ A function runs as Python would run it, or is refused before any work is taken f
     deadlines   `at_most`: the clock of a call, and the cancellation of a coroutine
     stacks      where an overdue call hangs
     children    the processes that a call has started
+    starts      learns which call has started a process, also through a thread
     script      the functions of the script, for `multiprocessing` in a worker
     caller      makes calls in a process that must outlive them
 """

@@ -12,7 +12,7 @@ import contextvars
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from queue import SimpleQueue
 from typing import Any
@@ -166,7 +166,8 @@ class Caller:
             deadline.runner = threading.get_ident()
         token = current_deadline.set(deadline or current_deadline.get())
         try:
-            return collected(self._function(argument))
+            with nullcontext() if deadline is None else deadline.children.own_thread():
+                return collected(self._function(argument))
         except BaseException as error:
             _check_not_cancelled(error)
             raise

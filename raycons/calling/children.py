@@ -1,26 +1,28 @@
 """The processes that a call has started, so that they end when the call is overdue.
 
-Calls share their process, and the system does not record which of them has started a child. Python
-has no hook for it either: its audit events come before the child has an id, and uvloop sends none.
-So the first time limit of a process wraps the three methods by which libraries start children.
+`starts` reports the call's children. Their descendants are found through their parents, or, if a
+parent has ended, by a variable in the environment that they have inherited.
 """
 
 from __future__ import annotations
 
-import asyncio.subprocess
-import functools
+import itertools
 import os
+import secrets
 import signal
-from collections.abc import Callable
-from contextlib import suppress
-from multiprocessing.process import BaseProcess
-from subprocess import Popen
-from typing import Any
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+
+import psutil
 
 from raycons.system import processes
 
-# A pool starts its workers for whichever call comes first, and breaks for all if one is killed.
-_POOLS = ("concurrent.futures.", "multiprocessing.", "joblib.", "loky.")
+CALL_VARIABLE = "RAYCONS_CALL"
+MAX_SEARCHES = 5  # a process may start another between a search and its end
+
+_PROGRAM = secrets.token_hex(4)
+_numbers = itertools.count()
 
 
 class Children:
@@ -28,31 +30,63 @@ class Children:
 
     def __init__(self) -> None:
         self.on_first: Callable[[], object] | None = None  # called when the first one has started
-        self.are_killed = False
+        self._number = next(_numbers)
+        self._has_any = False
+        self._are_killed = False
         self._started: dict[int, int] = {}  # the start time of each: an id may be used again
+        self._threads: list[int] = []  # see `own_thread`
+
+    @property
+    def mark(self) -> str:
+        """Their value of `CALL_VARIABLE`."""
+        return f"{_PROGRAM}-{os.getpid()}-{self._number}"
+
+    @contextmanager
+    def own_thread(self) -> Iterator[None]:
+        """In this block, the thread works for this call and no other."""
+        self._threads.append(thread := threading.get_ident())
+        try:
+            yield
+        finally:
+            self._threads.remove(thread)
+
+    def would_own(self) -> bool:
+        """Whether a process that begins here, in the call's context, is the call's.
+
+        A task or thread that has outlived the overdue call may serve all later ones.
+        """
+        return not self._are_killed or threading.get_ident() in self._threads
 
     def add(self, pid: int) -> None:
         """The call has started this process. After `kill`, that ends at once."""
+        self._has_any = True
         self._note(pid)
         on_first, self.on_first = self.on_first, None
         if on_first is not None:
             on_first()
-        if self.are_killed:
+        if self._are_killed:
             self.kill()
 
     def add_descendants(self) -> None:
-        """Note what the processes have started so far, which cannot be found after their end."""
+        """Note what the processes have started so far; not all can be found after their end."""
         for pid in self._living():
             for descendant in processes.descendants(pid):
                 self._note(descendant)
 
     def kill(self) -> None:
         """Kill them all, with their descendants."""
-        self.are_killed = True
-        self.add_descendants()
-        for pid in self._living():
-            with suppress(OSError):
-                os.kill(pid, signal.SIGKILL)
+        self._are_killed = True
+        killed: set[int] = set()
+        for _ in range(MAX_SEARCHES if self._has_any else 0):
+            for pid in _marked_with(self.mark):
+                self._note(pid)
+            self.add_descendants()
+            if not (found := [pid for pid in self._living() if pid not in killed]):
+                break
+            for pid in found:  # parents first, or a shell would go on with its next command
+                with suppress(OSError):
+                    os.kill(pid, signal.SIGKILL)
+            killed.update(found)
 
     def _note(self, pid: int) -> None:
         if (started := processes.start_time(pid)) is not None:
@@ -62,22 +96,7 @@ class Children:
         return [pid for pid, at in self._started.copy().items() if processes.start_time(pid) == at]
 
 
-@functools.cache
-def on_process_start(note: Callable[[int], None]) -> None:
-    """From now on, call `note` with the id of each new child, in the context that started it."""
-
-    def wrap(kind: type, name: str) -> None:
-        method = getattr(kind, name)
-
-        @functools.wraps(method)
-        def start(process: Any, /, *arguments: Any, **named: Any) -> None:
-            module = getattr(getattr(process, "_target", None), "__module__", None) or ""
-            method(process, *arguments, **named)
-            if process.pid and not module.startswith(_POOLS):
-                note(process.pid)
-
-        setattr(kind, name, start)
-
-    wrap(Popen, "__init__")
-    wrap(asyncio.subprocess.Process, "__init__")  # uvloop does not use `Popen`
-    wrap(BaseProcess, "start")
+def _marked_with(mark: str) -> list[int]:
+    since = processes.start_time(os.getpid()) or 0  # an environment is dearer to read
+    younger = (pid for pid in psutil.pids() if (processes.start_time(pid) or 0) >= since)
+    return [pid for pid in younger if processes.environment(pid).get(CALL_VARIABLE) == mark]

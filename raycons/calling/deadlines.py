@@ -7,16 +7,16 @@ Python cannot interrupt a plain function. A batch ends its worker's process for 
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from contextvars import ContextVar
 from typing import Any
 
-from raycons.calling.children import Children, on_process_start
+from raycons.calling.children import Children
 from raycons.calling.stacks import frames_of_task, frames_of_thread, timeout_error
+from raycons.calling.starts import current_deadline as current_deadline  # noqa: PLC0414
+from raycons.calling.starts import follow_starts
 
 LATE_S = 0.1  # a timer that fires later shows that something has held up all calls
 CANCEL_S = 0.5  # for a cancelled coroutine to end
@@ -37,7 +37,7 @@ class Deadline:
         self._ends_at = time.monotonic() + limit_s
         self._waits = 0  # that stop the clock
         self._stopped_at = 0.0
-        on_process_start(_note_child)
+        follow_starts()
 
     def left_s(self, now: float | None = None) -> float:
         """The time on the clock: the call cannot be overdue sooner. 0 or less: it is."""
@@ -45,13 +45,6 @@ class Deadline:
             if self._waits:
                 return self._ends_at - self._stopped_at
             return self._ends_at - (time.monotonic() if now is None else now)
-
-    def restart(self) -> None:
-        """Give the whole time to another call, which the processes so far do not belong to."""
-        with self._lock:
-            self._stopped_at = time.monotonic()
-            self._ends_at = self._stopped_at + self.limit_s
-            self.grace_until, self.has_cancelled, self.children = 0.0, False, Children()
 
     def expire(self) -> None:
         """Make the call overdue now."""
@@ -83,12 +76,6 @@ class Deadline:
         return timeout_error(self.limit_s, frames)
 
 
-# That of the call which runs. Its tasks and `asyncio.to_thread` inherit it.
-current_deadline: ContextVar[Deadline | None] = ContextVar("raycons-deadline", default=None)
-# The worker of a pool outlives the call that has forked it, and works for others.
-os.register_at_fork(after_in_child=lambda: current_deadline.set(None))
-
-
 @contextmanager
 def clock_stopped() -> Iterator[None]:
     """The time in this block does not count for the `at_most` of the call that runs, if any."""
@@ -97,17 +84,6 @@ def clock_stopped() -> Iterator[None]:
     else:
         with deadline.stopped():
             yield
-
-
-def restart_clock() -> None:
-    """Give the call that runs its whole `at_most` again, if it has one."""
-    if (deadline := current_deadline.get()) is not None:
-        deadline.restart()
-
-
-def _note_child(pid: int) -> None:
-    if (deadline := current_deadline.get()) is not None:
-        deadline.children.add(pid)
 
 
 async def within(deadline: Deadline | None, awaitable: Awaitable[Any]) -> Any:
@@ -146,7 +122,7 @@ async def within(deadline: Deadline | None, awaitable: Awaitable[Any]) -> Any:
         raise
     finally:
         timer.cancel()
-        # The thread needs a moment to report the call's end, or to restart the clock.
+        # The thread needs a moment to report the call's end.
         deadline.grace_until = max(deadline.grace_until, time.monotonic() + CANCEL_S)
         deadline.runner = thread
         if errors:

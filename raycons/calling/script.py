@@ -12,18 +12,21 @@ import multiprocessing
 import pickle
 import sys
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from types import FunctionType, ModuleType
 from typing import Any
 
 from raycons.serialization.origins import MAIN
+from raycons.serialization.pickles import dumps_by_value
 
 
 class Script:
     """The functions and classes of the script that some code has brought to this process."""
 
-    def __init__(self, code: Any, load: Callable[[], Any]) -> None:
-        """`load` can be pickled, and returns `code` in another process."""
+    def __init__(self, code: Any, load: Callable[[], Any] | None = None) -> None:
+        """`load` can be pickled, and returns `code` in another process; None: pickle the code."""
         self._names = _definitions(code)
         self._load = load
 
@@ -34,8 +37,26 @@ class Script:
             # Each `Process` has a copy of this, which its child unpickles before the target.
             vars(multiprocessing.current_process())["_config"]["raycons"] = self
 
+    @contextmanager
+    def installed(self) -> Iterator[None]:
+        """`install` for a while, in a process that has other work afterwards."""
+        main, config = vars(sys.modules[MAIN]), vars(multiprocessing.current_process())["_config"]
+        replaced = {name: main[name] for name in self._names if name in main}
+        self.install()
+        try:
+            yield
+        finally:
+            for name in self._names:
+                main.pop(name, None)
+            main.update(replaced)
+            config.pop("raycons", None)
+
     def __reduce__(self) -> tuple[Any, ...]:
-        return _install_on_demand, (frozenset(self._names), pickle.dumps(self._load))
+        load = self._load
+        if load is None:
+            with suppress(Exception):  # a global may hold a lock by now, and the child need none
+                load = partial(pickle.loads, dumps_by_value([*self._names.values()]))
+        return _install_on_demand, (frozenset(self._names if load else ()), pickle.dumps(load))
 
 
 def _install_on_demand(names: frozenset[str], load: bytes) -> _OnDemand:

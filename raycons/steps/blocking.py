@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, ParamSpec, TypeVar, overload
 
 from raycons.calling.results import finished_alone
+from raycons.calling.script import Script
 from raycons.client.blocking import BlockingClient
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.retrying import retry_until_served
@@ -161,9 +162,10 @@ def run_in_task(
     """Run a step inside a Ray task. The process keeps its connection for later tasks."""
     adopt_classes(step)
     try:
-        return with_client(
-            cluster, lambda client: Once(client, cluster)(name, step, *arguments, **named)
-        )
+        with Script([*filter(callable, (step, *arguments, *named.values()))]).installed():
+            return with_client(
+                cluster, lambda client: Once(client, cluster)(name, step, *arguments, **named)
+            )
     except RayconsError:
         forget_client(cluster)
         raise

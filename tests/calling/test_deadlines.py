@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import multiprocessing
 import os
+import pickle
 import subprocess
+import threading
 import time
 from collections.abc import Iterator
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,10 +20,15 @@ from unittest import mock
 import psutil
 import pytest
 import uvloop
+from ray._private.services import ConsolePopen
 
+from raycons.batches.running import watchdog
+from raycons.batches.running.monitor import Monitor
+from raycons.batches.running.worker import CannotRun
 from raycons.calling import deadlines
 from raycons.calling.deadlines import Deadline, clock_stopped, current_deadline, within
 from raycons.system.processes import has_ended
+from tests.waiting import eventually
 
 from .ways import QUEUES, WORKERS
 
@@ -49,17 +56,6 @@ def test_the_clock_stands_still_from_the_first_wait_to_the_end_of_the_last(clock
     second.__exit__(None, None, None)
     clock.now += 2
     assert deadline.left_s() == 7
-
-
-def test_a_restart_gives_the_whole_time_also_during_a_wait(clock: Any) -> None:
-    deadline = Deadline(10.0)
-    clock.now += 11
-    with deadline.stopped():
-        assert deadline.left_s() == -1
-        clock.now += 100
-        deadline.restart()
-        clock.now += 100
-    assert deadline.left_s() == 10
 
 
 def waits_for_a_permit(_: Any) -> str:
@@ -90,6 +86,7 @@ def test_a_wait_for_a_permit_does_not_count(way: str) -> None:
 
 # The shell waits for a child of its own, whose id it writes to a file.
 SHELL = "sleep 600 & echo $! > {}; wait"
+ORPHAN = SHELL.removesuffix("; wait")
 
 
 @pytest.fixture
@@ -146,9 +143,47 @@ async def kills_its_command(file: Path) -> int:
     return await awaits_a_command(file, kills=True)
 
 
+def calls_the_system(file: Path) -> int:
+    def hold_the_clock() -> None:
+        with clock_stopped():
+            held.set()
+            wait_for_the_start(file)
+
+    held = threading.Event()
+    threading.Thread(target=hold_the_clock).start()
+    held.wait(PATIENCE_S)
+    return os.system(SHELL.format(file))
+
+
+async def calls_the_system_in_a_thread(file: Path) -> int:
+    return await asyncio.to_thread(calls_the_system, file)
+
+
+def runs_it_in_its_own_pool(file: Path) -> int:
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(runs_a_command, file).result()
+
+
+def runs_it_in_its_own_thread(file: Path) -> None:
+    (thread := threading.Thread(target=runs_a_command, args=[file], daemon=True)).start()
+    thread.join(PATIENCE_S)
+
+
+async def leaves_an_orphan(file: Path) -> None:
+    with clock_stopped():
+        shell = await asyncio.create_subprocess_shell(ORPHAN.format(file))
+        await shell.wait()
+    await asyncio.sleep(PATIENCE_S)
+
+
 @pytest.mark.parametrize(
     ("way", "function"),
     [
+        ("map", calls_the_system_in_a_thread),
+        ("work", calls_the_system),
+        ("work", runs_it_in_its_own_pool),
+        ("work, side by side", runs_it_in_its_own_thread),
+        ("aio work", leaves_an_orphan),
         ("map", awaits_a_command),
         ("map, side by side", runs_it_in_a_thread),
         ("map", runs_it_in_an_executor),
@@ -159,8 +194,31 @@ async def kills_its_command(file: Path) -> int:
 )
 def test_an_overdue_call_ends_with_its_processes(way: str, function: Any, file: Path) -> None:
     with mock.patch("raycons.batches.running.watchdog.Watchdog.look"):  # it ends the process
-        (failed,) = WORKERS[way](function, [file], at_most=0.05)
+        (failed,) = WORKERS[way](function, [file], at_most=LIMIT_S)
     assert "at_most" in failed.error
+    wait_for_the_end(int(file.read_text()))
+
+
+def test_a_worker_that_ends_for_a_stuck_call_takes_its_orphans_along(file: Path) -> None:
+    reported, system = threading.Event(), mock.Mock()
+
+    def hangs(_: Any) -> None:
+        with clock_stopped():
+            subprocess.call(ORPHAN.format(file), shell=True)
+        reported.wait(PATIENCE_S)
+
+    async def report_stuck(monitor: Monitor) -> None:
+        monitor.fail(CannotRun("killed"))
+        reported.set()
+
+    with (
+        mock.patch("raycons.batches.running.worker.load_function", return_value=hangs),
+        mock.patch.multiple(watchdog, os=system, processes=mock.MagicMock(), EXIT_S=0),
+        mock.patch.object(Monitor, "report_stuck", report_stuck),
+    ):
+        with pytest.raises(CannotRun, match="killed"):
+            WORKERS["map"](abs, [0], at_most=LIMIT_S)
+        eventually(lambda: system._exit.called)
     wait_for_the_end(int(file.read_text()))
 
 
@@ -170,9 +228,10 @@ async def overdue(call: Any) -> None:
         await within(deadline, call)
 
 
-def test_on_rays_event_loop_the_children_of_other_calls_live_on(file: Path) -> None:
+@pytest.mark.parametrize("function", [awaits_a_command, leaves_an_orphan])
+def test_on_rays_event_loop_the_children_of_other_calls_live_on(function: Any, file: Path) -> None:
     async def main() -> None:
-        call = asyncio.create_task(overdue(awaits_a_command(file)))
+        call = asyncio.create_task(overdue(function(file)))
         await asyncio.sleep(0)
         current_deadline.set(Deadline(PATIENCE_S))
         other = await asyncio.create_subprocess_exec("cat", stdin=subprocess.PIPE)
@@ -182,6 +241,64 @@ def test_on_rays_event_loop_the_children_of_other_calls_live_on(file: Path) -> N
 
     uvloop.run(main())
     wait_for_the_end(int(file.read_text()))
+
+
+@pytest.mark.usefixtures("processes")
+def test_a_task_that_outlives_an_overdue_call_serves_others_and_its_thread_does_not() -> None:
+    command, is_over, later = ["sleep", "0.2"], threading.Event(), []
+
+    def go_on() -> int:
+        is_over.wait(PATIENCE_S)
+        return subprocess.call(["sleep", "30"])
+
+    async def serve() -> list[int]:
+        await asyncio.to_thread(is_over.wait, PATIENCE_S)
+        child = await asyncio.create_subprocess_exec(*command)
+        return [await child.wait(), await asyncio.to_thread(subprocess.call, command)]
+
+    async def call() -> None:
+        with clock_stopped():
+            later.extend(map(asyncio.create_task, (serve(), asyncio.to_thread(go_on))))
+            await asyncio.sleep(0)
+        await asyncio.sleep(PATIENCE_S)
+
+    async def main() -> list[Any]:
+        await overdue(call())
+        is_over.set()
+        return await asyncio.gather(*later)
+
+    assert asyncio.run(main()) == [[0, 0], -9]
+
+
+@pytest.mark.usefixtures("processes")
+def test_a_time_limit_changes_nothing_for_the_processes_of_a_call() -> None:
+    def call(_: Any) -> list[Any]:
+        show = "echo $SET_IN_C"
+        return [
+            pickle.loads(pickle.dumps(os.system))("exit 3"),
+            os.system("kill -9 $$"),
+            subprocess.getoutput(show),
+            subprocess.check_output(show, shell=True, env={b"SET_IN_C": b"given"}),
+            subprocess.check_output(show, shell=True, env={}),
+        ]
+
+    os.putenv("SET_IN_C", "inherited")
+    try:
+        assert QUEUES["work"](call, [0], at_most=PATIENCE_S) == [call(0)]
+    finally:
+        os.unsetenv("SET_IN_C")
+
+
+@pytest.mark.usefixtures("processes")
+def test_a_ray_that_an_overdue_call_has_started_lives_on() -> None:
+    async def call() -> None:
+        started.append(ConsolePopen(["cat"], stdin=subprocess.PIPE))
+        await asyncio.sleep(PATIENCE_S)
+
+    started: list[subprocess.Popen[bytes]] = []
+    asyncio.run(overdue(call()))
+    started[0].communicate(timeout=PATIENCE_S)
+    assert started[0].returncode == 0
 
 
 @pytest.mark.usefixtures("processes")

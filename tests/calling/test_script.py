@@ -1,4 +1,4 @@
-"""`multiprocessing` in a unit can use the functions of the script."""
+"""`multiprocessing` in a unit or a remote step can use the functions of the script."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import pytest
 SCRIPT = """
 import functools, multiprocessing, pathlib, sys, typing
 from concurrent.futures import ProcessPoolExecutor
+from ray import cloudpickle
 from raycons.batches.code.functions import serialize_function
 
 class Square(typing.NamedTuple):
@@ -41,6 +42,7 @@ class Unit:
         return [each.value for each in found]
 
 pathlib.Path("function").write_bytes(serialize_function(functools.partial(Unit, square)).data)
+pathlib.Path("step").write_bytes(cloudpickle.dumps(Unit(square)))
 """
 WORKER = """
 import pathlib
@@ -52,12 +54,28 @@ if __name__ == "__main__":
     with mock.patch("tests.batches.in_memory.serialized_function", return_value=data):
         print(mapped(abs, ["fork", "spawn"]))
 """
+STEP_WORKER = """
+import pathlib, pickle
+from unittest import mock
+from raycons.steps.blocking import run_in_task
+from tests.calling.ways import Office, blocking_client
+
+if __name__ == "__main__":
+    step = pickle.loads(pathlib.Path("step").read_bytes())
+    with (
+        blocking_client(Office()) as client,
+        mock.patch("raycons.steps.blocking.with_client", lambda _, call: call(client)),
+    ):
+        print([run_in_task("cluster", method, step, method) for method in ["fork", "spawn"]])
+    assert "set_up" not in globals()
+"""
 
 
 @pytest.mark.usefixtures("processes")
-def test_a_pool_in_a_unit_calls_functions_of_the_script(tmp_path: Path) -> None:
+@pytest.mark.parametrize("worker", [WORKER, STEP_WORKER], ids=["unit", "remote step"])
+def test_a_pool_calls_functions_of_the_script(worker: str, tmp_path: Path) -> None:
     root = Path(__file__).parents[2]
-    for text in (SCRIPT, f"import sys; sys.path.append({str(root)!r})\n{WORKER}"):
+    for text in (SCRIPT, f"import sys; sys.path.append({str(root)!r})\n{worker}"):
         (tmp_path / "main.py").write_text(text)
         ended = subprocess.run(
             [sys.executable, "main.py"],

@@ -265,10 +265,12 @@ class RunExecution:
         self._halves.clear()
         self.give_back(now)
 
-    def drop_calls(self) -> None:
-        """Ignore what becomes of the calls under way. Their units lose no attempt."""
+    def drop_calls(self) -> list[Call]:
+        """Ignore what becomes of the calls under way, and return them. They cost no attempt."""
+        dropped = [*self._calls]
         self._given_back |= bitmap_of(offset for call in self._calls for offset in call.offsets)
         self._calls.clear()
+        return dropped
 
     # --- results ----------------------------------------------------------------------------------
 

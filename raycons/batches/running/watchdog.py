@@ -9,7 +9,7 @@ import time
 import weakref
 from contextlib import suppress
 
-from raycons.batches.core.execution import UnitResult
+from raycons.batches.core.execution import Call, UnitResult
 from raycons.batches.running.monitor import TICK_S, Monitor
 from raycons.batches.storage.outcomes import encode_failure
 from raycons.batches.storage.records import inline_value
@@ -27,6 +27,7 @@ class Watchdog:
     def __init__(self) -> None:
         self.monitors: weakref.WeakSet[Monitor] = weakref.WeakSet()  # of the runs under way
         self._ending: asyncio.Task[None] | None = None
+        self._ended: list[Call] = []  # which end with the process
 
     async def wait_if_ending(self) -> None:
         """Keep a run from beginning in a process that ends."""
@@ -47,6 +48,7 @@ class Watchdog:
             for call, deadline in stuck:
                 failure = encode_failure(deadline.error())
                 monitor.execution.abandon(call, UnitResult(inline_value(failure), failed=True), now)
+                self._ended.append(call)
         return bool(stuck)
 
     async def _end(self, culprit: Monitor) -> None:
@@ -61,11 +63,14 @@ class Watchdog:
             await asyncio.gather(*(asyncio.wrap_future(each.catch_up()) for each in self.monitors))
             for monitor in self.monitors:  # the next signals may make calls raise
                 with monitor.lock:
-                    monitor.execution.drop_calls()
+                    self._ended += monitor.execution.drop_calls()
             # Ray ends only the children of a worker, and not theirs.
             for pid in processes.descendants(os.getpid()):
                 with suppress(OSError):
                     os.kill(pid, signal.SIGKILL)
+            for call in self._ended:  # also the processes whose parents have ended
+                if call.deadline is not None:
+                    call.deadline.children.kill()
             await asyncio.to_thread(return_unused_permits)
             await culprit.report_stuck()
         finally:
@@ -76,7 +81,7 @@ class Watchdog:
 def is_stuck(deadline: Deadline, now: float) -> bool:
     """Whether only the end of the process stops an overdue call."""
     late_s, runner = -deadline.left_s(now), deadline.runner
-    if late_s < 0:  # its clock was restarted just now
+    if late_s < 0:  # it has time left
         return False
     if not isinstance(runner, asyncio.Task):
         if late_s > TICK_S + LATE_S and not deadline.grace_until:  # some call has held the GIL
