@@ -139,6 +139,7 @@ class FunctionCalls:
         for batch, deadline in self._deadlines.copy().items():
             if batch not in ended and is_stuck(deadline, now):
                 ended[batch] = Stuck(*_described(deadline.error()))
+                deadline.children.kill()  # the worker's end would miss those without a parent
         found = [(batch, outcome) for batch, outcome in ended.items() if batch in self._running]
         for batch, _ in found:
             del self._running[batch]

@@ -1,0 +1,42 @@
+"""The calls of a shard's attempt."""
+
+from __future__ import annotations
+
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+from typing import Any
+
+import pyarrow as pa
+import pytest
+
+from raycons.calling.deadlines import clock_stopped
+from raycons.calling.loops import SharedEventLoop
+from raycons.shards.core.contract import Stuck
+from raycons.shards.running.calls import CallOptions, FunctionCalls
+from raycons.system.processes import has_ended
+from tests.waiting import eventually
+
+
+@pytest.mark.usefixtures("processes")
+def test_a_stuck_call_ends_with_the_processes_whose_parents_have_ended() -> None:
+    orphans, is_over = list[int](), threading.Event()
+
+    def hangs(_: Any) -> None:
+        with clock_stopped():
+            orphans.append(int(subprocess.getoutput("sleep 100 >/dev/null 2>&1 & echo $!")))
+        is_over.wait(30)
+
+    class Batch:
+        pieces = (SimpleNamespace(table=pa.table({"a": [1]})),)
+
+    batch: Any = Batch()
+    options = CallOptions(batch_format="pyarrow", concurrency=2, at_most_s=0.3)
+    with ThreadPoolExecutor(1) as threads:
+        calls = FunctionCalls(hangs, options, SharedEventLoop(), threads)
+        calls.start(batch)
+        ((_, outcome),) = eventually(lambda: calls.wait(0.1))
+        is_over.set()
+    assert isinstance(outcome, Stuck)
+    eventually(lambda: has_ended(orphans[0]))
