@@ -18,6 +18,7 @@ from contextlib import contextmanager, suppress
 from queue import Empty
 from typing import Any
 
+from raycons.batches.running.checkpoints import running
 from raycons.batches.running.cpu_loans import CpuLender
 from raycons.client.background import background
 from raycons.green_threads import Mailbox
@@ -46,7 +47,8 @@ class FreedCpu:
             gate.put(gate.get(timeout=GRACE_S))
             return
         if _ray_takes_cpu_back():
-            _without_cpu(wait)
+            if running.get(None) is not None:  # the worker's own calls need no other worker
+                _without_cpu(wait)
         else:
             self._lender.count_waits(1)
             try:
