@@ -5,6 +5,7 @@
 | event | what the reaper does |
 |---|---|
 | the command ends | what it leaves gets `GRACE_S` to end by itself, then as with `END` |
+| the command succeeds | the same, but its daemons, which have begun a session, go on |
 | the signal `ASK` | sends SIGTERM to the command, which takes as long as it likes |
 | the signal `END` | sends SIGTERM to all processes, and SIGKILL after `GRACE_S` |
 | the parent ends, however | sends SIGKILL to all processes |
@@ -133,8 +134,11 @@ class _PolledTree:
 class _Reaper:
     """Follows the table at the top."""
 
-    def __init__(self, tree: _LinuxTree | _PolledTree, parent: int, command: int) -> None:
-        self._tree, self._parent, self._command = tree, parent, command
+    def __init__(
+        self, tree: _LinuxTree | _PolledTree, parent: int, command: int, session: int
+    ) -> None:
+        self._tree, self._parent, self._command, self._session = tree, parent, command, session
+        self._has_succeeded = False
         self._status: int | None = None  # of the command, once it has ended
         self._is_asked = False
         self._terminate_at = self._kill_at = _NEVER
@@ -156,15 +160,23 @@ class _Reaper:
             elif number in (ASK, END):
                 self._is_asked, self._terminate_at = True, now
             self._reap(now)
-            if self._status is not None and not self._tree.members():
+            if self._status is not None and not self._members():
                 return self._status
             self._escalate(now)
+
+    def _members(self) -> list[int]:
+        """The processes that have to end. To start a service may be all that a command is for."""
+        members = self._tree.members()
+        if not self._has_succeeded:
+            return members
+        return [pid for pid in members if _session_of(pid) == self._session]
 
     def _reap(self, now: float) -> None:
         try:
             while (ended := os.waitpid(-1, os.WNOHANG))[0]:
                 if ended[0] == self._command:
                     self._status = ended[1]
+                    self._has_succeeded = self._status == 0 and not self._is_asked
                     # Output may still be on its way, as in `command > >(gzip > file)`.
                     at_once = self._is_asked or os.WIFSIGNALED(self._status)
                     self._terminate_at = now if at_once else now + GRACE_S
@@ -173,9 +185,9 @@ class _Reaper:
 
     def _escalate(self, now: float) -> None:
         if now >= self._kill_at:  # again and again, since a process may fork meanwhile
-            self._send(signal.SIGKILL, self._tree.members())
+            self._send(signal.SIGKILL, self._members())
         elif now >= self._terminate_at and self._kill_at == _NEVER:
-            self._kill_at, members = now + GRACE_S, self._tree.members()
+            self._kill_at, members = now + GRACE_S, self._members()
             self._send(signal.SIGTERM, members)
             self._send(signal.SIGCONT, members)  # a stopped process handles no signal
             if not self._is_asked:
@@ -191,6 +203,13 @@ class _Reaper:
                 if pid not in self._refused:
                     self._refused.add(pid)
                     _say(f"process {pid} of the command is another user's: waiting for its end")
+
+
+def _session_of(pid: int) -> int | None:
+    try:
+        return os.getsid(pid)
+    except OSError:  # it has ended
+        return None
 
 
 def _say(text: str) -> None:
@@ -235,8 +254,9 @@ def main(platform: str, parent: int, command: list[str]) -> None:
     if not (pid := os.fork()):
         tree.enter()
         _execute(command, set(blocked))
+    session = os.getsid(0)
     os.setsid()  # to outlive a SIGKILL for the parent's whole group
-    _exit_as(_Reaper(tree, parent, pid).run())
+    _exit_as(_Reaper(tree, parent, pid, session).run())
 
 
 if __name__ == "__main__":

@@ -110,8 +110,17 @@ def test_a_signal_for_each_process_of_a_service_counts_once(
 @pytest.mark.usefixtures("processes")
 def test_an_item_is_finished_after_the_last_process_of_its_command(program: Program) -> None:
     ticket = program.queue().put(1)
-    assert run(program, "(env -i setsid sleep 600 >/dev/null 2>&1 & echo $!)") == 0
+    assert run(program, "(env -i sleep 600 >/dev/null 2>&1 & echo $!)") == 0
     assert processes.has_ended(int(ticket.result()))
+
+
+@pytest.mark.usefixtures("processes")
+def test_a_service_outlives_the_command_that_has_started_it(program: Program) -> None:
+    ticket = program.queue().put(1)
+    assert run(program, "setsid sh -c 'echo $$; exec sleep 600 >/dev/null 2>&1' & sleep 0.1") == 0
+    service = int(ticket.result())
+    assert not processes.has_ended(service)
+    os.kill(service, signal.SIGKILL)
 
 
 @pytest.mark.usefixtures("processes")
