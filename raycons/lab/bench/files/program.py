@@ -121,7 +121,9 @@ def _outcome(job: Callable[[], None]) -> Outcome:
         try:
             job()
         except Exception as raised:  # noqa: BLE001 - it is the result; not all can be pickled
-            error = f"{type(raised).__name__}: {raised}"
+            error = " ".join(
+                [f"{type(raised).__name__}: {raised}", *getattr(raised, "__notes__", ())]
+            )
     seconds = time.perf_counter() - began
     told = [str(it.message) for it in caught if it.category in (UserWarning, RuntimeWarning)]
     return Outcome(seconds, error, tuple(told))

@@ -14,6 +14,7 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.fs
 import pyarrow.parquet as pq
 
 from raycons.errors import ClusterError
@@ -48,8 +49,12 @@ def write_input(place: Place, number: int, ids: Any, texts: Any) -> None:
 
 
 def read_output(place: Place, *columns: str) -> Any:
-    """These columns of the output, as any reader of Parquet finds them."""
-    return pq.read_table(f"{place.root}/out", columns=[*columns], filesystem=place.filesystem())
+    """These columns of integers in the output, as any reader of Parquet finds them."""
+    folder, files = f"{place.root}/out", place.filesystem()
+    schema = pa.schema(dict.fromkeys(columns, pa.int64()))
+    if files.get_file_info(folder).type == pyarrow.fs.FileType.NotFound:  # nothing was written
+        return schema.empty_table()
+    return pq.read_table(folder, schema=schema, filesystem=files)
 
 
 def check_each_row_once(place: Place, system: System, rows: int) -> None:

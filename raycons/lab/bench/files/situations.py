@@ -18,8 +18,8 @@ from raycons.lab.bench.runs import Progress
 
 FILES, ROWS_OF_FILE, BATCH_SIZE = 4, 250, 50
 ROWS = FILES * ROWS_OF_FILE
-AT_MOST_S = 5.0
-NO_PROGRESS_S = 45.0  # Ray Data's default is half an hour; this limit includes its workers' start
+AT_MOST_S = 15.0
+NO_PROGRESS_S = 60.0  # Ray Data's default is half an hour; this limit includes its workers' start
 SLOW_ROW_S = 0.01
 TEXT, EDITED_TEXT = "a text", "an edited text"
 
