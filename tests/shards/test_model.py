@@ -236,6 +236,15 @@ def test_preemptions_cost_a_row_nothing() -> None:
     model.settle()
 
 
+def test_silence_outside_of_a_call_fails_no_shard() -> None:
+    model = model_of(ONE)
+    for _ in range(6):
+        model.run(until=lambda: any(each.next_step == "read" for each in model.awake()))
+        model.kill(model.awake()[0], DeathCause.OVERDUE)
+    model.run()
+    model.check_end()
+
+
 def test_a_row_that_takes_its_host_with_it_fails_in_the_end() -> None:
     model = model_of(ONE, function=Function("a", crashes=rows(3)))
     kill = model.kill

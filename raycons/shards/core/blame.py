@@ -75,6 +75,9 @@ class Blame(msgspec.Struct, frozen=True):
         if not self.is_careful or self.run != str(death.run):  # nothing shows what was under way
             return replace(blame, is_careful=True)
         if not self.in_calls:
+            # `at_most` is for calls. Silence outside of them shows a host that is overloaded.
+            if death.cause is DeathCause.OVERDUE and self.losses < LOSSES_IN_COMPANY:
+                return replace(blame, losses=self.losses + 1)
             return replace(blame, step_deaths=self.step_deaths + 1)
         if death.cause is DeathCause.OVERDUE:
             return blame.suspecting(self.in_calls, limits.attempts, limits.timeout)
