@@ -106,7 +106,6 @@ def install(wheel: Path, environment: Path) -> None:
         (packages / name).symlink_to(str(path))
 
 
-@pytest.mark.quick
 def test_the_first_program_runs_with_the_wheel_alone(wheel: Path, sandbox: Sandbox) -> None:
     environment = sandbox.root / "environment"
     install(wheel, environment)
