@@ -11,12 +11,10 @@ Not noticed: `os.fork`, `os.spawn*`, code in C, and an `os.system` that was impo
 from __future__ import annotations
 
 import asyncio.subprocess
-import ctypes
 import functools
-import itertools
 import os
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
 from multiprocessing.process import BaseProcess
@@ -25,6 +23,7 @@ from threading import Thread
 from typing import TYPE_CHECKING, Any
 
 from raycons.calling.children import CALL_VARIABLE
+from raycons.system import own
 
 if TYPE_CHECKING:
     from raycons.calling.deadlines import Deadline
@@ -84,17 +83,9 @@ def _noted(deadline: Deadline, start: Any, process: Any, /, *arguments: Any, **n
 def _marked(deadline: Deadline, start: Any, starter: Any, /, *arguments: Any, **named: Any) -> Any:
     has_positional_env = isinstance(starter, Popen) and len(arguments) > _ENV_POSITION
     if not (_is_shared(starter) or has_positional_env):
-        given = _inherited_environment() if named.get("env") is None else named["env"]
+        given = own.environment() if named.get("env") is None else named["env"]
         named["env"] = {**given, CALL_VARIABLE: deadline.children.mark}
     return start(starter, *arguments, **named)
-
-
-def _inherited_environment() -> Mapping[str, str]:
-    """`os.environ` lacks what `os.putenv` and libraries in C have set."""
-    entries = ctypes.POINTER(ctypes.c_char_p).in_dll(ctypes.CDLL(None), "environ")
-    present = itertools.takewhile(bool, map(entries.__getitem__, itertools.count()))
-    parts = (os.fsdecode(each).partition("=") for each in present)
-    return {name: value for name, _, value in parts if name}
 
 
 def _system(_: Deadline, __: Any, /, command: Any) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import itertools
 import os
 import platform
 import re
@@ -17,6 +18,14 @@ BOOT_CLOCK = time.CLOCK_BOOTTIME if LINUX else time.CLOCK_MONOTONIC
 DESTRUCTORS_S = 3
 
 _OPEN_MAX = 10_240  # every macOS allows so many open files
+
+
+def environment() -> dict[str, str]:
+    """What a child inherits. `os.environ` lacks what `os.putenv` and libraries in C have set."""
+    entries = ctypes.POINTER(ctypes.c_char_p).in_dll(ctypes.CDLL(None), "environ")
+    present = itertools.takewhile(bool, map(entries.__getitem__, itertools.count()))
+    parts = (os.fsdecode(each).partition("=") for each in present)
+    return {name: value for name, _, value in parts if name}
 
 
 def resident_bytes() -> int:
