@@ -190,7 +190,7 @@ def test_a_death_after_a_new_checkpoint_does_not_count(batch: Batch) -> None:
 PLANTED_BUGS: dict[str, tuple[Any, str, str, Callable[[], None]]] = {
     "a list that raises is not halved": (
         RunExecution.raised,
-        "self._halves += call.offsets[half:], call.offsets[:half]",
+        "self._halves += halves(call.offsets)",
         "self._raised += call.offsets",
         lambda: test_a_unit_that_raises_has_all_its_attempts_alone(LISTS),
     ),
