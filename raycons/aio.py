@@ -284,11 +284,11 @@ async def transact(
             await asyncio.sleep(next(pause_s))
 
 
-async def files(source: Source) -> Files:
+async def files(source: Source, *, timeout: float | None = None) -> Files:
     """List files in a thread, as the inputs of `cluster.map`; see `raycons.files`."""
     from raycons.sources import listing
 
-    return await asyncio.to_thread(listing.files, source)
+    return await asyncio.to_thread(listing.files, source, timeout=timeout)
 
 
 def current_unit() -> AsyncUnit:

@@ -1,6 +1,7 @@
 """`map_batches` of both clusters. It imports Arrow only when it is called."""
 
 # ruff: noqa: D102 - `inherit_docstrings` gives the method the docstring of its asyncio model
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, this timeout leaves a defined state
 
 from __future__ import annotations
 
@@ -57,6 +58,7 @@ class AsyncFileBatches(AsyncHandleBase):
         if_vanished: IfVanished = "raise",
         detached: bool = True,
         errors: Errors = "raise",
+        timeout: float | None = None,
     ) -> AsyncFileBatch:
         """Call `function` for the rows of some files, and write what it returns as Parquet.
 
@@ -107,6 +109,7 @@ class AsyncFileBatches(AsyncHandleBase):
                 "keep" or "delete".
             detached: False pauses the job while no program waits for it.
             errors: whether `watch` raises RowsFailed if rows have failed, or "return"s.
+            timeout: the seconds that `watch` waits, unless it gets its own; None: no limit.
 
         Raises:
             BadArgument: no file matches, the workers cannot see a folder, the output has files of
@@ -121,7 +124,8 @@ class AsyncFileBatches(AsyncHandleBase):
         from raycons.shards import arguments, starting
         from raycons.shards.handle import AsyncFileBatch
 
-        given, reader = arguments.Arguments.of(locals()), ResultOptions(errors=errors).checked()
+        given = arguments.Arguments.of(locals())
+        reader = ResultOptions(errors=errors, timeout_s=timeout).checked()
         job = arguments.build_job(given)
         await starting.check_name(self.client, name)
         prepared = await asyncio.to_thread(starting.prepare, given, job)
@@ -170,6 +174,7 @@ class FileBatches:
         if_vanished: IfVanished = "raise",
         detached: bool = True,
         errors: Errors = "raise",
+        timeout: float | None = None,
     ) -> FileBatch:
         from raycons.sources.tables.formats import require_pyarrow
 
@@ -179,7 +184,8 @@ class FileBatches:
         from raycons.shards import arguments, starting
         from raycons.shards.blocking import FileBatch
 
-        given, reader = arguments.Arguments.of(locals()), ResultOptions(errors=errors).checked()
+        given = arguments.Arguments.of(locals())
+        reader = ResultOptions(errors=errors, timeout_s=timeout).checked()
         job, cluster = arguments.build_job(given), self._cluster.name
         self._client.run(lambda client: starting.check_name(client, name))
         prepared = starting.prepare(given, job)

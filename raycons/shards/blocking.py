@@ -35,7 +35,7 @@ class FileBatch(Batch[None]):
         raise no_results(self.name, self.output)
 
     def watch(self, *, timeout: float | None = None) -> Progress:
-        end = super().watch(timeout=timeout)
+        end = super().watch(timeout=self._parts[3].timeout_s if timeout is None else timeout)
         return self._client.run(lambda client: self._with(client)._checked(end))
 
     def failed(self, *, timeout: float | None = None) -> list[FailedRow]:  # type: ignore[override]

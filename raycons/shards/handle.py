@@ -51,6 +51,7 @@ class AsyncFileBatch(AsyncBatch[None]):
             BatchDeleted: the job was deleted.
             TimeoutError: it has not ended after `timeout` seconds, and goes on.
         """
+        timeout = self._reader.timeout_s if timeout is None else timeout
         return await self._checked(await super().watch(timeout=timeout))
 
     async def failed(self, *, timeout: float | None = None) -> list[FailedRow]:  # type: ignore[override]

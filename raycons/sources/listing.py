@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import TypeAlias, overload
 from urllib.parse import unquote
 
 from raycons.archive.settings import SCHEMES, is_in_cloud
-from raycons.errors import BadArgument
+from raycons.cluster.settings import check_seconds
+from raycons.errors import BadArgument, FileUnreachable
 from raycons.formatting import brief
 from raycons.sources import buckets, folders
 from raycons.sources.file import File
@@ -17,6 +19,7 @@ from raycons.sources.patterns import Pattern
 from raycons.sources.versions import Version
 
 Source: TypeAlias = str | os.PathLike[str] | Iterable[str | os.PathLike[str]]
+_Listing: TypeAlias = tuple[list[Version], Pattern | None]
 
 _PARALLEL_REQUESTS = 32
 _EXPECTED = (
@@ -58,7 +61,7 @@ class Files(Sequence[File]):
         return False
 
 
-def files(source: Source) -> Files:
+def files(source: Source, *, timeout: float | None = None) -> Files:
     """List files, as the inputs of `cluster.map`: a unit for each, known by its path.
 
         cluster.map("ocr", read_scan, raycons.files("scans/**/*.pdf"))
@@ -69,10 +72,11 @@ def files(source: Source) -> Files:
     Args:
         source: a pattern with `*`, `?`, `[a-z]` or `**`; a folder, with all below it; a file; or a
             list of these. Each is local, or begins with `s3://`, `gs://` or `az://`.
+        timeout: the seconds for the listing; None: no limit.
 
     Raises:
         BadArgument: one of them names no file.
-        FileUnreachable: a folder or a bucket cannot be listed.
+        FileUnreachable: a folder or a bucket cannot be listed, or not in time.
     """
     if isinstance(source, Files):
         return source
@@ -81,11 +85,10 @@ def files(source: Source) -> Files:
     if not entries:
         raise BadArgument(f"the list of files is empty: {_EXPECTED}")
     paths = [address(each) for each in entries if not isinstance(each, File)]
-    if len(paths) > 1 and any(map(is_in_cloud, paths)):
-        with ThreadPoolExecutor(_PARALLEL_REQUESTS) as pool:
-            listed = list(pool.map(_list, paths))
+    if timeout is None:
+        listed = _list_all(paths)
     else:
-        listed = list(map(_list, paths))
+        listed = _list_within(check_seconds("timeout", timeout), paths)
     given = [each for each in entries if isinstance(each, File)]
     found = [File(*file) for some, _ in listed for file in some]
     return Files([*given, *found], [pattern for _, pattern in listed if pattern])
@@ -117,7 +120,30 @@ def address(source: object) -> str:
     return "/".join([f"{scheme}:/", *names])
 
 
-def _list(path: str) -> tuple[list[Version], Pattern | None]:
+def _list_within(timeout_s: float, paths: list[str]) -> list[_Listing]:
+    """List in a daemon thread, which a dead mount may hold for ever."""
+    listed: Future[list[_Listing]] = Future()
+
+    def run() -> None:
+        try:
+            listed.set_result(_list_all(paths))
+        except Exception as error:  # noqa: BLE001  the caller gets it
+            listed.set_exception(error)
+
+    threading.Thread(target=run, name="raycons-listing", daemon=True).start()
+    if not wait([listed], timeout_s).done:
+        raise FileUnreachable(f"listing {brief(paths)} took longer than timeout={timeout_s:g} s")
+    return listed.result()
+
+
+def _list_all(paths: list[str]) -> list[_Listing]:
+    if len(paths) > 1 and any(map(is_in_cloud, paths)):
+        with ThreadPoolExecutor(_PARALLEL_REQUESTS) as pool:
+            return list(pool.map(_list, paths))
+    return list(map(_list, paths))
+
+
+def _list(path: str) -> _Listing:
     """A name is taken literally first: `report [final].pdf` is no pattern if it exists."""
     place = buckets if is_in_cloud(path) else folders
     patterns = [Pattern(path), Pattern.parse(path)]

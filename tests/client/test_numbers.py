@@ -103,6 +103,7 @@ ELSEWHERE = {
     "Batch.errors",
     "Batch.running",
     "Cluster.map",
+    "Cluster.map_batches",
     "Cluster.reduce_ticket",
     "Cluster.remade_ticket",
 }

@@ -154,6 +154,7 @@ row(AsyncCluster.fault, lambda h: h.cluster, Unavailable, 1, isolate=False)
 ELSEWHERE = {
     *(AsyncCluster.add_member, AsyncCluster.remove_member, AsyncCluster.status),
     *(AsyncCluster.map, AsyncCluster.batch, AsyncCluster.kill_member, AsyncCluster.sync),
+    AsyncCluster.map_batches,
 }
 
 

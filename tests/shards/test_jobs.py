@@ -102,6 +102,19 @@ def test_the_tensors_of_ray_data_have_their_shapes(job: Job, batch_format: str) 
     assert column(job.out, "shapes") == ["[(2, 3), (1, 1)]", "[(2, 3), (1, 2)]"]
 
 
+def test_the_timeout_of_the_job_is_that_of_watch(job: Job) -> None:
+    def wait_for_the_test(batch: Batch) -> Batch:
+        eventually(go.exists)
+        return batch
+
+    go = job.source.parent / "go"
+    started = job.start(wait_for_the_test, timeout=0.05)
+    with pytest.raises(TimeoutError):
+        started.watch()
+    go.touch()
+    assert started.watch(timeout=60).done == 8
+
+
 def test_current_unit_is_refused(job: Job) -> None:
     assert "current_unit() is for map" in job.run(lambda _: raycons.current_unit())[0]
 

@@ -7,6 +7,7 @@ import gzip
 import io
 import os
 import pickle
+import threading
 import zipfile
 from collections.abc import Callable
 from pathlib import Path
@@ -186,3 +187,15 @@ def test_relative_paths_and_links(
 def test_what_names_no_files_is_refused(source: Any) -> None:
     with pytest.raises(BadArgument, match="expected a pattern"):
         raycons.files(source)
+
+
+def test_a_listing_ends_at_its_timeout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "a.txt").touch()
+    assert len(raycons.files(tmp_path, timeout=60)) == 1
+    with pytest.raises(BadArgument):
+        raycons.files(tmp_path / "b.txt", timeout=60)
+    mounted = threading.Event()
+    monkeypatch.setattr("raycons.sources.folders.find", lambda _: mounted.wait(60) and None)
+    with pytest.raises(FileUnreachable, match=r"timeout=0\.01 s"):
+        asyncio.run(raycons.aio.files(tmp_path, timeout=0.01))
+    mounted.set()
