@@ -17,20 +17,28 @@ from raycons.sources.tables.reading import locate
 from raycons.sources.tables.shards import ReadPlan, Shard
 
 
-def list_failed_rows(output: Output, ends: Mapping[str, UnitEnd]) -> list[FailedRow]:
-    """Those of the shards with these names, also of unfinished ones, in order. It blocks."""
-    record, _ = output.record()
-    return [] if record is None else [*_failed_rows(output, record, ends)]
+def list_failed_rows(url: str, id: str, ends: Mapping[str, UnitEnd]) -> list[FailedRow]:
+    """Those of the shards with these names, also of unfinished ones, in order. It blocks.
+
+    Raises OutputUnreachable unless this host sees the output with this identity at `url`.
+    """
+    output, record = _open(url, id)
+    return [*_failed_rows(output, record, ends)]
 
 
 def first_failed_rows(url: str, limit: int) -> list[FailedRow]:
     """The first that the output at `url` lists, without asking the cluster. It blocks."""
-    output = open_output(url)
-    record, _ = output.record()
-    if record is None:
-        raise OutputUnreachable(f"this host does not see the output {url}, or it was deleted")
+    output, record = _open(url)
     ends = dict.fromkeys(shards_of(record), UnitEnd())
     return [*islice(_failed_rows(output, record, ends), limit)]
+
+
+def _open(url: str, id: str = "") -> tuple[Output, OutputRecord]:
+    output = open_output(url)
+    record, _ = output.record()
+    if record is None or id not in ("", record.id):
+        raise OutputUnreachable(f"this host does not see the output {url}, or it was deleted")
+    return output, record
 
 
 def _failed_rows(

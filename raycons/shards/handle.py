@@ -9,6 +9,8 @@ await job.watch()
 from __future__ import annotations
 
 import asyncio
+import pickle
+from contextlib import suppress
 from functools import partial
 from typing import Any, NoReturn
 
@@ -16,7 +18,7 @@ from raycons.batches.handle import AsyncBatch, retry_until_timeout
 from raycons.batches.progress import Progress
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
-from raycons.errors import BadArgument, RowsFailed
+from raycons.errors import BadArgument, OutputUnreachable, RowsFailed
 from raycons.shards.core.format import FailedRow
 from raycons.sources.tables.formats import require_pyarrow
 
@@ -55,15 +57,23 @@ class AsyncFileBatch(AsyncBatch[None]):
         return await self._checked(await super().watch(timeout=timeout))
 
     async def failed(self, *, timeout: float | None = None) -> list[FailedRow]:  # type: ignore[override]
-        """The rows that have failed, in the order of the inputs. It reads the output's footers."""
+        """The rows that have failed, in the order of the inputs. It reads the output's footers.
+
+        Raises:
+            OutputUnreachable: this host does not see the output. `progress` counts them anywhere.
+        """
         require_pyarrow()
         from raycons.shards.failures import list_failed_rows
-        from raycons.shards.output import open_output
         from raycons.shards.running.last_step import unit_ends
 
+        _, spec = await retry_until_timeout(self._records.read_spec, timeout)
+        progress = await self.progress(timeout=timeout)
+        if not spec.last_step or (progress.finished and not progress.failed):
+            return []
         units = await retry_until_timeout(partial(unit_ends, self._records), timeout)
         ends = {name: end for name, (_, end) in units.items()}
-        return await asyncio.to_thread(lambda: list_failed_rows(open_output(self.output), ends))
+        id = pickle.loads(spec.last_step).id
+        return await asyncio.to_thread(list_failed_rows, self.output, id, ends)
 
     async def retry(self, *, timeout: float | None = None) -> int:
         """Run the failed rows again, and go on after `cancel`; returns how many had failed."""
@@ -79,9 +89,10 @@ class AsyncFileBatch(AsyncBatch[None]):
             f"in {self.output}. failed() and the folder _failed list them; retry(), or the same "
             "map_batches with mended code, runs only these"
         )
-        for first in (await self.failed())[:1]:
-            where = first.file if first.number is None else f"{first.file}:{first.number}"
-            error.add_note(f"\nThe first is {where}:\n{first.traceback or first.error}")
+        with suppress(OutputUnreachable):
+            for first in (await self.failed())[:1]:
+                where = first.file if first.number is None else f"{first.file}:{first.number}"
+                error.add_note(f"\nThe first is {where}:\n{first.traceback or first.error}")
         raise error
 
     async def _selection(self) -> UnitSelection:

@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import raycons
-from raycons import BadArgument, BatchPaused, GiveUp, RetryAfter, RowsFailed
+from raycons import BadArgument, BatchPaused, GiveUp, OutputUnreachable, RetryAfter, RowsFailed
 from raycons.kv.handle import AsyncKv
 from tests.batches.in_memory import Killed
 from tests.shards.files import column, write_ids
@@ -191,6 +191,24 @@ def test_failed_rows_stand_until_a_retry_also_in_a_new_cluster(job: Job) -> None
         started.watch(timeout=60)
         assert started.retry() == 2 and started.watch(timeout=60)[:3] == (8, 0, 8)
     assert (calls, column(job.out)) == ([[1, 6]], [*range(8)])
+
+
+def test_failed_rows_are_not_denied_where_the_output_is_not_seen(job: Job) -> None:
+    good = job.start(copy, name="good", output=job.out.with_name("good"))
+    good.watch(timeout=60)
+    bad.add(1)
+    started = job.start(picky, errors="raise")
+    with pytest.raises(RowsFailed):
+        started.watch(timeout=60)
+    job.out.rename(job.out.with_name("unmounted"))
+    for has_other_output in (False, True):
+        if has_other_output:
+            Path(good.output).rename(job.out)
+        with pytest.raises(OutputUnreachable, match="this host does not see the output"):
+            started.failed()
+        with pytest.raises(RowsFailed, match="1 of 8 rows"):
+            started.watch(timeout=60)
+    assert good.failed() == []
 
 
 def test_max_failed_counts_rows_and_retry_reaches_an_unfinished_shard(job: Job) -> None:
