@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -12,8 +13,11 @@ import pyarrow.parquet as pq
 import pytest
 
 from raycons import BatchPaused
+from raycons.sources.tables.reading import read_shard
+from raycons.sources.tables.shards import Shard
 from tests.shards.files import column, write_ids
 from tests.shards.jobs import Job, bad, calls, copy, picky
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -67,6 +71,50 @@ def test_only_the_first_failures_of_a_shard_have_long_errors(
     (job.source / "b.jsonl").write_text("{}\n" + ("{" + "x" * 300 + "\n") * 2)
     errors = job.run(lambda batch: {})
     assert len(errors[2]) > 300 > len(errors[3]) and "invalid JSON" in errors[3]
+
+
+@pytest.mark.parametrize(("malformed", "pauses"), [(1, False), (3, True)])
+def test_files_with_only_malformed_lines_pause_the_job_but_one_does_not(
+    job: Job, monkeypatch: pytest.MonkeyPatch, malformed: int, pauses: bool
+) -> None:
+    def read_last_file_late(shard: Shard, *arguments: Any) -> Any:
+        if shard.file.name == "a.parquet":
+            go.wait(60)
+        return read_shard(shard, *arguments)
+
+    go = threading.Event()
+    monkeypatch.setattr("raycons.shards.running.worker.read_shard", read_last_file_late)
+    monkeypatch.setattr("raycons.batches.running.rows.FIRST_FAILURES_S", 0.0)
+    for number in range(malformed):
+        (job.source / f"{number}.jsonl").write_text("{'id': 1}\n" * 1000)
+    started = job.start(copy)
+    try:
+        if pauses:
+            with pytest.raises(BatchPaused, match=r"(?s)all failed.*0\.jsonl.*invalid JSON"):
+                started.watch(timeout=10)
+        else:
+            eventually(lambda: started.progress().failed == 1000)
+            go.set()
+            assert started.watch(timeout=60)[:2] == (8, 1000)
+    finally:
+        go.set()
+
+
+def test_malformed_lines_count_before_their_shard_has_ended(
+    job: Job, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def read_without_end(*arguments: Any) -> Any:
+        yield from read_shard(*arguments)
+        go.wait(60)
+
+    go = threading.Event()
+    monkeypatch.setattr("raycons.shards.running.worker.read_shard", read_without_end)
+    (job.source / "0.jsonl").write_text("{'id': 1}\n" * 5)
+    try:
+        with pytest.raises(BatchPaused, match="max_failed is 3"):
+            job.start(copy, max_failed=3).watch(timeout=10)
+    finally:
+        go.set()
 
 
 def test_column_types_mend_the_cells_that_did_not_fit(job: Job) -> None:

@@ -246,6 +246,9 @@ class ShardAttempt:
 
     def _reject(self, row: BadRow) -> None:
         self._add_failure(Failure(row.position, f"FileDamaged: {row.cause}: {row.text}"))
+        if self._is_part_due():  # the next good line may be far away
+            self._write_part()
+            self._announce("reading")
 
     def _add_failure(self, failure: Failure) -> None:
         earlier = len(self._failures) + len(self._new_failures)

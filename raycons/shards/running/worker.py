@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property, partial
@@ -36,6 +37,8 @@ from raycons.sources.tables.reading import locate, read_shard, with_column_types
 from raycons.sources.tables.shards import BadRow, ReadPlan, Rows, Shard
 
 OVERTAKEN_S = 0.5  # before a shard looks again at what others have done
+# So many malformed lines before a worker's first row, in so many files or all, pause the job.
+MALFORMED_LINES, MALFORMED_FILES = 1000, 3
 
 
 class ShardInput(NamedTuple):
@@ -63,7 +66,7 @@ class ShardWorker:
     def __init__(self, function: Callable[..., Any], options: WorkerOptions) -> None:
         self._options = options
         self._plans: dict[str, tuple[ReadPlan, Output]] = {}  # by the identity of the folder
-        self._bookmark = Bookmark()
+        self._bookmark, self._first_lines = Bookmark(), _FirstLines()
         self._function = function
         if is_callable_class(function):  # then this is a worker, and not the program
             self._adopt_classes()
@@ -136,8 +139,11 @@ class ShardWorker:
             unit.max_failed,
             options.calls.schema,
         )
-        source = _Input(given.shard, plan, options.columns, self._bookmark)
-        return ShardAttempt(given.shard, rules, source, output, calls, _Unit(unit, calls))
+        source = _Input(given.shard, plan, options.columns, self._bookmark, self._first_lines)
+        malformed = partial(self._first_lines.error, output)
+        return ShardAttempt(
+            given.shard, rules, source, output, calls, _Unit(unit, calls, malformed)
+        )
 
     def _open(self, id: str) -> tuple[ReadPlan, Output]:
         if id not in self._plans:
@@ -152,22 +158,52 @@ class ShardWorker:
         return self._plans[id]
 
 
+class _FirstLines:
+    """The malformed lines that a worker has read before its first row.
+
+    Unlike calls, they fail in no time, while the first call for a good row may take minutes. So a
+    bad beginning, or one bad file among others, is no reason to pause the job.
+    """
+
+    def __init__(self) -> None:
+        self._has_row, self._error = False, ""
+        self._lines: Counter[str] = Counter()  # by file
+
+    def note(self, path: str, piece: Rows | BadRow) -> Rows | BadRow:
+        if isinstance(piece, Rows):
+            self._has_row = True
+        elif not self._has_row:
+            self._lines[path] += 1
+            self._error = self._error or f"FileDamaged: {path}: {piece.cause}"
+        return piece
+
+    def error(self, output: Output) -> str:
+        """That of the first line, if the inputs seem to have no rows; otherwise empty."""
+        if self._has_row or self._lines.total() < MALFORMED_LINES:
+            return ""
+        record, _ = output.record()
+        files = min(len(record.inputs), MALFORMED_FILES) if record else MALFORMED_FILES
+        return self._error if len(self._lines) >= files else ""
+
+
 class _Input(NamedTuple):
     shard: Shard
     plan: ReadPlan
     columns: tuple[str, ...] | None
     bookmark: Bookmark
+    first_lines: _FirstLines
 
     def read(self, start: int) -> Iterator[Rows | BadRow]:
-        return read_shard(self.shard, self.plan, self.columns, start, self.bookmark)
+        for piece in read_shard(self.shard, self.plan, self.columns, start, self.bookmark):
+            yield self.first_lines.note(self.shard.file.path, piece)
 
     def locate(self, positions: Sequence[int]) -> Sequence[int]:
         return [each.number for each in locate(self.shard, self.plan, positions)]
 
 
 class _Unit:
-    def __init__(self, unit: RowUnit, calls: FunctionCalls) -> None:
-        self._unit, self._calls = unit, calls
+    def __init__(self, unit: RowUnit, calls: FunctionCalls, malformed: Callable[[], str]) -> None:
+        self._unit, self._calls, self._malformed = unit, calls, malformed
         self.run = unit.run
         self.last_death = None if (death := unit.last_death()) is None else Death(*death)
 
@@ -179,7 +215,7 @@ class _Unit:
         self._unit.save(msgspec.msgpack.encode(blame))
 
     def count(self, done: int, failed: int, error: str, *, is_last: bool = False) -> None:
-        self._unit.count(done, failed, error, is_last=is_last)
+        self._unit.count(done, failed, error or self._malformed(), is_last=is_last)
 
     def fence(self) -> None:
         try:
