@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import logging
 import os
 import stat
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from pathlib import PurePath
 
 from raycons.errors import FileChanged, FileUnreachable
 from raycons.sources.patterns import Pattern, Positions
@@ -30,6 +33,27 @@ def walk(pattern: Pattern) -> Iterator[Version]:
     yield from _walk(pattern, pattern.root, pattern.start, (), broken)
     if broken:
         logger.warning("skipping links to nothing, such as %s", min(broken))
+
+
+def without_aliases(files: Iterable[Version]) -> list[Version]:
+    """The files that links lead to a second time, once: under the path with the fewest links.
+
+    Links to one file that is not among them all stay: caches store equal files so.
+    """
+    real_folder = functools.cache(os.path.realpath)
+    by_place: defaultdict[str, list[Version]] = defaultdict(list)
+    for file in files:
+        folder, name = os.path.split(file.path)
+        by_place[os.path.join(real_folder(folder), name)].append(file)
+    return [
+        min(same, key=_links_and_path) if len(same) > 1 else same[0]
+        for place, same in by_place.items()
+        if not (os.path.islink(place) and os.path.realpath(place) in by_place)
+    ]
+
+
+def _links_and_path(file: Version) -> tuple[int, str]:
+    return sum(map(os.path.islink, PurePath(file.path).parents)), file.path
 
 
 def _walk(

@@ -153,7 +153,7 @@ def _list(path: str) -> _Listing:
         return [file], None
     for pattern in filter(None, patterns):
         if found := list(place.walk(pattern)):
-            return found, pattern
+            return folders.without_aliases(found) if place is folders else found, pattern
     if file := place.find(path):  # empty, and not the marker of a folder
         return [file], None
     raise BadArgument(f"no file matches {path}: {_why_nothing(path)}")

@@ -67,9 +67,13 @@ def test_columns_that_are_passed_on_keep_their_values(batch_format: BatchFormat)
         pa.array([[("a", 1)], None, []], pa.map_(pa.string(), pa.int8())),
         pa.array([{"id": 2**60 + 1}, None, {"id": None}]),
         pa.array([[{"id": 2**60 + 1}, {"id": None}], None, []]),
+        pa.array([[2**60 + 1, None], [2**60 + 3], [None], None, []]),
+        pa.array([[2**60 + 1, None], [1, 2]], pa.list_(pa.int64(), 2)),
+        pa.array([{"ids": [[2**60 + 1, None]], "p": [0.5]}, None]),
+        pa.array([[("a", 2**60 + 1), ("b", None)]], pa.map_(pa.string(), pa.int64())),
     ],
 )
-def test_maps_and_ids_in_structs_keep_their_values(batch_format: BatchFormat, column: Any) -> None:
+def test_maps_and_nested_ids_keep_their_values(batch_format: BatchFormat, column: Any) -> None:
     given = pa.table({"x": column})
     assert stored(to_batch(given, batch_format), given=given).to_pylist() == given.to_pylist()
 

@@ -183,6 +183,18 @@ def test_relative_paths_and_links(
         raycons.files("in/*.pdf")
 
 
+def test_a_link_to_what_is_listed_anyway_adds_nothing(tmp_path: Path) -> None:
+    for name in ("in/d/a", "outside/b"):
+        write(tmp_path / name, "1")
+    links = {"current": "d", "latest": "d", "newest": "d/a", "x": "../outside", "y": "../outside"}
+    for name, target in links.items():
+        (tmp_path / "in" / name).symlink_to(target)
+    (root := tmp_path / "mount").symlink_to("in")
+    for source in (root, root / "*/*"):
+        assert [each.path for each in raycons.files(source)] == [f"{root}/d/a", f"{root}/x/b"]
+    assert [each.path for each in raycons.files(root / "l*/*")] == [f"{root}/latest/a"]
+
+
 @pytest.mark.parametrize("source", ["", [], None, [7], b"in", "ftp://host/a", "s3://", "s3://*/a"])
 def test_what_names_no_files_is_refused(source: Any) -> None:
     with pytest.raises(BadArgument, match="expected a pattern"):

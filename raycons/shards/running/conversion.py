@@ -69,7 +69,7 @@ def _to_numpy(table: pa.Table, name: str, *, is_writable: bool) -> np.ndarray[An
     if found is None:
         found = array.to_numpy(zero_copy_only=False)
     if _has_gaps_in_ids(array):
-        _restore_integers(found, array.to_pylist())
+        found = _with_integers(found, array.to_pylist())
     if not is_writable:
         return found
     if found.dtype == object:
@@ -93,33 +93,37 @@ def _as_tensor(array: pa.Array) -> np.ndarray[Any, Any] | None:
     while pa.types.is_fixed_size_list(values.type) and not values.null_count:
         shape.append(values.type.list_size)
         values = values.flatten()
-    if len(shape) == 1 or pa.types.is_nested(values.type):
+    if len(shape) == 1 or pa.types.is_nested(values.type) or _has_gaps_in_ids(array):
         return None
     return np.reshape(values.to_numpy(zero_copy_only=False), shape)
 
 
 def _has_gaps_in_ids(array: pa.Array) -> bool:
-    """Whether a struct in it has a field of integers with missing values."""
+    """Whether a struct, a list or a map in it has integers with missing values."""
     if pa.types.is_struct(array.type):
-        return any(
-            (pa.types.is_integer(field.type) and field.null_count) or _has_gaps_in_ids(field)
-            for field in array.flatten()
-        )
-    is_list = pa.types.is_list(array.type) or pa.types.is_large_list(array.type)
-    return is_list and _has_gaps_in_ids(array.values)
+        inner = array.flatten()
+    elif isinstance(array, pa.ListArray | pa.LargeListArray):
+        inner = [array.values]
+    else:  # the values of a missing vector are no gaps
+        inner = [array.flatten()] if pa.types.is_fixed_size_list(array.type) else []
+    return any(
+        (pa.types.is_integer(each.type) and each.null_count) or _has_gaps_in_ids(each)
+        for each in inner
+    )
 
 
-def _restore_integers(cell: Any, exact: Any) -> None:
-    """Arrow has made floats of such fields, also in dicts, and these do not hold large ids."""
+def _with_integers(cell: Any, exact: Any) -> Any:
+    """Arrow has made floats of such integers, and these do not hold large ids."""
     if isinstance(exact, dict):
-        for key, value in exact.items():
-            if type(value) is int:
-                cell[key] = value
-            else:
-                _restore_integers(cell[key], value)
-    elif isinstance(exact, list) and getattr(cell, "dtype", None) == np.dtype(object):
-        for pair in zip(cell, exact, strict=True):
-            _restore_integers(*pair)
+        return {key: _with_integers(cell[key], value) for key, value in exact.items()}
+    if isinstance(cell, list | tuple):  # a map, and its pairs
+        return type(cell)(map(_with_integers, cell, exact))
+    if isinstance(cell, np.ndarray) and isinstance(exact, list):
+        if cell.dtype == object:
+            return np.fromiter(map(_with_integers, cell, exact), object, len(exact))
+        if cell.dtype == np.float64 and float not in map(type, exact):
+            return np.array(exact, object)
+    return exact if type(exact) is int else cell
 
 
 def _to_pandas(table: pa.Table, *, is_writable: bool) -> Any:
