@@ -34,7 +34,7 @@ class AsyncFileBatches(AsyncHandleBase):
         inputs: Source,
         *,
         output: str | os.PathLike[str],
-        batch_size: int = 1024,
+        batch_size: int | Literal["auto"] | None = 1024,
         batch_format: Literal["numpy", "pandas", "pyarrow"] = "numpy",
         zero_copy_batch: bool = True,
         columns: Sequence[str] | None = None,
@@ -74,7 +74,7 @@ class AsyncFileBatches(AsyncHandleBase):
             inputs: Parquet, JSON Lines or CSV files: a pattern, a folder or a list; see `files`.
             output: a folder that all workers see, or an address in a bucket. It is new or empty,
                 or belongs to this job.
-            batch_size: the most rows in one call.
+            batch_size: the most rows in one call. Ray Data's None and "auto" mean the default.
             batch_format: a batch is a dict of numpy arrays, a pandas DataFrame or an Arrow table.
             zero_copy_batch: False copies the arrays of a batch, so that the function can change
                 them in place.
@@ -150,7 +150,7 @@ class FileBatches:
         inputs: Source,
         *,
         output: str | os.PathLike[str],
-        batch_size: int = 1024,
+        batch_size: int | Literal["auto"] | None = 1024,
         batch_format: Literal["numpy", "pandas", "pyarrow"] = "numpy",
         zero_copy_batch: bool = True,
         columns: Sequence[str] | None = None,

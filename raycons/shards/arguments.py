@@ -35,6 +35,7 @@ from raycons.sources.tables.shards import ReadPlan
 # For a shard as a whole: an input that is out of reach, and deaths before its first checkpoint.
 SHARD_ATTEMPTS = 5
 SHARD_DELAYS_S = (0.0, 2.0, 10.0, 30.0)
+BATCH_SIZE = 1024  # for None and "auto", with which Ray Data promises no number of rows either
 
 
 class Arguments(NamedTuple):
@@ -172,12 +173,17 @@ def _worker_options(given: Arguments, user: RemoteCode) -> WorkerOptions:
     return WorkerOptions(
         _output(given.output),
         calls,
-        check_count("batch_size", given.batch_size),
+        _batch_size(given.batch_size),
         limits,
         (*(each / 1e6 for each in checked_delays_us(given.delay)),) or (0.0,),
         _columns(given.columns),
         column_types,
     )
+
+
+def _batch_size(size: object) -> int:
+    is_open = size is None or (isinstance(size, str) and size == "auto")
+    return BATCH_SIZE if is_open else check_count("batch_size", size)
 
 
 def _output(output: object) -> str:

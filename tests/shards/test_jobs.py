@@ -73,6 +73,11 @@ def test_each_kind_of_function_gets_its_arguments(job: Job, function: Any) -> No
     assert pq.read_table(job.out)["id"].to_pylist() == [*range(100, 108)]
 
 
+@pytest.mark.parametrize("batch_size", [None, "auto"])
+def test_the_batch_size_can_be_left_open_as_in_ray_data(job: Job, batch_size: Any) -> None:
+    assert (job.run(copy, batch_size=batch_size), calls) == ({}, [[*range(8)]])
+
+
 def wait_for_others(batch: Batch) -> Batch:
     together.wait(30)
     return batch
