@@ -141,6 +141,21 @@ def test_a_call_that_raises_leaves_no_trace_in_its_halves(job: Job) -> None:
     assert calls == [[*range(8)], [0, 1, 2, 3], [4, 5, 6, 7], [4, 5], [4], [5], [6, 7]]
 
 
+async def picky_later(batch: Batch) -> Batch:
+    return picky(batch)
+
+
+@pytest.mark.parametrize(
+    ("function", "first"),
+    [(picky, "picky"), (picky_later, "picky_later"), (lambda it: picky_later(it), "picky_later")],  # noqa: PLW0108
+)
+def test_a_traceback_begins_in_the_function(job: Job, function: Any, first: str) -> None:
+    bad.add(1)
+    started = job.start(function)
+    started.watch(timeout=60)
+    assert started.failed()[0].traceback.splitlines()[1].endswith(f", in {first}")
+
+
 def flaky(batch: Batch) -> Batch:
     (id,) = note(batch)
     tries = calls.count([id])

@@ -49,6 +49,7 @@ T = TypeVar("T")
 LOOK_S = 0.1  # between two looks at the clocks of the calls
 ERROR_CHARS, TRACEBACK_CHARS = 500, 4000
 COLUMN_BYTES = 1000  # of memory, for a column of one result besides its values
+CALLERS = ("raycons.", "asyncio.", "concurrent.")  # a traceback begins after their frames
 
 
 class CallOptions(NamedTuple):
@@ -224,7 +225,11 @@ class FunctionCalls:
 
 def _described(error: BaseException) -> tuple[str, str]:
     """An error in one line, and its traceback; both short, and valid as UTF-8."""
-    line, text = type_and_message(error), "".join(traceback.format_exception(error))
+    frames = error.__traceback__
+    while frames and str(frames.tb_frame.f_globals.get("__name__")).startswith(CALLERS):
+        frames = frames.tb_next
+    line = type_and_message(error)
+    text = "".join(traceback.format_exception(type(error), error, frames))
     if len(text) > TRACEBACK_CHARS:
         text = f"{text[: TRACEBACK_CHARS // 2]}\n...\n{text[-TRACEBACK_CHARS // 2 :]}"
     return _valid(line[:ERROR_CHARS]), _valid(text)
