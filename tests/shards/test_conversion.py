@@ -6,6 +6,7 @@ import io
 import pickle
 from datetime import UTC, date, datetime
 from decimal import Decimal
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -159,6 +160,8 @@ class Tensor:
         ([[{"boxes": np.ones((1, 2)), "p": Tensor(0.5)}]], [{"boxes": [[1, 1]], "p": 0.5}]),
         ([[[np.ones((1, 1))]]], [[[[1]]]]),
         ([[np.array([])], [np.array([]), np.array(["a"])]], [[], [], ["a"]]),
+        ([[Path("/a"), None], pd.Series([Path("b")])], ["/a", None, "b"]),
+        ([[{"files": [Path("a")]}]], [{"files": ["a"]}]),
         ([pd.cut(pd.Series([1]), [0, 2])], [{"left": 0, "right": 2}]),
         ([pa.array(["a"]).dictionary_encode(), ("b",)], ["a", "b"]),
     ],

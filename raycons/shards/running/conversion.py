@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import PurePath
 from typing import Any, Literal
 
 import numpy as np
@@ -190,7 +191,9 @@ def _has_empty_struct(kind: pa.DataType) -> bool:
 
 
 def _storable(cell: Any) -> Any:
-    """With lists for the tensors in dicts and lists, and None for {}, which Parquet lacks."""
+    """With lists for tensors, text for paths, and None for {}, which Parquet lacks."""
+    if isinstance(cell, PurePath):
+        return str(cell)
     if isinstance(cell, dict):
         return {key: _storable(value) for key, value in cell.items()} or None
     if isinstance(cell, list | tuple) or (isinstance(cell, np.ndarray) and cell.dtype.hasobject):
