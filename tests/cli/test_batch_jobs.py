@@ -126,7 +126,8 @@ def test_units_run_in_the_job_of_their_program_and_print_to_the_one_that_waits(
     waiter.wait_for("unit of starter starter")
     (tmp_path / "end").touch()
     waiter.wait_for("ended")
-    assert (waiter.last_words(), (tmp_path / "pid").read_text()) == ([], worker)
+    found = "raycons: batch 'two words' has 1 input: 0 done, 1 unfinished, 0 new, 0 changed"
+    assert (waiter.last_words(), (tmp_path / "pid").read_text()) == ([found], worker)
 
 
 def test_a_batch_that_is_not_detached_pauses_until_the_next_map(
