@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import pickle
 import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
@@ -13,8 +15,10 @@ import pytest
 
 from raycons.calling.deadlines import clock_stopped
 from raycons.calling.loops import SharedEventLoop
+from raycons.shards.core.blame import Limits
 from raycons.shards.core.contract import Stuck
 from raycons.shards.running.calls import CallOptions, FunctionCalls
+from raycons.shards.running.worker import ShardWorker, WorkerOptions
 from raycons.system.processes import has_ended
 from tests.waiting import eventually
 
@@ -40,3 +44,21 @@ def test_a_stuck_call_ends_with_the_processes_whose_parents_have_ended() -> None
         is_over.set()
     assert isinstance(outcome, Stuck)
     eventually(lambda: has_ended(orphans[0]))
+
+
+@pytest.mark.slow
+def test_a_loaded_worker_imports_nothing_large_while_at_most_counts() -> None:
+    program = """
+import pickle, sys
+worker = pickle.load(sys.stdin.buffer)
+before = {*sys.modules}
+import pyarrow
+from raycons.shards.running.conversion import from_batch
+from_batch({"a": [1]}, pyarrow.table({}))
+print(len(sys.modules.keys() - before))
+"""
+    worker = ShardWorker(len, WorkerOptions("/out", CallOptions(), 1, Limits(), (), None, None))
+    printed = subprocess.check_output(
+        [sys.executable, "-c", program], input=pickle.dumps(worker), timeout=120
+    )
+    assert int(printed) < 20  # pandas has hundreds of modules

@@ -10,6 +10,7 @@ from functools import cached_property, partial
 from typing import Any, NamedTuple
 
 import msgspec
+import pyarrow as pa
 
 from raycons.batches.running.row_unit import RowUnit, Superseded
 from raycons.batches.running.worker import CannotRun
@@ -69,16 +70,19 @@ class ShardWorker:
         self._bookmark, self._first_lines = Bookmark(), _FirstLines()
         self._function = function
         if is_callable_class(function):  # then this is a worker, and not the program
-            self._adopt_classes()
+            self._prepare_process()
             self._function = instance_of(function, self._loop)
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
-        self._adopt_classes()
+        self._prepare_process()
 
-    def _adopt_classes(self) -> None:
+    def _prepare_process(self) -> None:
         function = self._function
         adopt_classes(function.func if isinstance(function, partial) else function)
+        # Arrow imports pandas for its first array. On a busy host that takes seconds, for which
+        # `at_most` would blame the first rows of each new worker. Nothing is timed yet.
+        pa.array([])
 
     # Made on demand, because the wrapper of a plain function is pickled.
     @cached_property
