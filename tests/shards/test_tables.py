@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import threading
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,10 +14,11 @@ import pyarrow.parquet as pq
 import pytest
 
 from raycons import BatchPaused
+from raycons.shards.core.attempt import Rules
 from raycons.sources.tables.reading import read_shard
 from raycons.sources.tables.shards import Shard
 from tests.shards.files import column, write_ids
-from tests.shards.jobs import Job, bad, calls, copy, picky
+from tests.shards.jobs import Batch, Job, bad, calls, copy, note, picky
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.slow
@@ -158,6 +160,35 @@ def test_a_conflict_of_types_names_its_input_and_schema_ends_it(job: Job) -> Non
     assert "b.parquet: the column 'id' has the type string here, and int64 in other" in error
     assert not job.run(copy, schema={"id": "string"})
     assert column(job.out) == [*"012345678", "nine"]
+
+
+def with_odd_types(batch: Batch) -> Batch:
+    bad.update()  # see `note`
+    return {"id": ["odd" if id in bad else id for id in note(batch)]}
+
+
+@pytest.mark.parametrize("part_s", [0.0, 60.0])
+@pytest.mark.parametrize(("batch_size", "odd"), [(8, {3}), (2, {4, 5, 7}), (1, {2, 6})])
+def test_a_few_results_of_another_type_fail_alone(
+    job: Job, monkeypatch: pytest.MonkeyPatch, batch_size: int, odd: set[int], part_s: float
+) -> None:
+    monkeypatch.setattr("raycons.shards.running.worker.Rules", partial(Rules, part_s=part_s))
+    bad.update(odd)
+    failed = job.run(with_odd_types, batch_size=batch_size)
+    assert failed.keys() == odd and column(job.out) == sorted({*range(8)} - odd)
+    assert all("'id' has the type string here, and int64" in each for each in failed.values())
+    started = job.start(with_odd_types)
+    started.watch(timeout=60)
+    for is_mended in (False, True):
+        if is_mended:
+            bad.clear()
+        assert started.retry() == len(odd) and started.watch(timeout=60).failed == len(bad)
+    assert column(job.out) == [*range(8)]
+
+
+def test_a_first_result_of_another_type_does_not_decide(job: Job) -> None:
+    bad.add(0)
+    assert [*job.run(with_odd_types)] == [0] and column(job.out) == [*range(1, 8)]
 
 
 def test_a_mended_input_ends_the_conflict_that_it_has_caused_for_others(job: Job) -> None:

@@ -6,6 +6,7 @@ output     reads and writes the files of an output folder
 attempt    one attempt of a shard: reads, calls, writes parts, and publishes its file
 batching   cuts the rows that are left into the batches of the calls
 blame      finds the row or the step that ends the workers
+conflicts  finds the few results whose types conflict with those of the others
 ranges     sets of rows
 runs       the first step of a job, which finds the work, and the last, which writes `_SUCCESS`
 """

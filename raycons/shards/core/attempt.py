@@ -6,7 +6,7 @@ Rules of this file
 - A part says which rows it has, and needs no record in the cluster. An attempt goes on with parts
   that have no row in common, whoever wrote them. They are deleted only after the data file exists.
 - A batch on which the function raises is halved until the bad row is alone. `blame` does the same
-  for rows that end their worker.
+  for rows that end their worker. Calls with results of an odd type are repeated, and halved too.
 - An attempt that finds its assumptions broken raises Overtaken, and the next one looks again.
 """
 
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import count
 from typing import Any, NamedTuple
@@ -25,6 +25,7 @@ from raycons.batches.core.blame import MIN_DEATHS
 from raycons.errors import UnitFailed
 from raycons.shards.core.batching import Batch, batches_of
 from raycons.shards.core.blame import Blame, Limits, Step
+from raycons.shards.core.conflicts import odd_rows
 from raycons.shards.core.contract import (
     Calls,
     Input,
@@ -32,6 +33,7 @@ from raycons.shards.core.contract import (
     Postponed,
     Raised,
     Returned,
+    SchemaConflict,
     Stuck,
     Unit,
 )
@@ -80,10 +82,13 @@ class ShardAttempt:
         self._done: Ranges = ()
         self._failures: dict[int, Failure] = {}
         # What the next part gets:
-        self._results: list[tuple[int, Any]] = []  # each after the first row of its call
+        self._results: dict[Ranges, Sequence[Any]] = {}  # by the rows of their call
         self._results_bytes = 0
         self._new_done: list[Range] = []
         self._new_failures: dict[int, Failure] = {}
+        # After a conflict of types:
+        self._odd: Ranges = ()  # the rows whose results were dropped
+        self._expected = b""  # the schema that each further result has to fit
         # The batches that were read:
         self._ready: deque[Batch] = deque()
         self._delayed: list[tuple[float, int, Batch]] = []  # a heap, by time and `_numbers`
@@ -104,6 +109,11 @@ class ShardAttempt:
             self._try_suspects()
         wanted = EVERYTHING if base is None else singles(f.position for f in base.footer.failures)
         self._work(wanted, self._rules.batch_size, self._rules.concurrency)
+        self._drop_odd_results()
+        while odd := self._odd:
+            self._odd = ()
+            self._work(odd, self._rules.batch_size, self._rules.concurrency)
+            self._drop_odd_results()
         return self._end(self._publish(before))
 
     # --- what earlier attempts have left ----------------------------------------------------------
@@ -209,17 +219,25 @@ class ShardAttempt:
         ended = self._calls.wait(timeout_s)
         for batch, outcome in ended:
             del self._running[batch]
-            self._take(batch, outcome)
+            self._take(batch, self._checked(outcome))
         if any(isinstance(outcome, Stuck) for _, outcome in ended):
             self._write_part()
             self._announce("reading")
             raise CallStuck
 
+    def _checked(self, outcome: Outcome) -> Outcome:
+        if self._expected and isinstance(outcome, Returned):
+            try:
+                self._expected = self._output.codec.unify([self._expected], outcome.results)
+            except SchemaConflict as conflict:
+                return Raised(f"SchemaConflict: {conflict}", "", is_final=True)
+        return outcome
+
     def _take(self, batch: Batch, outcome: Outcome) -> None:
         attempts, delays_s = self._rules.limits.attempts, self._rules.delays_s
         match outcome:
             case Returned(results, size_bytes):
-                self._results += [(batch.first, each) for each in results]
+                self._results[batch.positions] = results
                 self._results_bytes += size_bytes
                 self._new_done += batch.positions
             case Postponed(delay_s):
@@ -274,7 +292,20 @@ class ShardAttempt:
             or any(failed < limit <= failed + len(self._new_failures) for limit in limits)
         )
 
+    def _drop_odd_results(self) -> None:
+        """Raises SchemaConflict if they are not few."""
+        if self._rules.schema or not self._results:
+            return
+        codec, pieces = self._output.codec, [each for each in self._pieces if each.footer.done]
+        written = codec.unify([self._output.common_schema(b""), *(each.schema for each in pieces)])
+        odd, schema = odd_rows(codec, written, size(self._done), self._results.items())
+        if odd:
+            self._results = {rows: it for rows, it in self._results.items() if without(rows, odd)}
+            self._new_done = [*without(merged(self._new_done), odd)]
+            self._odd, self._expected = merged((*self._odd, *odd)), schema
+
     def _write_part(self) -> None:
+        self._drop_odd_results()
         if not (self._new_done or self._new_failures):
             return
         self._announce("writing")
@@ -285,7 +316,7 @@ class ShardAttempt:
         self._pieces.append(part)
         self._done = merged((*self._done, *footer.done))
         self._failures |= self._new_failures
-        self._results, self._results_bytes, self._new_done, self._new_failures = [], 0, [], {}
+        self._results, self._results_bytes, self._new_done, self._new_failures = {}, 0, [], {}
         self._blame, self._part_at = self._blame.after_progress(), self._calls.now()
         self._count()
 
@@ -323,7 +354,7 @@ class ShardAttempt:
         return footer
 
     def _sorted(self) -> list[Any]:
-        return [result for _, result in sorted(self._results, key=lambda each: each[0])]
+        return [result for rows in sorted(self._results) for result in self._results[rows]]
 
     def _schema(self, pieces: list[Piece]) -> bytes:
         """That of a file with these pieces and the results in memory."""
