@@ -47,6 +47,7 @@ def test_a_stuck_call_ends_with_the_processes_whose_parents_have_ended() -> None
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("processes")
 def test_a_loaded_worker_imports_nothing_large_while_at_most_counts() -> None:
     program = """
 import pickle, sys
