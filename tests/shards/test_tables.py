@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import threading
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -189,6 +190,15 @@ def test_a_few_results_of_another_type_fail_alone(
 def test_a_first_result_of_another_type_does_not_decide(job: Job) -> None:
     bad.add(0)
     assert [*job.run(with_odd_types)] == [0] and column(job.out) == [*range(1, 8)]
+
+
+def yield_two_types(batch: Batch) -> Iterator[Batch]:
+    if 3 in batch["id"]:
+        yield from ({"id": [3]}, {"id": ["three"]})
+
+
+def test_a_row_that_yields_two_types_fails_alone(job: Job) -> None:
+    assert [*job.run(yield_two_types, batch_size=2)] == [3]
 
 
 def test_a_mended_input_ends_the_conflict_that_it_has_caused_for_others(job: Job) -> None:

@@ -88,7 +88,7 @@ class ShardAttempt:
         self._new_failures: dict[int, Failure] = {}
         # After a conflict of types:
         self._odd: Ranges = ()  # the rows whose results were dropped
-        self._expected = b""  # the schema that each further result has to fit
+        self._expected: bytes | None = None  # the schema that each further result has to fit
         # The batches that were read:
         self._ready: deque[Batch] = deque()
         self._delayed: list[tuple[float, int, Batch]] = []  # a heap, by time and `_numbers`
@@ -110,10 +110,8 @@ class ShardAttempt:
         wanted = EVERYTHING if base is None else singles(f.position for f in base.footer.failures)
         self._work(wanted, self._rules.batch_size, self._rules.concurrency)
         self._drop_odd_results()
-        while odd := self._odd:
-            self._odd = ()
-            self._work(odd, self._rules.batch_size, self._rules.concurrency)
-            self._drop_odd_results()
+        if self._odd:
+            self._repeat_odd_rows()
         return self._end(self._publish(before))
 
     # --- what earlier attempts have left ----------------------------------------------------------
@@ -200,6 +198,13 @@ class ShardAttempt:
                 self._has_ready(unread)
             self._await_calls(has_room=len(self._running) < concurrency)
 
+    def _repeat_odd_rows(self) -> None:
+        odd, self._odd = self._odd, ()
+        self._work(odd, self._rules.batch_size, self._rules.concurrency)
+        self._drop_odd_results()
+        if self._odd:  # another shard has stored the first schema meanwhile
+            raise SchemaConflict("the results have no common types: return one, or pass schema=")
+
     def _has_ready(self, unread: Iterator[Batch]) -> bool:
         """Whether a batch can be called now; reads one if necessary."""
         while self._delayed and self._delayed[0][0] <= self._calls.now():
@@ -226,7 +231,7 @@ class ShardAttempt:
             raise CallStuck
 
     def _checked(self, outcome: Outcome) -> Outcome:
-        if self._expected and isinstance(outcome, Returned):
+        if self._expected is not None and isinstance(outcome, Returned):
             try:
                 self._expected = self._output.codec.unify([self._expected], outcome.results)
             except SchemaConflict as conflict:
