@@ -37,7 +37,10 @@ def _open(url: str, id: str = "") -> tuple[Output, OutputRecord]:
     output = open_output(url)
     record, _ = output.record()
     if record is None or id not in ("", record.id):
-        raise OutputUnreachable(f"this host does not see the output {url}, or it was deleted")
+        raise OutputUnreachable(
+            f"this host does not see the output {url}, or it was deleted: ask for the failed rows "
+            "where that output is visible"
+        )
     return output, record
 
 

@@ -73,7 +73,13 @@ class AsyncFileBatch(AsyncBatch[None]):
         units = await retry_until_timeout(partial(unit_ends, self._records), timeout)
         ends = {name: end for name, (_, end) in units.items()}
         id = pickle.loads(spec.last_step).id
-        return await asyncio.to_thread(list_failed_rows, self.output, id, ends)
+        rows = await asyncio.to_thread(list_failed_rows, self.output, id, ends)
+        if progress.finished and not rows and any(end.has_failed_rows for end in ends.values()):
+            raise OutputUnreachable(
+                f"job {self.name!r} has failed rows, but their files in {self.output} are gone: "
+                "call map_batches again"
+            )
+        return rows
 
     async def retry(self, *, timeout: float | None = None) -> int:
         """Run the failed rows again, and go on after `cancel`; returns how many had failed."""

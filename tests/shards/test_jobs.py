@@ -231,6 +231,15 @@ def test_failed_rows_are_not_denied_where_the_output_is_not_seen(job: Job) -> No
     assert good.failed() == []
 
 
+def test_failed_rows_are_not_denied_after_their_file_was_deleted(job: Job) -> None:
+    bad.add(1)
+    started = job.start(picky)
+    started.watch(timeout=60)
+    next(job.out.glob("*.parquet")).unlink()
+    with pytest.raises(OutputUnreachable, match="has failed rows, but their files"):
+        started.failed()
+
+
 def test_max_failed_counts_rows_and_retry_reaches_an_unfinished_shard(job: Job) -> None:
     bad.update({0, 1})
     started = job.start(partial(slow_after_failures, job.source), batch_size=1, max_failed=2)
