@@ -72,12 +72,12 @@ def test_other_settings_for_a_running_cluster_are_refused(
     assert place.start(**same).uuid == cluster.uuid
 
 
-def test_a_lock_is_not_for_tasks(cluster: Cluster) -> None:
+def test_a_lease_is_not_for_tasks(cluster: Cluster) -> None:
     @ray.remote(num_cpus=0)
     def use(handle: object) -> None: ...
 
     with pytest.raises(errors.BadArgument, match=r"raycons\.connect\(name\)") as refused:
-        use.remote(cluster.lock("mine"))
+        use.remote(cluster.lease(10))
     assert len(str(refused.value)) < 300
 
 

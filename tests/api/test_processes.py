@@ -66,8 +66,8 @@ def run(program: str, cluster: Cluster) -> list[str]:
 
 
 def test_a_forked_worker_ends_as_it_would_without_ray(cluster: Cluster) -> None:
-    codes = ["exit code 7", "exit code 15", "exit code 0"]  # Ray has SIGTERM end Python
-    assert run(SERVER, cluster) == ["1", codes[0], "2", codes[1], "3", codes[2], "4"]
+    codes = ["exit code 7", "exit code -15", "exit code 0"]  # a signal skips `atexit`
+    assert run(SERVER, cluster) == ["1", codes[0], codes[1], "3", codes[2], "4"]
 
 
 def test_a_program_connects_where_its_output_is_no_file(cluster: Cluster) -> None:
