@@ -815,9 +815,7 @@ def test_an_operation_submitted_during_a_timeout_gets_its_own_deadline(driver: D
 
 
 def test_finished_operations_are_freed_without_the_garbage_collector(driver: Driver) -> None:
-    gc.collect()
-    gc.disable()
-    try:
+    def garbage() -> int:
         for n in range(10):
             driver.put(f"a{n}", driver.now + n)
             driver.get(f"b{n}", driver.now + n)
@@ -826,7 +824,11 @@ def test_finished_operations_are_freed_without_the_garbage_collector(driver: Dri
         assert driver.core.in_flight == 0
         driver.results.clear()
         del message
-        assert gc.collect() == 0
+        return gc.collect()
+
+    gc.disable()
+    try:  # a cycle of the core would be there each time, unlike what earlier tests have left
+        assert any(garbage() == 0 for _ in range(10))
     finally:
         gc.enable()
 

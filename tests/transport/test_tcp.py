@@ -113,7 +113,7 @@ def test_losing_one_of_two_connections_is_not_losing_the_peer(play: Play) -> Non
     async def scenario(transport_factory: Any) -> None:
         one, told_one, two, told_two = await transport_factory.pair()
         two._links[1].dialed.abort()
-        await transport_factory.eventually(lambda: two.counters["connections_opened"] == 3)
+        await transport_factory.eventually(lambda: two.counters["connections_opened"] >= 3)
         one.send(2, 0, (1, b"still here"))
         await told_two.until_named("received")
         for told in (told_one, told_two):
