@@ -87,7 +87,7 @@ test-rest: setup ## the other tests but the long ones, or those of one KIND: pur
 	@$(NEEDS_LINUX)
 	$(PYTEST) -m 'not quick and not long$(if $(KIND), and $(KIND))'
 
-test-all: test test-rest ## both; about 25 minutes on two cores
+test-all: test test-rest ## both; about 30 minutes on two cores
 
 # The long campaigns begin with another seed each time, unless it is named.
 test-full: FIRST_SEED := $(shell date +%s)

@@ -155,7 +155,6 @@ def test_no_block_is_left_out() -> None:
             assert "python" not in languages or page in ONE_PROGRAM, page
 
 
-@pytest.mark.quick
 def test_the_python_blocks_run(sandbox: Sandbox, tmp_path: Path) -> None:
     program = tmp_path / "readme.py"
     program.write_text("\n".join(block for page in ONE_PROGRAM for block in blocks(page, "python")))
