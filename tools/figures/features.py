@@ -58,6 +58,7 @@ def maps(bench: Bench) -> Rows:
         "100,000": MAP,
         "1,000,000": "map --units 1000000 --rounds 1",
         "1,000 of 20 ms": "map --units 1000 --unit-ms 20 --rounds 3",
+        "200,000 rows of 1.5 KB": "map --units 200000 --result-bytes 1536 --rounds 3",
     }.items():
         it = bench(MapReport, arguments)
         growth = f"{median(it.program_growth_mib)} and {median(it.coordinator_growth_mib)}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 import click
@@ -14,6 +15,7 @@ from raycons.cli.bench.options import BenchTarget, cluster_options
 from raycons.cli.bench.running import on_cluster, progress
 from raycons.cli.output import Format, emit, fields, format_option, text
 from raycons.cli.tools.isolation import has_chosen_ray
+from raycons.errors import BadArgument
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
@@ -38,6 +40,12 @@ if TYPE_CHECKING:
     show_default=True,
     help="How long each unit of --job tasks sleeps.",
 )
+@click.option(
+    "--result-bytes",
+    type=click.IntRange(min=0, max=1 << 20),
+    default=0,
+    help="Each call of --job tasks gets 500 units, and returns an array with rows of this size.",
+)
 @click.option("--case", type=click.Choice(CASES), help="Of --job files; by default vectors.")
 @click.option("--minio", is_flag=True, help="The files of --job files are in a MinIO on this host.")
 @click.option("--alone", is_flag=True, help="Run --job files without Ray Data.")
@@ -49,6 +57,7 @@ def parallel_map(
     job: str,
     units: int | None,
     unit_ms: float,
+    result_bytes: int,
     case: str | None,
     minio: bool,
     alone: bool,
@@ -76,6 +85,10 @@ def parallel_map(
     """  # noqa: D301 - click keeps the lines after \b
     if job != "tasks" and unit_ms:
         raise click.UsageError(f"--unit-ms is for --job tasks, not for {job}")
+    if job != "tasks" and result_bytes:
+        raise click.UsageError(f"--result-bytes is for --job tasks, not for {job}")
+    if result_bytes and not find_spec("numpy"):
+        raise BadArgument("--result-bytes needs numpy: pip install numpy")
     if job == "files":
         from raycons.lab.bench.harness.arena import Shape
 
@@ -96,7 +109,12 @@ def parallel_map(
     async def measure(cluster: AsyncCluster) -> MapReport:
         with progress("plain tasks and a parallel map, in turns", rounds) as done:
             return await map_report(
-                cluster.name, units=units or 10_000, unit_ms=unit_ms, rounds=rounds, progress=done
+                cluster.name,
+                units=units or 10_000,
+                unit_ms=unit_ms,
+                result_bytes=result_bytes,
+                rounds=rounds,
+                progress=done,
             )
 
     report = on_cluster(place, measure)

@@ -7,6 +7,7 @@ caches of another.
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 import uuid
 from collections.abc import Callable
@@ -28,6 +29,36 @@ from raycons.system.own import peak_bytes, reset_peak
 MAX_TASKS = 10_000  # more plain tasks are no faster, and would take minutes
 WARM_UP_S = 0.01  # for each unit that only starts a worker
 MIB = 1 << 20
+ROWS_PER_CALL = 500  # of a function that returns an array
+
+
+class _Job(NamedTuple):
+    """What both ways compute."""
+
+    units: int
+    unit_ms: float
+    result_bytes: int = 0  # of a row of an array; 0: a unit's result is its number
+
+    def start(self, cluster: raycons.Cluster, name: str) -> raycons.Batch[Any]:
+        batch_size = ROWS_PER_CALL if self.result_bytes else None
+        return cluster.map(name, self.function(), range(self.units), batch_size=batch_size)
+
+    def function(self) -> Callable[[Any], Any]:
+        if self.result_bytes:
+            return _make_array_function(self.unit_ms, self.result_bytes)
+        return _make_task_function(self.unit_ms)
+
+    def task_arguments(self) -> list[Any]:
+        """Those of the plain tasks, which make the calls that `map` makes."""
+        numbers = [*range(self.units)]
+        if not self.result_bytes:
+            return numbers
+        return [numbers[at : at + ROWS_PER_CALL] for at in range(0, self.units, ROWS_PER_CALL)]
+
+    def check(self, batch: raycons.Batch[Any]) -> None:
+        results = (row[0] for row in batch) if self.result_bytes else batch
+        if sum(number == result for number, result in enumerate(results)) != batch.total:
+            raise ClusterError(f"batch {batch.name!r} has wrong results")
 
 
 class MapRound(NamedTuple):
@@ -54,16 +85,23 @@ class MapReport(msgspec.Struct, frozen=True, kw_only=True):
     coordinator_growth_mib: Spread
     units: int
     unit_ms: float
+    result_bytes: int
     rounds: int
 
 
 async def map_report(
-    cluster: str, *, units: int, unit_ms: float, rounds: int, progress: Progress
+    cluster: str,
+    *,
+    units: int,
+    unit_ms: float,
+    result_bytes: int = 0,
+    rounds: int,
+    progress: Progress,
 ) -> MapReport:
     """Measure some rounds."""
     taken = []
     for number in range(rounds):
-        taken.append(await asyncio.to_thread(map_round, cluster, units, unit_ms))
+        taken.append(await asyncio.to_thread(map_round, cluster, units, unit_ms, result_bytes))
         progress(number + 1)
     return MapReport(
         ratio=spread([each.ratio for each in taken], 2),
@@ -75,17 +113,19 @@ async def map_report(
         coordinator_growth_mib=spread([each.coordinator_growth_bytes / MIB for each in taken], 1),
         units=units,
         unit_ms=unit_ms,
+        result_bytes=result_bytes,
         rounds=rounds,
     )
 
 
-def map_round(cluster: str, units: int, unit_ms: float) -> MapRound:
+def map_round(cluster: str, units: int, unit_ms: float, result_bytes: int = 0) -> MapRound:
     """Run plain tasks, then a batch, and read it back; raises ClusterError for a wrong result."""
-    name, tasks = f"bench-{uuid.uuid4().hex[:8]}", min(units, MAX_TASKS)
-    plain_s = in_new_program(_time_plain_tasks, tasks, unit_ms)
-    took_s, *sizes = in_new_program(_time_durable_map, cluster, name, units, unit_ms)
-    read_back_s = in_new_program(_read_back, cluster, name, units, unit_ms)
-    ours, theirs = units / took_s, tasks / plain_s
+    name, job = f"bench-{uuid.uuid4().hex[:8]}", _Job(units, unit_ms, result_bytes)
+    plain = job._replace(units=min(units, MAX_TASKS * (ROWS_PER_CALL if result_bytes else 1)))
+    plain_s = in_new_program(_time_plain_tasks, plain)
+    took_s, *sizes = in_new_program(_time_durable_map, cluster, name, job)
+    read_back_s = in_new_program(_read_back, cluster, name, job)
+    ours, theirs = units / took_s, plain.units / plain_s
     return MapRound(ours, theirs, ours / theirs, read_back_s, *sizes)
 
 
@@ -105,55 +145,60 @@ def _make_task_function(unit_ms: float) -> Callable[[int], int]:
     return unit
 
 
-def _warm_up_units() -> range:
+def _make_array_function(unit_ms: float, row_bytes: int) -> Callable[[list[int]], Any]:
+    def rows(numbers: list[int]) -> Any:
+        import numpy
+
+        if unit_ms:
+            time.sleep(unit_ms * len(numbers) / 1e3)
+        # Random, so that the rows compress as badly as real vectors do.
+        shape = len(numbers), math.ceil(row_bytes / 8)
+        array = numpy.random.default_rng(numbers[0]).random(shape)
+        array[:, 0] = numbers
+        return array
+
+    return rows
+
+
+def _warm_up_job() -> _Job:
     cpus = sum(node["Resources"].get("CPU", 0) for node in ray_nodes() if node["Alive"])
-    return range(20 * int(cpus))
+    return _Job(20 * int(cpus), 1e3 * WARM_UP_S)
 
 
-def _time_plain_tasks(tasks: int, unit_ms: float) -> float:
-    warming, task = (
-        ray.remote(_make_task_function(1e3 * WARM_UP_S)),
-        ray.remote(_make_task_function(unit_ms)),
-    )
-    ray.get([warming.remote(number) for number in _warm_up_units()])
+def _time_plain_tasks(job: _Job) -> float:
+    warm_up, arguments = _warm_up_job(), job.task_arguments()
+    warming, task = ray.remote(warm_up.function()), ray.remote(job.function())
+    ray.get([warming.remote(number) for number in warm_up.task_arguments()])
     began = time.perf_counter()
-    ray.get([task.remote(number) for number in range(tasks)])
+    ray.get([task.remote(argument) for argument in arguments])
     return time.perf_counter() - began
 
 
-def _time_durable_map(
-    name: str, batch_name: str, units: int, unit_ms: float
-) -> tuple[float, int, int, int]:
+def _time_durable_map(name: str, batch_name: str, job: _Job) -> tuple[float, int, int, int]:
     with raycons.connect(name) as cluster:
-        warming = cluster.map(
-            f"{batch_name}-warm", _make_task_function(1e3 * WARM_UP_S), _warm_up_units()
-        )
-        _check(warming)
+        warm_up = _warm_up_job()
+        warming = warm_up.start(cluster, f"{batch_name}-warm")
+        warm_up.check(warming)
         warming.delete()
         coordinator: Any = ray.get_actor(ray_name(name, PROGRAM, 0), namespace=NAMESPACE)
         before = _driver_and_members(coordinator, reset_peak)
         others = cluster.kv().range(prefix=DATA, limit=1, keys_only=True).count
         began = time.perf_counter()
-        _check(cluster.map(batch_name, _make_task_function(unit_ms), range(units)))
+        job.check(job.start(cluster, batch_name))
         took_s = time.perf_counter() - began
         after = _driver_and_members(coordinator, peak_bytes)
         keys = cluster.kv().range(prefix=DATA, limit=1, keys_only=True).count - others
         return took_s, keys, max(after[0] - before[0], 0), max(after[1] - before[1], 0)
 
 
-def _read_back(name: str, batch_name: str, units: int, unit_ms: float) -> float:
+def _read_back(name: str, batch_name: str, job: _Job) -> float:
     began = time.perf_counter()
     with raycons.connect(name) as cluster:
-        batch = cluster.map(batch_name, _make_task_function(unit_ms), range(units))
-        _check(batch)
+        batch = job.start(cluster, batch_name)
+        job.check(batch)
         took_s = time.perf_counter() - began
         batch.delete()
     return took_s
-
-
-def _check(batch: raycons.Batch[int]) -> None:
-    if sum(number == result for number, result in enumerate(batch)) != batch.total:
-        raise ClusterError(f"batch {batch.name!r} has wrong results")
 
 
 def _driver_and_members(actor: Any, measure: Callable[[], int]) -> tuple[int, int]:
