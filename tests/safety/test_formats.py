@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import secrets
 import struct
 from pathlib import Path
 from random import Random
@@ -76,8 +77,9 @@ async def impostor(
 ) -> TcpMemberTransport:
     """A transport that greets as replica `id`, to say what that replica never would."""
     status = members.status(id)
+    incarnation, opening = status["incarnation"] + 1, secrets.randbits(63)
     transport = await TcpMemberTransport.create(
-        Greeting(SUPPORTED_VERSIONS, UUID, id, status["nonce"], status["incarnation"] + 1, 5, None),
+        Greeting(SUPPORTED_VERSIONS, UUID, id, status["nonce"], incarnation, opening, None),
         SECRET,
         listener,
         FutureCodec(),

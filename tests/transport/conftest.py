@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import secrets
 from collections.abc import Awaitable, Callable, Coroutine
 from random import Random
 from typing import Any
@@ -113,13 +114,19 @@ class TransportFactory:
 
     def __init__(self) -> None:
         self._open: list[Callable[[], Awaitable[None]]] = []
+        self._first_opening = secrets.randbits(62)
 
     def add(self, close: Callable[[], Awaitable[None]]) -> None:
         """To be closed when the test is over."""
         self._open.append(close)
 
+    def opening(self, number: int) -> int:
+        """An opening that no other test uses: it names a liveness socket for the whole host."""
+        return self._first_opening + number
+
     def greeting(self, id: int, incarnation: int = 1, **fields: Any) -> Greeting:
-        values = {"cluster": "c", "nonce": 7 * id, "opening": 100 * id + incarnation, **fields}
+        values = {"cluster": "c", "nonce": 7 * id, **fields}
+        values["opening"] = self.opening(fields.get("opening", 100 * id + incarnation))
         values.setdefault("versions", SUPPORTED_VERSIONS)
         return Greeting(id=id, incarnation=incarnation, address=None, **values)
 

@@ -113,7 +113,7 @@ def test_losing_one_of_two_connections_is_not_losing_the_peer(play: Play) -> Non
     async def scenario(transport_factory: Any) -> None:
         one, told_one, two, told_two = await transport_factory.pair()
         two._links[1].dialed.abort()
-        await transport_factory.eventually(lambda: two.counters["connections_opened"] >= 3)
+        await transport_factory.eventually(lambda: two.counters["connections_opened"] == 3)
         one.send(2, 0, (1, b"still here"))
         await told_two.until_named("received")
         for told in (told_one, told_two):
@@ -169,7 +169,7 @@ def test_a_newer_life_replaces_the_older_and_an_older_gets_no_place(play: Play) 
         )  # the same image, opened elsewhere
         twin.update_addresses({1: one.address})
         await transport_factory.eventually(lambda: twin.counters["refused_by_other"])
-        assert told_one.peers[2].opening == 206
+        assert told_one.peers[2].opening == transport_factory.opening(206)
 
     play(scenario)
 
@@ -191,7 +191,7 @@ def test_of_two_holders_that_greet_at_once_the_first_to_finish_stays(play: Play)
         await told.until_named("connected")
         to_second.write(second.data_to_send())
         await transport_factory.eventually(lambda: member.counters["rejected_identity"] == 1)
-        assert told.peers[2].opening == 11
+        assert told.peers[2].opening == transport_factory.opening(11)
         assert told.events == [("connected", 2)]
 
     play(scenario)
