@@ -7,6 +7,7 @@ execution     what a worker does with its units
 live_runs     the runs under way, and their time limits from outside
 checkpoint    which save of a unit replaces which
 durations     how long units take
+timeline      how many have ended, over time
 done_bitmap   which units of a page have a result
 summary       the sums of the finished pages
 bitmaps       sets of units, as the bits of an integer

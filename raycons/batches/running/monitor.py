@@ -20,11 +20,13 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.execution import ResultRecord, RunExecution, StoreResults, UnitResult
 from raycons.batches.core.planner import RunReport
 from raycons.batches.core.runs import RunningCall, RunStatus
 from raycons.batches.provenance import CodeVersionFence
 from raycons.batches.running.checkpoints import Checkpoints
+from raycons.batches.storage.origin_records import Origin
 from raycons.batches.storage.records import inlined_value
 from raycons.batches.storage.result_records import PageState
 from raycons.client.retrying import retry_until_served
@@ -160,10 +162,23 @@ class Monitor:
 
     async def _try_store(self, change: StoreResults, finished: list[int]) -> tuple[bool, PageState]:
         steps = [*map(self._records.checkpoints.deletion, finished)]
+        steps += self._records.origins.addition(
+            self._run.page, self._page.revision, self._origin(change)
+        )
         try:
             return await self._fence.store(self._run.page, self._page, change, steps)
         except OutcomeUnknown:  # the page shows whether it was stored
             return False, await self._records.results.page(self._run.page)
+
+    def _origin(self, change: StoreResults) -> Origin:
+        run, added = self._run, change.bitmap.recorded & ~self._page.bitmap.recorded
+        attempts = {
+            run.page * PAGE + offset: tries if run.given_up else tries + 1  # that makes no call
+            for offset, tries in run.tries.items()
+            if added >> offset & 1
+        }
+        spans = [(first, first + len(results)) for first, results in change.records]
+        return Origin(spans, socket.gethostname(), os.getpid(), time.time(), attempts)
 
     async def _packed(self, record: ResultRecord) -> ResultRecord:
         """The record, in which parts that were stored separately stand for the long results."""

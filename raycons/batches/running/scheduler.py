@@ -27,6 +27,7 @@ from raycons.batches.progress import RateMeter
 from raycons.batches.provenance import CodeVersion, Provenance, finish_code_change
 from raycons.batches.running.checkpoints import saved_in
 from raycons.batches.running.rows import RowScheduler
+from raycons.batches.running.timelines import TimelineRecorder
 from raycons.batches.running.worker import InitFailed
 from raycons.batches.running_units import straggler_age_s
 from raycons.batches.storage.plans import StoredPlans
@@ -121,6 +122,7 @@ class BatchScheduler:
         self._executor = executor
         self._plans = StoredPlans(self._records, job)
         self._summarizer = Summarizer(self._records)
+        self._timeline = TimelineRecorder(self._records)
         self._rows = RowScheduler(client, self._records)
         self._planner: RunPlanner | None = None  # while there is work
         self._interrupted: RunPlanner | None = None  # by a pause or a cancel, and not yet stored
@@ -182,6 +184,7 @@ class BatchScheduler:
     def _stop(self) -> None:
         """End all runs, and drop the plan."""
         self._executor.stop()
+        self._timeline.stop()
         for task in self._running:  # some may wait for a process, and must not begin
             task.cancel()
         self._planner, self._live = None, LiveRuns()
@@ -225,6 +228,7 @@ class BatchScheduler:
             if planner.is_done:
                 await self._plans.store(planner, spec)
                 await self._put_throughput(Throughput(durations=self._durations))
+                await self._timeline.record_end(spec, selection)
                 return
             with self._rows.supervising(spec, selection):
                 await self._dispatch_runs(planner, spec)
@@ -270,6 +274,7 @@ class BatchScheduler:
                 self._live.add(run)
                 self._start(self._execute(planner, run, spec))
             self._executor.ask_for(planner.missing_slots, spec)
+            self._timeline.record_if_due(spec, self._selection)
             for run in self._live.take_silent(now):
                 self._start(self._kill_if_silent(planner, run))
             times = self._paused_until, planner.wake_at, self._live.silent_at

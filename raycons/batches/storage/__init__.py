@@ -3,9 +3,10 @@
 catalogue            the batches of a cluster, by name
 spec                 the function and the options of a batch
 keys                 the keys of its data
-records              reads and writes them, with the next five
+records              reads and writes them, with the next six
 input_records        its inputs
 result_records       its results
+origin_records       where and when they were computed
 run_records          the plans and statuses of its runs
 checkpoint_records   the checkpoints of its units
 row_records          the rows of its units, and its end, if it has an output

@@ -7,8 +7,11 @@ raycons/batches/data/ID/keyed        it got keys later; whether all digests have
 raycons/batches/data/ID/pages/PAGE   the units of a page with a result; see `bitmap`
 raycons/batches/data/ID/summary      the sums of the finished pages; see `summing`
 raycons/batches/data/ID/out/UNIT     the results from this unit on
+raycons/batches/data/ID/origins/PAGE/REVISION   who has stored which results; see `origin_records`
+raycons/batches/data/ID/latest       the page that has got results last
 raycons/batches/data/ID/code         the versions of the function; see `provenance`
 raycons/batches/data/ID/pace         the speed, and why it is 0 if there is a reason
+raycons/batches/data/ID/timeline     the units that have ended, over time; see `timelines`
 raycons/batches/data/ID/pause        the error for which it was paused last; see `pauses`
 raycons/batches/data/ID/planner      written by each new planner, for its revision; see `plans`
 raycons/batches/data/ID/plans/PAGE   the attempts, deaths and runs of a page; see `plans`

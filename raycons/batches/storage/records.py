@@ -1,6 +1,6 @@
 """The data of a batch: its spec, its function, its speed, and values of any length.
 
-`keys` lists all keys. Inputs, results, runs, checkpoints and rows have a file each.
+`keys` lists all keys. Inputs, results, origins, runs, checkpoints and rows have a file each.
 """
 
 from __future__ import annotations
@@ -15,9 +15,11 @@ import msgspec
 from raycons.batches.core.durations import Durations
 from raycons.batches.core.execution import RECORD_BYTES
 from raycons.batches.core.runs import SilentRun
+from raycons.batches.core.timeline import Timeline
 from raycons.batches.storage.checkpoint_records import CheckpointRecords
 from raycons.batches.storage.input_records import InputRecords
 from raycons.batches.storage.keys import READERS, WAITERS, BatchKeys
+from raycons.batches.storage.origin_records import OriginRecords
 from raycons.batches.storage.result_records import ResultRecords
 from raycons.batches.storage.row_records import RowRecords
 from raycons.batches.storage.run_records import RunRecords
@@ -56,7 +58,7 @@ class BatchRecords:
         keys = self._keys = BatchKeys(client, id, is_draft=is_draft)
         self.inputs, self.results = InputRecords(keys), ResultRecords(keys)
         self.runs, self.checkpoints = RunRecords(keys), CheckpointRecords(keys)
-        self.rows = RowRecords(keys)
+        self.rows, self.origins = RowRecords(keys), OriginRecords(keys)
         self._kv = keys.kv
         self._part_bytes = client.settings.max_value_bytes
         # Inputs and results are stored together as soon as they have so many bytes. A longer one is
@@ -237,6 +239,16 @@ class BatchRecords:
         """The last stored throughput."""
         found = await self._kv.get(self._keys.data + b"pace")
         return FULL_DISKS if found is None else msgspec.msgpack.decode(found, type=Throughput)
+
+    async def put_timeline(self, timeline: Timeline) -> None:
+        """Store the timeline."""
+        value = msgspec.msgpack.encode(timeline)
+        await self._keys.write([self._kv.op.put(self._keys.data + b"timeline", value)])
+
+    async def timeline(self) -> Timeline:
+        """The last stored timeline, or an empty one."""
+        found = await self._kv.get(self._keys.data + b"timeline")
+        return Timeline() if found is None else msgspec.msgpack.decode(found, type=Timeline)
 
     async def put_pause_failure(self, reason: str, failure: bytes) -> None:
         """Store the error for which the batch will be paused with this reason."""

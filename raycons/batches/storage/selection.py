@@ -91,6 +91,18 @@ class UnitSelection:
             before += length
         return before + unit - first
 
+    def unit_at(self, position: int) -> int | None:
+        """The unit of the input at this position; None: the list is shorter.
+
+        >>> [UnitSelection([(7, 3), (2, 1)]).unit_at(position) for position in (1, 3, 4)]
+        [8, 2, None]
+        """
+        for first, length in self._chains:
+            if 0 <= position < length:
+                return first + position
+            position -= length
+        return None
+
     def joined(self, other: UnitSelection) -> UnitSelection:
         """These units, and after them those that only the other selection has."""
         added = [
