@@ -155,8 +155,8 @@ class Coordination:
         name: str,
         function: Callable[..., Any],
         inputs: Iterable[Any],
-        *,
-        key: Callable[[Any], object] | None = None,
+        *more_inputs: Iterable[Any],
+        key: Callable[..., object] | str | None = None,
         if_changed: IfChanged = "keep",
         max_inputs: int | None = None,
         detached: bool = True,
@@ -175,12 +175,17 @@ class Coordination:
         from raycons.batches.arguments import build_batch_spec, check_inputs
         from raycons.batches.blocking import Batch, start_batch
         from raycons.batches.handle import ResultOptions, StartOptions
+        from raycons.batches.inputs.iterables import key_function, zipped
         from raycons.sources.file import are_files
         from raycons.sources.visibility import check_visible
 
         self._cluster.check_open()
         reader = ResultOptions(ordered, errors, bar, timeout).checked()
-        check_inputs(inputs)
+        iterables: list[Any] = [inputs, *more_inputs]
+        for each in iterables:
+            check_inputs(each)
+        inputs, files = zipped(iterables), [n for n, it in enumerate(iterables) if are_files(it)]
+        key = key_function(key, len(iterables), files)
         start = StartOptions(key, if_changed, max_inputs, detached, bar)
         wanted, code = build_batch_spec(
             name,
@@ -192,10 +197,10 @@ class Coordination:
             concurrency=concurrency,
             at_most=at_most,
             max_failed=max_failed,
+            iterables=len(iterables),
         )
-        if are_files(inputs):
-            check_visible(inputs, wanted)
-            start = start._replace(key=key or str)
+        for at in files:
+            check_visible(iterables[at], wanted)
         found = start_batch(self._client, self._cluster.name, wanted, code, inputs, start)
         return Batch(self._client, self._cluster.name, *found, reader)
 

@@ -206,8 +206,8 @@ class AsyncCoordination:
         name: str,
         function: Callable[..., Any],
         inputs: Iterable[Any] | AsyncIterable[Any],
-        *,
-        key: Callable[[Any], object] | None = None,
+        *more_inputs: Iterable[Any] | AsyncIterable[Any],
+        key: Callable[..., object] | str | None = None,
         if_changed: IfChanged = "keep",
         max_inputs: int | None = None,
         detached: bool = True,
@@ -236,9 +236,12 @@ class AsyncCoordination:
                 input; `functools.partial` gives the class arguments.
             inputs: one for each call; they are stored, so use `raycons.files` for files. Calls
                 begin while later inputs are read, which may be the results of another batch.
-            key: returns the key of an input, such as its path. The inputs may then change between
-                two runs: new and changed ones run, and the results are those of the present ones.
-                Files have their paths as keys.
+            more_inputs: further arguments of the function, as with Python's `map`: the shortest
+                iterable ends the inputs. With `batch_size`, the function gets a list of each.
+            key: the name of a field of each input, or a function that returns its key. The inputs
+                may then change between two runs: new and changed ones run, and the results are
+                those of the present ones. Files have their paths as keys. With several iterables,
+                the field is of the first, and the function gets an item of each.
             if_changed: what to do with stored results of other code, such as the function before an
                 edit or with other arguments. "keep" returns them and warns, "redo" runs their
                 inputs again, and "raise" refuses. Failures of other code run again in any case.
@@ -275,12 +278,17 @@ class AsyncCoordination:
         """
         from raycons.batches.arguments import build_batch_spec, check_inputs
         from raycons.batches.handle import AsyncBatch, ResultOptions, StartOptions, start_batch
+        from raycons.batches.inputs.iterables import key_function, zipped
         from raycons.sources.file import are_files
         from raycons.sources.visibility import check_visible
 
         self.check_open()
         reader = ResultOptions(ordered, errors, bar, timeout).checked()
-        check_inputs(inputs)
+        iterables: list[Any] = [inputs, *more_inputs]
+        for each in iterables:
+            check_inputs(each)
+        inputs, files = zipped(iterables), [n for n, it in enumerate(iterables) if are_files(it)]
+        key = key_function(key, len(iterables), files)
         start = StartOptions(key, if_changed, max_inputs, detached, bar)
         wanted, code = build_batch_spec(
             name,
@@ -292,10 +300,10 @@ class AsyncCoordination:
             concurrency=concurrency,
             at_most=at_most,
             max_failed=max_failed,
+            iterables=len(iterables),
         )
-        if are_files(inputs):
-            await asyncio.to_thread(check_visible, inputs, wanted)
-            start = start._replace(key=key or str)
+        for at in files:
+            await asyncio.to_thread(check_visible, iterables[at], wanted)
         found = await start_batch(self.client, self.cluster_spec.name, wanted, code, inputs, start)
         batch: AsyncBatch[Any] = AsyncBatch(self.client, self.cluster_spec.name, *found, reader)
         batch.holder = self

@@ -25,6 +25,7 @@ from raycons.batches.code.functions import (
 from raycons.batches.code.module_text import reading_once
 from raycons.batches.code.snapshot import take_snapshot
 from raycons.batches.core.planner import NEVER
+from raycons.batches.inputs.iterables import parameter_names
 from raycons.batches.running.ray_options import job_environment
 from raycons.batches.running.remote_code import RemoteCode, unwrap_remote
 from raycons.batches.storage.spec import BatchSpec
@@ -59,6 +60,7 @@ def build_batch_spec(
     at_most: Any = None,
     max_failed: Any = None,
     subject: Any = None,
+    iterables: int = 1,
 ) -> tuple[BatchSpec, bytes]:
     """The spec of a batch without its inputs, and its function as bytes.
 
@@ -89,7 +91,7 @@ def build_batch_spec(
         max_deaths=remote.max_deaths,
         delay_s=delay_s,
         later_delays_s=(*later_delays_s,),
-        source=_source_hash(subject),
+        source=_with_iterables(_source_hash(subject), iterables),
         parallel=parallel or int(is_class),
         options=dumps(options) if options else b"",
         environment=job_environment(),
@@ -99,6 +101,7 @@ def build_batch_spec(
         at_most_s=0.0 if at_most is None else check_seconds("at_most", at_most),
         max_failed=0 if max_failed is None else check_count("max_failed", max_failed),
         function_name=_name_of(subject),
+        parameters=parameter_names(code, iterables),
     )
     with reading_once():
         snapshot = take_snapshot(subject)
@@ -108,7 +111,7 @@ def build_batch_spec(
     return replace(
         spec,
         program=stored.program,
-        fingerprint=snapshot.fingerprint,
+        fingerprint=_with_iterables(snapshot.fingerprint, iterables),
         data_fingerprint=snapshot.data_fingerprint,
         modules_fingerprint=snapshot.modules_fingerprint,
     ), stored.data
@@ -180,6 +183,11 @@ def _options_of_actors(options: dict[str, Any]) -> dict[str, Any]:
         )
     kept = {name: value for name, value in options.items() if name not in ("max_calls", "name")}
     return {"num_cpus": 1} | kept  # as a task; an actor would take none
+
+
+def _with_iterables(digest: str, count: int) -> str:
+    """`map(f, a, b)` has the inputs of `map(f, zip(a, b))`, so it must count as other code."""
+    return digest if count == 1 or not digest else f"{digest}*{count}"
 
 
 def _name_of(code: Any) -> str:

@@ -21,8 +21,9 @@ such a release ignore the record: their scheduler ends them when the function's 
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from hashlib import blake2b
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -64,6 +65,14 @@ class CodeVersion(msgspec.Struct, frozen=True):
         return cls(
             spec.source, spec.fingerprint, spec.data_fingerprint, python, spec.modules_fingerprint
         )
+
+    @property
+    def label(self) -> str:
+        """A short name for people; "": the version is unknown."""
+        if self == _UNKNOWN:
+            return ""
+        digests = self.source, self.fingerprint, self.modules_fingerprint
+        return blake2b(msgspec.msgpack.encode(digests), digest_size=4).hexdigest()
 
     def matches(self, other: CodeVersion) -> bool:
         """Whether both are the same code, as far as their digests can be compared."""
@@ -179,6 +188,20 @@ class Provenance:
         results = sum((each.recorded & units).bit_count() for each, units in selected)
         failures = sum((each.failed & units).bit_count() for each, units in selected)
         return StaleResultCount(results - failures, failures)
+
+    def versions_in(self, page: int) -> Callable[[int], CodeVersion]:
+        """What returns the version that has computed the stored result of a unit of this page."""
+        listed = [
+            (DoneBitmap.decode(each.pages[page]).recorded, each.version)
+            for each in self._earlier
+            if page in each.pages
+        ]
+        present = self._present
+        return lambda unit: next((it for units, it in listed if units >> unit % PAGE & 1), present)
+
+    def version_of(self, unit: int) -> CodeVersion:
+        """The version that has computed the result of a unit, or that will."""
+        return self.versions_in(unit // PAGE)(unit)
 
     def is_present(self, version: CodeVersion) -> bool:
         """Whether this version runs the units without a result."""

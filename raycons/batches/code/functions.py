@@ -86,6 +86,7 @@ class _FunctionParts(msgspec.Struct, frozen=True, array_like=True):
     retry_on: bytes = b""  # pickled; see `serialize_function`
     takes_lists: bool = False  # here, because programs of earlier releases drop `batch_size`
     assignments: tuple[StoredAssignment, ...] = ()
+    takes_several: bool = False  # each input is a tuple of arguments
 
 
 class NeedsNewerRaycons(NamedTuple):
@@ -97,6 +98,10 @@ class NeedsNewerRaycons(NamedTuple):
 
 class NeedsAssignments(NeedsNewerRaycons):
     """The same for a function with assignments, which the release of that class would ignore."""
+
+
+class NeedsSeveralArguments(NeedsNewerRaycons):
+    """The same for a function of several iterables."""
 
 
 def serialize_function(
@@ -118,12 +123,16 @@ def serialize_function(
     paths = [os.path.abspath(path) for path in (*sys.path, "")]
     folders = [os.fsencode(path) for path in dict.fromkeys(paths) if is_user_file(path + os.sep)]
     pair = NeedsNewerRaycons(code, copied) if has_lists or is_new else (code, copied)
-    pickled = dumps_by_value(NeedsAssignments(*pair) if assigned else pair)
+    pair = NeedsAssignments(*pair) if assigned else pair
+    has_several = description is not None and bool(description.parameters)
+    pickled = dumps_by_value(NeedsSeveralArguments(*pair) if has_several else pair)
     modules = dict(_stored_modules({**contents.imports, **dict(_user_modules())}))
     lasting = _FunctionParts(folders, modules, pickled if copied else b"", assignments=assigned)
     program = sha256(_THIS_RUN + msgspec.msgpack.encode(lasting)).hexdigest()[:16]
     held, retried = (dumps_by_value(each) if each else b"" for each in (references, retry_on))
-    parts = _FunctionParts(folders, modules, pickled, PYTHON, held, retried, has_lists, assigned)
+    parts = _FunctionParts(
+        folders, modules, pickled, PYTHON, held, retried, has_lists, assigned, has_several
+    )
     return StoredFunction(zlib.compress(msgspec.msgpack.encode(parts), 1), program)
 
 
@@ -142,6 +151,11 @@ def load_retry_on(stored: bytes) -> tuple[type[BaseException], ...]:
 def takes_lists(stored: bytes) -> bool:
     """Whether the function gets a list of inputs."""
     return _decode_parts(stored).takes_lists
+
+
+def takes_several(stored: bytes) -> bool:
+    """Whether the function gets an argument for each item of an input."""
+    return _decode_parts(stored).takes_several
 
 
 def _decode_parts(stored: bytes) -> _FunctionParts:

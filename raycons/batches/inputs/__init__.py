@@ -1,5 +1,6 @@
 """The inputs of a batch, and how a later run recognizes them.
 
+iterables  makes them of the arguments of `map`
 matching   finds the unit of each input, and adds new ones
 counts     how many inputs of a repeated `map` are done, new and changed
 digests    digests of inputs and of their keys

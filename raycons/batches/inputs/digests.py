@@ -30,6 +30,7 @@ class DigestedInput(NamedTuple):
     key: bytes  # a digest; b"": inputs are known by their places
     content: bytes  # a digest
     pickled: bytes
+    plain_key: object = None  # what `key=` has returned, in built-in types
 
 
 class InputDigests:
@@ -93,9 +94,9 @@ class InputHasher:
             raise BadArgument(f"input {self._count}, {shown}, cannot be stored: {error}") from error
         # The definitions of the main program's classes have other bytes in each process.
         content = dumps_local(value) if b"_main__" in pickled else pickled
-        key = self._digest_of_key(value)
+        key, plain_key = self._key_of(value)
         self._count += 1
-        return DigestedInput(key, _digest(content), pickled)
+        return DigestedInput(key, _digest(content), pickled, plain_key)
 
     def _define_row(self, kind: type) -> None:
         """Store the class of `DataFrame.itertuples` as the call that makes it.
@@ -105,16 +106,17 @@ class InputHasher:
         if kind.__module__ == _ROWS and hasattr(kind, "_fields") and kind not in self._definitions:
             self._definitions[kind] = pickle.dumps(_RowClass(kind), protocol=5)
 
-    def _digest_of_key(self, value: Any) -> bytes:
+    def _key_of(self, value: Any) -> tuple[bytes, object]:
+        """The digest of an input's key, and that key in built-in types."""
         if self._key is None:
-            return b""
-        key = self._key(value)
+            return b"", None
+        key = normalize_key(self._key(value))
         digest = key_digest(key)
         before = self._positions.setdefault(digest, self._count)
         if before != self._count:
             shown = reprlib.repr(key)
             raise BadArgument(f"inputs {before} and {self._count} have the same key, {shown}")
-        return digest
+        return digest, key
 
 
 class _RowClass:
@@ -130,24 +132,24 @@ class _RowClass:
 
 def key_digest(key: object) -> bytes:
     """The digest of what `key=` has returned; raises BadArgument."""
-    return _digest(repr(_normalize_key(key)).encode("utf-8", "surrogateescape"))
+    return _digest(repr(normalize_key(key)).encode("utf-8", "surrogateescape"))
 
 
-def _normalize_key(key: object) -> object:
+def normalize_key(key: object) -> object:
     """A key in built-in types; raises BadArgument for one that may look different next time.
 
-    >>> _normalize_key((PurePath("a/b"), UUID(int=7), datetime.date(2026, 1, 31), 4))
+    >>> normalize_key((PurePath("a/b"), UUID(int=7), datetime.date(2026, 1, 31), 4))
     ('a/b', '00000000-0000-0000-0000-000000000007', '2026-01-31', 4)
     """
     match key:
         case _ if key is None or type(key) in (str, int, bytes, float, bool):
             return key
         case tuple():
-            return tuple(map(_normalize_key, key))
+            return tuple(map(normalize_key, key))
         case Enum():
             return key.name
         case str() | PurePath() | UUID() | datetime.date() | Decimal():
-            return str(key)
+            return str.__str__(str(key))  # a `__str__` may return a subclass
         case Integral():  # of numpy
             return int(key)
     raise BadArgument(

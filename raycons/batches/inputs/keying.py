@@ -14,16 +14,28 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
-from raycons.batches.inputs.digests import DIGEST_BYTES, InputHasher, key_digest, split_digests
+from raycons.batches.inputs.digests import (
+    DIGEST_BYTES,
+    InputHasher,
+    key_digest,
+    normalize_key,
+    split_digests,
+)
+from raycons.batches.storage.key_lists import MAX_RECORDS, encode_keys
 from raycons.batches.storage.records import BatchRecords, inline_value
 from raycons.batches.storage.selection import encode_first
 from raycons.client.calling_thread import in_calling_thread
 from raycons.errors import BadArgument
 from raycons.serialization.pickles import loads
+
+
+class _KeyedRecord(NamedTuple):
+    digests: bytes
+    keys: bytes  # see `encode_keys`
 
 
 async def add_keys(
@@ -49,14 +61,15 @@ async def add_keys(
             # Until then, another program may have added inputs.
             keyed |= await _keyed_digests(records, key, max(keyed, default=0))
             break
-    for first, digests in keyed.items():
+    for first, (digests, keys) in keyed.items():
+        await records.inputs.put_keys(first, keys)
         await records.inputs.put_digests(first, digests)
     await records.inputs.end_keys()
 
 
 async def _keyed_digests(
     records: BatchRecords, key: Callable[[Any], object], first: int = 0
-) -> dict[int, bytes]:
+) -> dict[int, _KeyedRecord]:
     """The records of digests from unit `first` on that lack keys, with them; by first unit."""
     keyed = {}
     async for digests in records.inputs.digests(first):
@@ -65,15 +78,18 @@ async def _keyed_digests(
             pickles = [await records.unpack(each) for each in inputs]
             keys = await in_calling_thread(_keys_of, pickles, first, key)
             contents = (content for content, _ in split_digests(digests, is_keyed=False))
-            keyed[first] = b"".join(map(bytes.__add__, contents, keys))
+            keyed[first] = _KeyedRecord(
+                b"".join(map(bytes.__add__, contents, map(key_digest, keys))),
+                encode_keys(keys, MAX_RECORDS * records.record_bytes),
+            )
         first += len(inputs)
     return keyed
 
 
-def _check_distinct(keyed: dict[int, bytes]) -> None:
+def _check_distinct(keyed: dict[int, _KeyedRecord]) -> None:
     """Equal inputs pass: no `key` could part them, and the next list may have only one."""
     seen: dict[bytes, tuple[int, bytes]] = {}
-    for first, digests in keyed.items():
+    for first, (digests, _) in keyed.items():
         for unit, (content, key) in enumerate(split_digests(digests, is_keyed=True), first):
             earlier, its_content = seen.setdefault(key, (unit, content))
             if its_content != content:
@@ -83,11 +99,11 @@ def _check_distinct(keyed: dict[int, bytes]) -> None:
                 )
 
 
-def _keys_of(pickles: Sequence[bytes], first: int, key: Callable[[Any], object]) -> list[bytes]:
+def _keys_of(pickles: Sequence[bytes], first: int, key: Callable[[Any], object]) -> list[object]:
     keys = []
     for unit, pickled in enumerate(pickles, first):
         try:
-            keys.append(key_digest(key(loads(pickled))))
+            keys.append(normalize_key(key(loads(pickled))))
         except Exception as error:  # the user's code may raise anything
             raise BadArgument(
                 f"the batch began without key=, which fails on its stored input {unit}: "

@@ -17,6 +17,7 @@ from raycons.batches.inputs.digests import (
 )
 from raycons.batches.inputs.equality import first_difference, is_same
 from raycons.batches.storage.input_records import KeysAdded
+from raycons.batches.storage.key_lists import MAX_RECORDS, encode_keys
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec, refusal
 from raycons.client.calling_thread import in_calling_thread
@@ -44,8 +45,9 @@ async def stored_inputs(records: BatchRecords, *, is_keyed: bool) -> AsyncIterat
     async for digests in records.inputs.digests(0):
         _, inputs = await records.inputs.stored_with(unit)
         input_digests = split_digests(digests, is_keyed=is_keyed)
-        for (content, key), packed in zip(input_digests, inputs, strict=True):
-            yield DigestedInput(key, content, await records.unpack(packed))
+        keys = await records.inputs.keys(unit) or [None] * len(inputs)
+        for (content, key), packed, plain_key in zip(input_digests, inputs, keys, strict=True):
+            yield DigestedInput(key, content, await records.unpack(packed), plain_key)
         unit += len(inputs)
 
 
@@ -77,6 +79,7 @@ class InputMatcher:
         self.changed = 0  # how many of these have the key of an earlier unit
         self._first_change: tuple[int, int, int] | None = None  # position, earlier unit, unit
         self._name = name
+        self._max_keys_bytes = MAX_RECORDS * records.record_bytes
         self._is_keyed = is_keyed
         self._length: int | None = None  # of a list without keys that is whole
         self._input_digests = InputDigests(is_keyed=is_keyed)
@@ -152,8 +155,11 @@ class InputMatcher:
             return False
         digests = digests_of([each.input for each in self._new])
         packed = [each.packed for each in self._new]
+        keys = None
+        if self._is_keyed:
+            keys = encode_keys([each.input.plain_key for each in self._new], self._max_keys_bytes)
         try:
-            if not await self._records.inputs.add(first, packed, digests, is_keyed=self._is_keyed):
+            if not await self._records.inputs.add(first, packed, digests, keys):
                 return False
         except KeysAdded:
             raise self._has_keys() from None

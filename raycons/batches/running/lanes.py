@@ -33,10 +33,11 @@ from raycons.serialization.pickles import Definitions, dumps
 class UserFunction(NamedTuple):
     """The user's function, as lanes call it."""
 
-    call: Callable[[Any], Any]
+    call: Callable[..., Any]
     takes_lists: bool
     retry_on: tuple[type[BaseException], ...]
     is_fatal: Callable[[BaseException], bool]  # whether an error is the worker's, and no unit's
+    takes_several: bool = False  # an input is a tuple of arguments
 
 
 class CallExecutors:
@@ -106,7 +107,7 @@ class ConcurrentCalls:
                 if (call := self._next_call()) is None:
                     break
                 try:
-                    returned = self._function.call(self._argument(call))
+                    returned = self._function.call(*self._arguments(call))
                     if type(returned) not in PLAIN:
                         returned = finished(returned, self._executors.loop, call.deadline)
                     self._returned(call, returned)
@@ -125,7 +126,7 @@ class ConcurrentCalls:
                 if (call := self._next_call()) is None:
                     break
                 try:
-                    coroutine = self._function.call(self._argument(call))
+                    coroutine = self._function.call(*self._arguments(call))
                     if call.deadline is not None:
                         returned = await within(call.deadline, awaited(coroutine))
                     else:
@@ -151,10 +152,13 @@ class ConcurrentCalls:
             monitor.wake()
         return call
 
-    def _argument(self, call: Call) -> Any:
-        if self._function.takes_lists:
-            return [*map(self._input_at, call.offsets)]
-        return self._input_at(call.offsets[0])
+    def _arguments(self, call: Call) -> Any:
+        function = self._function
+        if function.takes_lists:
+            inputs = [*map(self._input_at, call.offsets)]
+            return map(list, zip(*inputs, strict=True)) if function.takes_several else (inputs,)
+        given = self._input_at(call.offsets[0])
+        return given if function.takes_several else (given,)
 
     def _returned(self, call: Call, returned: Any) -> None:
         if self._function.takes_lists:

@@ -21,6 +21,7 @@ from raycons.batches.code.functions import (
     load_references,
     load_retry_on,
     takes_lists,
+    takes_several,
 )
 from raycons.batches.code.references import describe_lost_reference
 from raycons.batches.core.bitmaps import PAGE, lowest_bits
@@ -134,7 +135,7 @@ class BatchWorker:
             function = _instance_of(code, self._loop) if is_callable_class(code) else code
             retry_on = load_retry_on(data)
             return _LoadedFunction(
-                UserFunction(function, takes_lists(data), retry_on, _is_fatal),
+                UserFunction(function, takes_lists(data), retry_on, _is_fatal, takes_several(data)),
                 fence,
                 references,
                 script,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping, Sequence
+from typing import Any
 
 import msgspec
 
@@ -11,6 +12,7 @@ from raycons.batches.storage.encoding import (
     encode_list,
     unit_of_key,
 )
+from raycons.batches.storage.key_lists import decode_keys
 from raycons.batches.storage.keys import BatchKeys
 from raycons.batches.storage.spec import BatchSpec
 from raycons.kv.entries import Entry
@@ -30,17 +32,21 @@ class InputRecords:
         self._keys, self._kv = keys, keys.kv
 
     async def add(
-        self, first: int, inputs: Sequence[bytes], digests: bytes, *, is_keyed: bool = False
+        self, first: int, inputs: Sequence[bytes], digests: bytes, keys: bytes | None = None
     ) -> bool:
         """Store the inputs of the units from `first` on; each was `packed`.
+
+        `keys` are from `encode_keys`; None: the inputs have none.
 
         Returns False if another program has stored inputs there. So units are numbered without
         gaps, and a program that adds one has seen all before it. Raises KeysAdded.
         """
         kv, key = self._kv, self._keys.unit_key("in", first)
         txn = kv.txn().when(kv.key(self._keys.owner).version > 0, kv.key(key).version == 0)
-        if not is_keyed:
+        if keys is None:
             txn.when(kv.key(self._keys.data + b"keyed").version == 0)
+        else:
+            txn.then(kv.op.put(self._keys.unit_key("keys", first), keys))
         txn.then(
             kv.op.put(key, encode_list(inputs)),
             kv.op.put(self._keys.unit_key("marks", first), digests),
@@ -53,7 +59,7 @@ class InputRecords:
         owner, keyed = done.results
         if owner is None:
             raise self._keys.deleted_error()
-        if keyed is not None and not is_keyed:
+        if keyed is not None and keys is None:
             raise KeysAdded
         return False
 
@@ -71,6 +77,18 @@ class InputRecords:
     async def put_digests(self, first: int, digests: bytes) -> None:
         """Replace the digests of an `add`."""
         await self._keys.write([self._kv.op.put(self._keys.unit_key("marks", first), digests)])
+
+    async def put_keys(self, first: int, keys: bytes) -> None:
+        """Store the keys that an `add` lacked."""
+        await self._keys.write([self._kv.op.put(self._keys.unit_key("keys", first), keys)])
+
+    async def keys(self, first: int) -> list[Any]:
+        """The keys of the `add` that began with this unit.
+
+        []: the batch has none, or an earlier release has stored only their digests.
+        """
+        found = await self._kv.get(self._keys.unit_key("keys", first))
+        return [] if found is None else decode_keys(found)
 
     async def end_keys(self) -> None:
         """All digests have keys."""

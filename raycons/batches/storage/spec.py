@@ -59,6 +59,7 @@ class BatchSpec(msgspec.Struct, frozen=True):
     output: str = ""  # the address of the results; "": they are in the cluster
     rows: RowCounts = RowCounts()  # at the start; those that are done belong to no selected unit
     last_step: bytes = b""  # pickled; other bytes at each start
+    parameters: tuple[str, ...] = ()  # if `map` has got several iterables: a name for each
 
     def has_other_code(self, before: BatchSpec) -> bool:
         """Whether the function has changed since that spec."""
