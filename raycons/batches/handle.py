@@ -68,6 +68,7 @@ SEND_INSTEAD = "the cluster and the batch's name, and call cluster.batch(name) t
 # Units begin after this time if the inputs have not ended. Most lists have by then, so one with a
 # bad input leaves no batch behind.
 FIRST_OF_LIST_S, FIRST_OF_ITERATOR_S = 1.0, 0.1
+END_POLL_S = 0.25  # how late `watch` may notice the end, however rarely its bar is drawn
 
 
 class ResultOptions(NamedTuple):
@@ -317,6 +318,7 @@ class ProgressPoller:
 
     async def poll(self) -> Progress:
         """The next progress; raises BadArgument if the batch will not come to its end."""
+        due_at = time.monotonic()
         async with time_limit(self._timeout_s, self._since, "its end", self._batch._waiter):
             if self._liveness is None:
                 self._liveness = LivenessCheck(
@@ -325,11 +327,19 @@ class ProgressPoller:
             else:
                 self._liveness.selection = await retry_until_leader(self._batch._selection)
                 await retry_until_leader(self._liveness.check)
-                await asyncio.sleep(self._every_s)
-            progress = await retry_until_leader(self._batch.progress)
+                due_at = time.monotonic() + self._every_s
+            progress = await self._progress_at(due_at)
         if progress.finished:
             self._batch._waiter.end()
         return progress
+
+    async def _progress_at(self, due_at: float) -> Progress:
+        """The progress at this time, or the end as soon as it has come."""
+        while True:
+            await asyncio.sleep(min(due_at - time.monotonic(), END_POLL_S))
+            progress = await retry_until_leader(self._batch.progress)
+            if progress.finished or time.monotonic() >= due_at:
+                return progress
 
 
 async def retry_until_timeout(
