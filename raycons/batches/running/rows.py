@@ -25,7 +25,7 @@ from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, RowCounts
 from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
-from raycons.errors import BadArgument, BatchDeleted, RayconsError
+from raycons.errors import BadArgument, BatchDeleted, FileDamaged, RayconsError
 
 EVERY_S = 0.5  # between two sums
 # Without `max_failed`, a batch pauses if so many calls have failed, and no row has succeeded in any
@@ -87,8 +87,9 @@ class RowSums:
             )
         if limit or self.done or now - self._failing_since < FIRST_FAILURES_S:
             return ""
+        culprit = "inputs" if self._error.startswith(FileDamaged.__name__) else "function"
         return (
-            f"its first {self._failures:,} rows have all failed. Mend the function, and call "
+            f"its first {self._failures:,} rows have all failed. Mend the {culprit}, and call "
             f"map_batches again; if these rows are to blame, pass a max_failed.\n{self._error}"
         )
 
