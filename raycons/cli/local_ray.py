@@ -29,6 +29,7 @@ from raycons.store.host import default_root, make_directory, replace_file
 from raycons.store.permissions import FILE, restrict_root
 from raycons.system.processes import start_time
 from raycons.transport.contract import Address
+from raycons.transport.files import raise_file_limit
 
 LOG = "local-ray.log"
 START_TIMEOUT_S = 90.0  # Ray itself gives up after some 60 s
@@ -53,6 +54,7 @@ def start() -> LocalRay:
     environment = head_environment()
     if environment[MODE].lower() == "token":
         make_token()
+    raise_file_limit()  # Ray inherits it, and a Mac's is 256
     with log.open("wb") as output:
         process = subprocess.Popen(
             [

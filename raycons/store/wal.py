@@ -27,7 +27,8 @@ Rules of this file:
 - If no record follows a sync, a mark does: it is written behind the last record, and synced, when
   the disk is idle. What remains undetected is damage to the records of the very last sync before a
   power failure, if the power failed before the mark was on disk.
-- A segment is overwritten only when the tables on disk hold its last record.
+- A segment is overwritten or cut only when the tables on disk hold its last record. On macOS,
+  RocksDB leaves them in the drive's cache, so that cache is emptied first.
 - `append` and `trim` run on one thread; syncs, one at a time, and `sync_deferred` may run on
   another. After a failed call the log cannot be used.
 """
@@ -49,7 +50,7 @@ from raycons.errors import StoreCorrupt
 from raycons.store.contract import Operation
 from raycons.store.host import sync_directory, write_synced
 from raycons.store.permissions import DIRECTORY, FILE
-from raycons.system.disks import sync_data
+from raycons.system.disks import complete_plain_syncs, sync_data
 
 SEGMENT_BYTES = 4 * 1024 * 1024
 # Enough for a member under load: tables of 16 MiB, the writes during a flush, and the present
@@ -212,11 +213,13 @@ class _Segment:
         self.descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE)
 
     def rewind(self) -> None:
+        complete_plain_syncs(self.descriptor)
         self.end = 0
         self.trim()
 
     def trim(self) -> None:
         if os.fstat(self.descriptor).st_size > 2 * SEGMENT_BYTES:  # one batch made it this large
+            complete_plain_syncs(self.descriptor)
             os.ftruncate(self.descriptor, SEGMENT_BYTES)
 
     def append(self, record: bytearray, sequence: int) -> None:

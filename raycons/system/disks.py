@@ -50,6 +50,15 @@ def sync_data(descriptor: int) -> None:
         sync(descriptor)
 
 
+def complete_plain_syncs(descriptor: int) -> None:
+    """Wait until all that a library has passed to `fsync` on this file's drive is on the disk.
+
+    On Linux it is there already. On macOS a full sync of any file empties the drive's whole cache.
+    """
+    if not LINUX:
+        sync(descriptor)
+
+
 def reserve(descriptor: int, size_bytes: int) -> None:
     """Let an empty file take this much space. Raises OSError if the disk lacks it."""
     if LINUX:

@@ -38,7 +38,12 @@ def start_time(pid: int) -> int | None:
 
 
 def _started_us(process: Any) -> int | None:
-    return None if process.status() == psutil.STATUS_ZOMBIE else int(process.create_time() * 1e6)
+    if process.status() == psutil.STATUS_ZOMBIE:
+        return None
+    # `create_time()` changes when the clock is set. The time by which psutil itself recognizes a
+    # process does not, but it has no public name.
+    _, started_s = getattr(process, "_ident", None) or (None, None)
+    return int((process.create_time() if started_s is None else started_s) * 1e6)
 
 
 def has_ended(pid: int) -> bool:

@@ -17,6 +17,7 @@ from raycons.errors import StoreCorrupt
 from raycons.store import wal
 from raycons.store.contract import PUT, Operation, Space
 from raycons.store.wal import WalPosition, WriteAheadLog
+from raycons.system import disks
 
 SECTOR_BYTES = 512  # what a disk writes whole or not at all
 
@@ -349,3 +350,24 @@ def test_set_aside_segments_hold_nothing_and_are_the_first_to_be_used(
     machine.open()
     assert machine.batches == [batch(1)]
     machine.die()
+
+
+def test_a_mac_empties_the_cache_of_its_drive_before_a_segment_loses_its_records(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """RocksDB's flush leaves the tables in that cache, where a power loss takes them."""
+    first, seen = tmp_path / "1", list[bytes]()  # the first segment at each full sync
+    monkeypatch.setattr(disks, "LINUX", False)
+    monkeypatch.setattr(disks.fcntl, "fcntl", lambda *_: seen.append(first.read_bytes()))
+    first.touch()
+    buffered = [0]
+    log = WriteAheadLog(tmp_path, WalPosition(1, 0, 0), lambda: buffered[0])
+    for number in 1, 2:  # each fills a segment
+        log.append(batch(number, 3 * wal.SEGMENT_BYTES))
+        buffered[0] += 1
+    for lose in log.trim, lambda: log.append(batch(3)):
+        before, buffered[0] = first.read_bytes(), 0  # RocksDB has flushed
+        seen.clear()
+        lose()
+        assert first.read_bytes() != before and seen[:1] == [before]
+    log.close()

@@ -223,6 +223,17 @@ def test_a_plain_sync_stands_in_only_where_the_full_one_is_not_offered(
     assert plain == [99] * synced
 
 
+def test_a_process_keeps_its_start_time_when_the_clock_of_a_mac_is_set(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(processes, "LINUX", False)
+    before = processes.start_time(os.getpid())
+    # psutil 7.1 and later add the step of the clock to a Mac's `create_time()`.
+    created = psutil.Process().create_time()
+    monkeypatch.setattr(psutil.Process, "create_time", lambda _: created + 1)
+    assert before is not None and processes.start_time(os.getpid()) == before
+
+
 def test_a_mount_point_may_have_any_letters(tmp_path: Path) -> None:
     (tmp_path / "mounts").write_text("a / ext4 rw\nb /mnt/größe\\0401 nfs rw\n")
     assert disks.mount_of(Path("/mnt/größe 1/ml"), tmp_path) == (Path("/mnt/größe 1"), "nfs")

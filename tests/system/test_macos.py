@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import re
+import resource
 import signal
 import subprocess
 import sys
@@ -50,10 +51,16 @@ def test_the_programs_of_the_readme_run_and_their_log_reaches_the_disk(mac: Mac)
 
 @pytest.mark.long
 def test_up_and_down_and_a_member_that_outlives_its_ray(mac: Mac) -> None:
-    mac.json("up", "--name", "prod")
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (256, limits[1]))  # as in a Mac's terminal
+    try:
+        mac.json("up", "--name", "prod")
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
     assert mac.run("kv", "put", "a", "1").returncode == 0
     stopped, *others = (replica["pid"] for replica in mac.json("status")["replicas"])
     (raylet,) = (pid for pid in processes.ancestors(stopped) if processes.name(pid) == "raylet")
+    assert resource.prlimit(raylet, resource.RLIMIT_NOFILE)[0] >= min(limits[1], 10_240)
     head = json.loads((mac.root / "data" / "local-ray.json").read_bytes())["pid"]
     os.kill(stopped, signal.SIGSTOP)  # so it cannot end by itself, and keeps its store locked
     try:

@@ -31,6 +31,7 @@ from raycons.exit_hooks import before_ray_ends, keep_excepthook_from_waiting, sk
 from raycons.forks import without_ray
 from raycons.green_threads import refuse_green_threads
 from raycons.member.runtime.lookup import ray_connection_id, started_ray_here
+from raycons.transport.files import raise_file_limit
 
 log = logging.getLogger(__name__)
 
@@ -284,6 +285,7 @@ def _init(address: str, **settings: Any) -> None:
 
     _make_command_line_valid_text()
     _ensure_stderr_fileno()
+    raise_file_limit()  # Ray tries that, too, but gives up if a Mac refuses the number it asks for
     logger = logging.getLogger("ray")
     chosen = logger.level
     try:
