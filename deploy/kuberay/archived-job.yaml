@@ -5,7 +5,7 @@
 #   kubectl apply -f deploy/kuberay/archived-job.yaml
 #
 # If the head's service account has a role for the bucket, leave out the secret. The replicas are on the
-# head; the workers scale from zero, and may be spot hosts. docs/guides/jobs.md has the rest.
+# head; the workers may be spot hosts. docs/guides/jobs.md has the rest.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: squares}
@@ -23,7 +23,9 @@ data:
 ---
 apiVersion: ray.io/v1
 kind: RayJob
-metadata: {name: squares}
+metadata:
+  name: squares
+  labels: {kueue.x-k8s.io/queue-name: user-queue}  # your LocalQueue; without Kueue it has no effect
 spec:
   entrypoint: python /job/job.py
   backoffLimit: 20                    # each retry gets a new Ray cluster
@@ -31,7 +33,8 @@ spec:
   rayClusterSpec:
     rayVersion: 2.60.0
     authOptions: {mode: token}
-    enableInTreeAutoscaling: true
+    # Kueue rejects autoscaling. Without Kueue, set this to true and minReplicas to 0: workers then scale from zero.
+    enableInTreeAutoscaling: false
     headGroupSpec:
       rayStartParams: {num-cpus: "0"} # no units run beside the replicas
       template:
@@ -52,8 +55,8 @@ spec:
           volumes: [{name: job, configMap: {name: squares}}]
     workerGroupSpecs:
       - groupName: workers
-        replicas: 0
-        minReplicas: 0
+        replicas: 8
+        minReplicas: 8
         maxReplicas: 8
         rayStartParams: {}
         template:

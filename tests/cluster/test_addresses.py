@@ -62,6 +62,28 @@ def test_the_ray_of_raycons_up_is_joined_with_its_token(modes: list[str], tmp_pa
     assert modes == ["token"]
 
 
+@pytest.mark.parametrize("named", [True, False])
+def test_a_ray_that_lets_kubernetes_check_tokens_gets_that_of_the_pod(
+    modes: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path, named: bool
+) -> None:
+    monkeypatch.setenv("RAY_AUTH_MODE", "token")  # KubeRay sets these two, and no token
+    monkeypatch.setenv("RAY_ENABLE_K8S_TOKEN_AUTH", "true")
+    monkeypatch.setattr(tokens, "POD_TOKEN", tmp_path / "token")
+    with serving(head("of the pod")) as port:
+        address = f"127.0.0.1:{port}"
+        monkeypatch.setenv("RAY_ADDRESS", address if named else "")
+        monkeypatch.setattr("ray._private.services.find_bootstrap_address", lambda _: address)
+        assert address_to_join() == address  # Ray may know another place
+        (tmp_path / "token").write_text("of the pod")
+        assert address_to_join() == address
+        (tmp_path / "token").write_text("of an account without rights")
+        with pytest.raises(ClusterError, match="give its account the verb ray:write"):
+            address_to_join()
+        monkeypatch.setenv("RAY_ENABLE_K8S_TOKEN_AUTH", "false")
+        with pytest.raises(ClusterError, match="asks for a token, and this process has none"):
+            address_to_join()
+
+
 def test_a_ray_that_asks_for_no_token_gets_none(
     modes: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

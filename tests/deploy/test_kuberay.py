@@ -166,6 +166,18 @@ def test_the_job_with_an_archive_is_valid_and_needs_no_disk() -> None:
     assert "[archive," in (PLACE / "Dockerfile").read_text()
 
 
+def test_kueue_takes_the_job_with_an_archive() -> None:
+    """The rules of its webhook, in Kueue's pkg/controller/jobs/rayjob and raycluster."""
+    _, job = yaml.safe_load_all((PLACE / "archived-job.yaml").read_text())
+    assert re.fullmatch("[a-z0-9-]+", job["metadata"]["labels"]["kueue.x-k8s.io/queue-name"])
+    spec = msgspec.convert(job["spec"], OwnClusterJobSpec)
+    assert spec.shutdown_after_job_finishes
+    assert not spec.ray_cluster_spec.enable_in_tree_autoscaling
+    (workers,) = spec.ray_cluster_spec.worker_group_specs
+    assert workers.group_name != "head"
+    assert workers.replicas > 0  # the head runs no units, and nothing adds workers
+
+
 def test_versions_are_those_of_the_project() -> None:
     constraints = (ROOT / "constraints.txt").read_text()
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]

@@ -24,7 +24,8 @@ from raycons.transport.contract import Address
 MODE = "RAY_AUTH_MODE"
 TOKEN = "RAY_AUTH_TOKEN"
 PATH = "RAY_AUTH_TOKEN_PATH"
-KUBERNETES = "ENABLE_K8S_TOKEN_AUTH"  # Ray then uses the token of the pod
+KUBERNETES = "RAY_ENABLE_K8S_TOKEN_AUTH"  # set by KubeRay's enableK8sTokenAuth
+POD_TOKEN = Path("/var/run/secrets/ray.io/serviceaccount/token")  # which Ray then sends
 
 MAKE_TIMEOUT_S = 60.0
 
@@ -33,6 +34,9 @@ _given_mode = ""  # the RAY_AUTH_MODE that this module set, which is not the use
 REMEDY = (
     f"give the token of the head in {TOKEN}, or the file that holds it in {PATH} (default "
     "~/.ray/auth_token); `ray get-auth-token` prints it there"
+)
+_KUBERNETES_REMEDY = (
+    "Kubernetes checks that token, so give its account the verb ray:write on the RayCluster"
 )
 
 
@@ -44,7 +48,7 @@ def match_auth_mode(host: str, port: int, wanted: ProbeResult) -> ProbeResult:
     """
     answer = probe(host, port)
     mode = os.environ.get(MODE, "").lower()
-    if KUBERNETES in os.environ or answer not in (wanted, ProbeResult.REFUSAL):
+    if answer not in (wanted, ProbeResult.REFUSAL):
         return answer
     where = f"the Ray at {Address(host, port)}"
     if answer is not ProbeResult.REFUSAL:
@@ -60,10 +64,13 @@ def match_auth_mode(host: str, port: int, wanted: ProbeResult) -> ProbeResult:
         raise ClusterError(f"{where} asks for a token: unset {MODE}, which is {mode!r} here")
     token = own_token()
     if token is None:
+        if _asks_kubernetes():
+            return wanted  # another version of Ray may find the pod's token in another place
         raise ClusterError(f"{where} asks for a token, and this process has none: {REMEDY}")
     answer = probe(host, port, token)
     if answer is ProbeResult.REFUSAL:
-        raise ClusterError(f"{where} refuses the token in {_source()}: {REMEDY}")
+        remedy = _KUBERNETES_REMEDY if _asks_kubernetes() else REMEDY
+        raise ClusterError(f"{where} refuses the token in {_source()}: {remedy}")
     if answer is wanted:
         _set_auth_mode("token")
     return answer
@@ -120,7 +127,7 @@ def make_token() -> None:
     Raises ClusterError if it cannot be written.
     """
     with private_token():
-        if own_token() is not None or KUBERNETES in os.environ:
+        if own_token() is not None or _asks_kubernetes():
             return
         made = subprocess.run(
             [sys.executable, "-m", "ray.scripts.scripts", "get-auth-token", "--generate"],
@@ -149,7 +156,14 @@ def _no_token_error(why: str) -> ClusterError:
 
 
 def _file() -> Path:
-    return Path(os.environ.get(PATH) or default_file())
+    if os.environ.get(PATH):
+        return Path(os.environ[PATH])
+    return POD_TOKEN if _asks_kubernetes() and os.path.exists(POD_TOKEN) else default_file()
+
+
+def _asks_kubernetes() -> bool:
+    """Whether Ray lets Kubernetes check its tokens."""
+    return os.environ.get(KUBERNETES, "").lower() in ("true", "1")
 
 
 def default_file() -> Path:
