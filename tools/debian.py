@@ -1,9 +1,11 @@
-"""Unpacks Debian's Chromium and its driver into a folder, without root; conda-forge has none.
+"""Unpacks Debian's Chromium or SLURM into a folder, without root; it starts and configures nothing.
 
-    python tools/debian_chromium.py FOLDER
+    python tools/debian.py chromium FOLDER
+    python tools/debian.py slurm FOLDER
 
 It fetches the packages that `apt-get install` would add to this host, from the host's own sources.
-FOLDER/bin gets `chromium` and `chromedriver`.
+FOLDER/bin gets `chromium` and `chromedriver`. SLURM finds its parts only in /usr, so the tests
+mount FOLDER/root/usr over that, in namespaces of their own.
 """
 
 from __future__ import annotations
@@ -15,11 +17,14 @@ import sys
 import tempfile
 from pathlib import Path
 
-PACKAGES = ("chromium", "chromium-common", "chromium-driver", "fonts-dejavu-core")
+PACKAGES = {
+    "chromium": ("chromium", "chromium-common", "chromium-driver", "fonts-dejavu-core"),
+    "slurm": ("slurmctld", "slurmd", "slurm-client", "slurm-wlm-basic-plugins", "munge"),
+}
 PROGRAMS = {"chromium": "usr/lib/chromium/chromium", "chromedriver": "usr/bin/chromedriver"}
 
 
-def unpack(root: Path) -> None:
+def unpack(packages: tuple[str, ...], root: Path) -> None:
     """Download the packages with lists and a cache of our own, and extract them into `root`."""
     with tempfile.TemporaryDirectory() as scratch:
         for folder in ("lists/partial", "archives/partial"):
@@ -32,7 +37,7 @@ def unpack(root: Path) -> None:
         apt = ["apt-get", "-qq", *(f"-o{option}" for option in options)]
         subprocess.run([*apt, "update"], check=True)
         download = "install", "--download-only", "--reinstall", "--no-install-recommends", "--yes"
-        subprocess.run([*apt, *download, *PACKAGES], check=True)
+        subprocess.run([*apt, *download, *packages], check=True)
         root.mkdir(parents=True, exist_ok=True)
         for package in Path(scratch, "archives").glob("*.deb"):
             subprocess.run(["dpkg-deb", "--extract", package, root], check=True)
@@ -53,12 +58,23 @@ def write_launchers(root: Path, folder: Path) -> None:
         (folder / name).chmod(0o755)
 
 
+def complete_usr(root: Path) -> None:
+    """Give `root`/usr what it has after an installation: all libraries, and the usual names."""
+    if (root / "lib").exists():
+        shutil.copytree(root / "lib", root / "usr/lib", symlinks=True, dirs_exist_ok=True)
+    for program in root.glob("usr/sbin/*-wlm"):
+        program.with_name(program.name.removesuffix("-wlm")).symlink_to(program.name)
+
+
 if __name__ == "__main__":
     if not shutil.which("apt-get"):
         sys.exit("This host has no apt-get.")
-    target = Path(sys.argv[1]).resolve()
+    name, target = sys.argv[1], Path(sys.argv[2]).resolve()
     try:
-        unpack(target / "root")
+        unpack(PACKAGES[name], target / "root")
     except subprocess.CalledProcessError:
-        sys.exit("apt-get did not fetch Chromium.")
-    write_launchers(target / "root", target / "bin")
+        sys.exit(f"apt-get did not fetch {name}.")
+    if name == "chromium":
+        write_launchers(target / "root", target / "bin")
+    else:
+        complete_usr(target / "root")
