@@ -15,7 +15,7 @@ A job needs these names; the methods of `Cluster` lead to each feature:
     the cluster:     start, connect, stop, Cluster
     parallel maps:   Batch, Progress, FailedUnit, Unit, current_unit, files, File
     tables:          FileBatch, FailedRow
-    retries:         GiveUp, RetryAfter
+    retries:         GiveUp, RetryAfter, ErrorGroup
     queues:          Queue, Item
     coordination:    Lock, Limiter
     state:           Kv, Once, durable
@@ -150,6 +150,7 @@ if TYPE_CHECKING:
     from raycons.databases.transaction import Transaction as Transaction
     from raycons.decree.blocking import Acceptor, Learner, Proposer, Synod, synod
     from raycons.decree.spec import AcceptorStatus
+    from raycons.error_groups import ErrorGroup
     from raycons.etcd.settings import EtcdSettings
     from raycons.kv.blocking import Kv, Txn, Watch
     from raycons.kv.entries import Entries, Entry, Outcome
@@ -216,6 +217,7 @@ __all__ = [
     "ElectionWon",
     "Entries",
     "Entry",
+    "ErrorGroup",
     "EtcdSettings",
     "FailedItem",
     "FailedRow",
@@ -375,6 +377,7 @@ _LATE = {
     "raycons.databases.transaction": ("Transaction",),
     "raycons.decree.blocking": ("Acceptor", "Learner", "Proposer", "Synod", "synod"),
     "raycons.decree.spec": ("AcceptorStatus",),
+    "raycons.error_groups": ("ErrorGroup",),
     "raycons.etcd.settings": ("EtcdSettings",),
     "raycons.actors.handles": ("DurableActor", "DurableClass", "durable"),
     "raycons.actors.listing": ("restart_actor",),

@@ -38,6 +38,7 @@ class Gauge(NamedTuple):
     tag: str
     combine: Callable[[Iterable[float]], float]
     description: str
+    owner: str = ""  # the tag for the queue or batch, if `tag` is for something of it
 
 
 FREE = Gauge("raycons_queue_free_items", "queue", sum, "Items that wait for a worker")
@@ -46,18 +47,23 @@ DELAYED = Gauge("raycons_queue_delayed_items", "queue", sum, "Items that wait fo
 FAILED = Gauge("raycons_queue_failed_items", "queue", sum, "Items without attempts left")
 OLDEST = Gauge("raycons_queue_oldest_seconds", "queue", max, "Age of the oldest free item")
 IDLE = Gauge("raycons_queue_idle_seconds", "queue", max, "Time with free items, and none taken")
+_RETRIED = "Attempts of the last minute that will be tried again, by the class of their error"
+RETRIES = Gauge("raycons_queue_recent_retries", "error", sum, _RETRIED, "queue")
 DONE_UNITS = Gauge("raycons_batch_done_units", "batch", sum, "Units or rows with a result")
 FAILED_UNITS = Gauge("raycons_batch_failed_units", "batch", sum, "Failed units or rows")
 LEFT_UNITS = Gauge("raycons_batch_left_units", "batch", sum, "Units or rows yet to run")
-BLOCKED = Gauge("raycons_batch_blocked", "batch", sum, "1 if no unit can run")
+UNIT_RETRIES = Gauge("raycons_batch_recent_retries", "error", sum, _RETRIED, "batch")
+BLOCKED = Gauge("raycons_batch_blocked", "batch", sum, "1 if no unit can run, or succeed")
 # A series of its own, so that those above keep their labels if a name is used for another job.
-OUTPUT = Gauge("raycons_batch_output_info", "output", max, "1 for the output of a job over files")
+OUTPUT = Gauge(
+    "raycons_batch_output_info", "output", max, "1 for the output of a job over files", "batch"
+)
 GAUGES = (
-    *(FREE, TAKEN, DELAYED, FAILED, OLDEST, IDLE),
-    *(DONE_UNITS, FAILED_UNITS, LEFT_UNITS, BLOCKED, OUTPUT),
+    *(FREE, TAKEN, DELAYED, FAILED, OLDEST, IDLE, RETRIES),
+    *(DONE_UNITS, FAILED_UNITS, LEFT_UNITS, UNIT_RETRIES, BLOCKED, OUTPUT),
 )
 
-Name = str | tuple[str, str]  # of a queue or batch; for OUTPUT, the batch and the address
+Name = str | tuple[str, str]  # of a queue or batch; with an `owner`, also the value of the `tag`
 Sample = tuple[Gauge, Name, float]
 
 
@@ -70,10 +76,14 @@ def samples(queues: Iterable[QueueStats], batches: Mapping[str, Progress]) -> It
         yield FAILED, queue.name, queue.failed
         yield OLDEST, queue.name, queue.oldest_s or 0.0
         yield IDLE, queue.name, 0.0 if queue.paused else queue.idle_s or 0.0
+        for each in queue.retry_errors:
+            yield RETRIES, (queue.name, _class_of(each.error)), each.count
     for name, batch in batches.items():
         yield DONE_UNITS, name, batch.done
         yield FAILED_UNITS, name, batch.failed
         yield LEFT_UNITS, name, 0 if batch.cancelled else batch.total - batch.done - batch.failed
+        for each in batch.retry_errors:
+            yield UNIT_RETRIES, (name, _class_of(each.error)), each.count
         yield BLOCKED, name, bool(batch.trouble)
         if batch.output:
             yield OUTPUT, (name, batch.output), 1
@@ -163,6 +173,16 @@ class MetricsService(Service):
             self._gauges[gauge].set(value, tags=tags)
 
 
+def _class_of(error: str) -> str:
+    """The name of an exception's class. A label must not have the values in its message.
+
+    >>> _class_of("RetryAfter: 30.0"), _class_of("its worker died")
+    ('RetryAfter', '(other)')
+    """
+    name = error.partition(":")[0].rpartition(".")[2]
+    return name if name.isidentifier() else OTHER
+
+
 def _label(name: str) -> str:
     return printable(shortened(name, 200))
 
@@ -174,8 +194,8 @@ def _tags(gauge: Gauge, name: Name) -> dict[str, str]:
     ({'batch': 'embed', 'output': 's3://out'}, {'batch': '(other)', 'output': '(other)'})
     """
     if not isinstance(name, str):
-        return {"batch": name[0], gauge.tag: name[1]}
-    return {"batch": name, gauge.tag: name} if gauge is OUTPUT else {gauge.tag: name}
+        return {gauge.owner: name[0], gauge.tag: name[1]}
+    return {gauge.owner: name, gauge.tag: name} if gauge.owner else {gauge.tag: name}
 
 
 async def _queues(client: AsyncClient) -> list[QueueStats]:

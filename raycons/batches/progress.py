@@ -13,6 +13,7 @@ from raycons.batches.storage.row_records import RowTotals
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
 from raycons.batches.summing import count_results
+from raycons.error_groups import ErrorGroup
 
 # The rate is that of the last seconds, or of the last runs if these took longer.
 RECENT_S = 20.0
@@ -50,6 +51,8 @@ class Progress(_ProgressFields):
     output: str = ""  # the folder of a `map_batches`, whose counts and rate are of input rows
     estimated: bool = False  # whether the `total` is a guess, as for the rows of text files
     finishing: bool = False  # all rows are counted, and the output is not yet complete
+    retries: int = 0  # attempts of the last minute that will be tried again; RetryAfter is one
+    retry_errors: tuple[ErrorGroup, ...] = ()  # of these attempts, the most frequent first
 
     def __new__(cls, *values: Any, **named: Any) -> Self:
         """Takes the fields in their order, or by name."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -10,10 +11,12 @@ import msgspec
 from rich.console import Group, RenderableType
 from rich.table import Table
 
+from raycons.cli.error_groups import group_table, retry_lines
 from raycons.cli.keyvalue import value_bytes
 from raycons.cli.output import Format, Text, emit, format_option
 from raycons.cli.queue_work import CODECS, as_bytes, encode_text, run_worker
 from raycons.cli.session import connected, running_option
+from raycons.error_groups import ErrorGroup
 from raycons.formatting import printable, shortened
 
 if TYPE_CHECKING:
@@ -39,6 +42,8 @@ class QueueLengthJson(msgspec.Struct, frozen=True):
     failed: int
     aside: int  # the former name of `failed`
     paused: bool = False
+    retries: int = 0  # see `QueueStats`
+    retry_errors: tuple[ErrorGroup, ...] = ()
 
 
 class ScheduleJson(msgspec.Struct, frozen=True):
@@ -88,9 +93,12 @@ class _DoubleDashCommand(click.Command):
 @click.argument("queue_name", metavar="[QUEUE]", required=False)
 @click.argument("program", metavar="[-- COMMAND]", nargs=-1, type=click.UNPROCESSED)
 @click.option("--failed", is_flag=True, help="List the failed items (dead letters), with errors.")
+@click.option("--errors", is_flag=True, help="Count the failed items by their errors, in groups.")
 @click.option("--retry", is_flag=True, help="Put the failed items back.")
 @click.option("--discard", is_flag=True, help="Delete the failed items.")
 @click.option("--id", "ids", type=int, multiple=True, help="Retry or discard only this item.")
+@click.option("--group", help="List, retry or discard only this group of --errors.")
+@click.option("--after-id", type=click.IntRange(0), help="List only the items after this one.")
 @click.option(
     "--limit", type=click.IntRange(0), default=100, show_default=True, help="List so many; 0: all."
 )
@@ -144,6 +152,9 @@ def command(
             timeout = options.pop("timeout", None)
             queue = cluster.queue(queue_name, "bytes", **options)
             return run_worker(queue, given["codec"], program, timeout)
+        elif action == "--errors":
+            groups = cluster.queue(queue_name, "bytes").error_groups()[: given["limit"] or None]
+            emit(groups, form, lambda: group_table(groups, "item"))
         elif action in ("", "--failed"):
             items = _items(cluster.queue(queue_name, "bytes"), action, given)
             emit(items, form, lambda: _items_table(items))
@@ -156,7 +167,8 @@ def command(
 
 def _action(queue_name: str | None, program: Sequence[str], given: dict[str, Any]) -> str:
     """The option that says what to do, "COMMAND", or "" for a listing; raises UsageError."""
-    chosen = [f"--{flag}" for flag in ("failed", "retry", "discard", "pause") if given[flag]]
+    flags = "failed", "errors", "retry", "discard", "pause"
+    chosen = [f"--{flag}" for flag in flags if given[flag]]
     chosen += [f"--{key}" for key in ("put", "unschedule", "resume") if given[key] is not None]
     chosen += ["COMMAND"] if program else []
     if len(chosen) > 1:
@@ -170,6 +182,10 @@ def _action(queue_name: str | None, program: Sequence[str], given: dict[str, Any
                 raise click.UsageError(f"--{option.replace('_', '-')} needs {owner}")
     if given["ids"] and action not in ("--retry", "--discard"):
         raise click.UsageError("--id needs --retry or --discard")
+    if given["group"] is not None and action not in ("--failed", "--retry", "--discard"):
+        raise click.UsageError("--group needs --failed, --retry or --discard")
+    if given["after_id"] is not None and (queue_name is None or action not in ("", "--failed")):
+        raise click.UsageError("--after-id needs a listing of items")
     return action
 
 
@@ -196,15 +212,26 @@ def _change(
         words = "resumed" if paused else f"queue {queue.name!r} has no paused schedule {schedule!r}"
         return {"resumed": paused}, words
     verb, settle = ("retried", queue.retry) if action == "--retry" else ("discarded", queue.discard)
-    number = settle(given["ids"] or None)
+    number = settle(given["ids"] or None, group=given["group"])
     return {verb: number}, f"{verb} {number:,} items"
 
 
 def _overview(cluster: Cluster) -> Overview:
     from raycons.errors import Unsupported
+    from raycons.machines.kv.stats.messages import MAX_ROWS
 
+    retries: dict[str, tuple[int, tuple[ErrorGroup, ...]]] = {}
+    start: str | None = ""
+    with suppress(Unsupported):  # by a member of an earlier release
+        while start is not None:
+            page = cluster.queue_stats(start, MAX_ROWS)
+            retries |= {each.name: (each.retries, each.retry_errors) for each in page.queues}
+            start = page.next
     queues = [
-        QueueLengthJson(q.name, q.free, q.delayed, q.taken, q.failed, q.failed, q.paused)
+        QueueLengthJson(
+            *(q.name, q.free, q.delayed, q.taken, q.failed, q.failed, q.paused),
+            *retries.get(q.name, (0, ())),
+        )
         for q in cluster.queues()
     ]
     try:
@@ -223,7 +250,7 @@ def _overview_tables(overview: Overview) -> RenderableType:
     queues.add_column("queue", overflow="fold")
     for column in ("free", "delayed", "taken", "failed"):
         queues.add_column(column, justify="right")
-    for name, *numbers, _, paused in map(msgspec.structs.astuple, overview.queues):
+    for name, *numbers, _, paused, _, _ in map(msgspec.structs.astuple, overview.queues):
         label = printable(name) + (" (paused)" if paused else "")
         queues.add_row(label, *(f"{number:,}" for number in numbers))
     schedules = Table()
@@ -234,7 +261,8 @@ def _overview_tables(overview: Overview) -> RenderableType:
         next_tick = "paused" if each.paused else each.next or "-"
         names = printable(each.queue), printable(each.name)
         schedules.add_row(*names, when, each.zone, each.missed, next_tick)
-    return Group(queues, schedules) if overview.schedules else queues
+    retries = [line for q in overview.queues for line in retry_lines(q.name, q.retry_errors)]
+    return Group(queues, *retries, *([schedules] if overview.schedules else []))
 
 
 def _items(queue: Queue[bytes], action: str, given: dict[str, Any]) -> list[ItemJson]:
@@ -244,12 +272,13 @@ def _items(queue: Queue[bytes], action: str, given: dict[str, Any]) -> list[Item
         except ValueError as error:
             return f"<{len(value):,} bytes: {error}>"
 
+    after = given["after_id"] or 0
     if action == "--failed":
-        failed = queue.failed()[: given["limit"] or None]
+        failed = queue.failed(given["limit"], after=after, group=given["group"])
         return [ItemJson(i.id, "aside", text(i.value), i.deliveries, i.error) for i in failed]
     return [
         ItemJson(i.id, i.state, text(i.value), i.deliveries, i.error, i.priority, i.key)
-        for i in queue.items(given["limit"])
+        for i in queue.items(given["limit"], after=after)
     ]
 
 

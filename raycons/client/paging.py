@@ -1,7 +1,8 @@
-"""The size of a page in the listings for monitoring."""
+"""Checks the arguments of the listings for monitoring."""
 
 from __future__ import annotations
 
+from raycons.error_groups import ErrorGroup, is_group_id
 from raycons.errors import BadArgument
 from raycons.formatting import brief
 from raycons.machines.kv.stats.messages import MAX_ROWS
@@ -14,3 +15,11 @@ def page_limit(limit: object) -> int:
     if rows is None or not 0 <= rows <= MAX_ROWS:
         raise BadArgument(f"limit is {brief(limit)}; give a number of rows up to {MAX_ROWS}")
     return rows
+
+
+def checked_group(group: object) -> str | None:
+    """The id of a group of errors, or None for all groups; raises BadArgument."""
+    id = group.id if isinstance(group, ErrorGroup) else group
+    if id is None or (isinstance(id, str) and is_group_id(id)):
+        return id
+    raise BadArgument(f"group is {brief(group)}; give one that error_groups() lists, or its id")

@@ -22,6 +22,7 @@ from raycons.client.forwarding import forward
 from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
 from raycons.client.shell import AsyncClient
+from raycons.error_groups import ErrorGroup  # noqa: F401 - see `forward`
 from raycons.errors import RayconsError, Unsupported
 from raycons.green_threads import refuse_green_threads
 from raycons.kv.fencing import HeldClaim
@@ -423,6 +424,7 @@ class Queue(Generic[V]):
     failed = forward(AsyncQueue[V].failed)
     aside = forward(AsyncQueue[V].failed)
     """@private The former name."""
+    error_groups = forward(AsyncQueue[V].error_groups)
     retry = forward(AsyncQueue[V].retry)
     discard = forward(AsyncQueue[V].discard)
     every = forward(AsyncQueue[V].every)

@@ -43,9 +43,9 @@ def failure_outcome(error: BaseException | str | ItemDisposition | None) -> Item
         return error
     error = decisive(error) if isinstance(error, BaseException) else error
     if isinstance(error, errors.RetryAfter):
-        return ItemDisposition(
-            Disposition.DECLINED, after_us=round(min(error.seconds * 1e6, MAX_US))
-        )
+        after_us = round(min(error.seconds * 1e6, MAX_US))
+        text = "" if after_us else "RetryAfter: 0.0"  # for `QueueStats.retry_errors`
+        return ItemDisposition(Disposition.DECLINED, text, after_us=after_us)
     return ItemDisposition(Disposition.FAILED, error_text(error), isinstance(error, errors.GiveUp))
 
 

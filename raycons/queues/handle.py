@@ -19,24 +19,21 @@ from raycons.client.not_picklable import BY_NAME, HandleOrigin, not_picklable_er
 from raycons.client.notebooks import display_later
 from raycons.client.paging import page_limit
 from raycons.client.shell import AsyncClient
+from raycons.error_groups import ErrorGroup, grouped
 from raycons.errors import RayconsError
 from raycons.formatting import DISPLAY_S, brief, html_table
 from raycons.machines.kv.coordination import (
     Push,
     Pushed,
-    RetriedOrDiscarded,
-    RetryOrDiscardAll,
     Revoked,
 )
 from raycons.machines.kv.format3 import PushDeduplicated
 from raycons.machines.kv.queues.messages import (
-    MAX_ITEMS,
     Enqueue,
     Enqueued,
     ListSchedules,
     ReplaceSchedule,
     ResumeSchedule,
-    RetryOrDiscard,
     ScheduleReplaced,
     ScheduleRow,
     SchedulesListed,
@@ -291,16 +288,19 @@ class AsyncQueue(Generic[V]):
         return await in_calling_thread(list, decoded)
 
     async def failed(
-        self, limit: int = 0, *, after: int = 0, timeout: float | None = None
+        self,
+        limit: int = 0,
+        *,
+        after: int = 0,
+        group: ErrorGroup | str | None = None,
+        timeout: float | None = None,
     ) -> list[FailedItem[V]]:
         """The items without attempts left (dead letters), each with its last `error`.
 
-        `limit` and `after` are as for `items`.
+        `limit` and `after` are as for `items`. `group`: only those of one of the `error_groups`.
         """
-        listed = partial(
-            listings.list_items, after=item_id_of(after) if after else 0, timeout=timeout
-        )
-        items = listed(self._client, self._builder.label, only_dead_letters=True)
+        after = item_id_of(after) if after else 0
+        items = listings.list_failed(self._client, self._builder.label, group, timeout, after)
         found = await listings.first_of(items, limit)
         decoded = (listings.decode_failed_item(item, self._builder.codec) for item in found)
         return await in_calling_thread(list, decoded)
@@ -308,43 +308,39 @@ class AsyncQueue(Generic[V]):
     aside = failed
     """@private The former name."""
 
+    async def error_groups(self, *, timeout: float | None = None) -> list[ErrorGroup]:
+        """The errors of all failed items in groups, the largest first. It reads these items."""
+        items = listings.list_failed(self._client, self._builder.label, None, timeout)
+        return grouped([(item.error, "") async for item in items])
+
     async def retry(
-        self, items: Iterable[HasItemId | int] | None = None, *, timeout: float | None = None
+        self,
+        items: Iterable[HasItemId | int] | None = None,
+        *,
+        group: ErrorGroup | str | None = None,
+        timeout: float | None = None,
     ) -> int:
         """Put the failed items back in their old places; returns their number.
 
-        `items`: only these, as tickets, ids, or what `failed` has returned.
+        `items`: only these, as tickets, ids, or what `failed` has returned. `group`: only those of
+        one of the `error_groups`.
         """
-        return await self._retry_or_discard(items, True, timeout)
+        label = self._builder.label
+        return await listings.retry_or_discard(self._client, label, items, group, True, timeout)
 
     async def discard(
-        self, items: Iterable[HasItemId | int] | None = None, *, timeout: float | None = None
+        self,
+        items: Iterable[HasItemId | int] | None = None,
+        *,
+        group: ErrorGroup | str | None = None,
+        timeout: float | None = None,
     ) -> int:
         """Delete the failed items; returns their number.
 
-        `items`: these instead, as for `retry`. They may also be free or delayed, but not taken.
+        `items` and `group` are as for `retry`. `items` may also be free or delayed, but not taken.
         """
-        return await self._retry_or_discard(items, False, timeout)
-
-    async def _retry_or_discard(
-        self, items: Iterable[HasItemId | int] | None, retry: bool, timeout: float | None
-    ) -> int:
-        label, total = self._builder.label, 0
-        settled: RetriedOrDiscarded
-        if items is None:
-            while (
-                settled := await self._client.submit(RetryOrDiscardAll(label, retry), timeout)
-            ).items:
-                total += settled.items
-            return total
-        is_one = hasattr(items, "id") or not isinstance(items, Iterable)
-        chosen: Any = [items] if is_one else items  # an item of a listing is a tuple itself
-        ids = await in_calling_thread(lambda: tuple(map(item_id_of, chosen)))
-        for first in range(0, len(ids), MAX_ITEMS):
-            some = RetryOrDiscard(label, ids[first : first + MAX_ITEMS], retry)
-            settled = await self._client.submit(some, timeout)
-            total += settled.items
-        return total
+        label = self._builder.label
+        return await listings.retry_or_discard(self._client, label, items, group, False, timeout)
 
     # --- schedules --------------------------------------------------------------------------------
 

@@ -1,25 +1,38 @@
-"""The lengths of queues, and the items in them."""
+"""The lengths of queues, and the items in them; retries or discards failed ones."""
 
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from raycons import errors
+from raycons.client.calling_thread import in_calling_thread
 from raycons.client.names import decode_name
+from raycons.client.paging import checked_group
 from raycons.client.shell import AsyncClient
 from raycons.compatibility.constructors import former_class
+from raycons.error_groups import group_id
 from raycons.machines.kv.coordination import (
     DeadLetters,
     GetQueueLengths,
     ListDeadLetters,
     QueueLengths,
+    RetriedOrDiscarded,
+    RetryOrDiscardAll,
 )
-from raycons.machines.kv.queues.messages import ItemRow, ItemsListed, ItemState, ListItems
+from raycons.machines.kv.queues.messages import (
+    MAX_ITEMS,
+    ItemRow,
+    ItemsListed,
+    ItemState,
+    ListItems,
+    RetryOrDiscard,
+)
 from raycons.numeric import whole_number
+from raycons.queues.builder import HasItemId, item_id_of
 from raycons.serialization.codecs import ValueCodec
 
 V = TypeVar("V")
@@ -121,6 +134,48 @@ async def list_items(
         for item in part:
             yield item
         after = part[-1].item_id
+
+
+async def list_failed(
+    client: AsyncClient, label: bytes, group: object, timeout: float | None, after: int = 0
+) -> AsyncGenerator[ItemRow, None]:
+    """The failed items, or those whose error is in a group."""
+    id = checked_group(group)
+    items = list_items(client, label, only_dead_letters=True, timeout=timeout, after=after)
+    async with aclosing(items):
+        async for item in items:
+            if id is None or group_id(item.error) == id:
+                yield item
+
+
+async def retry_or_discard(
+    client: AsyncClient,
+    label: bytes,
+    items: Iterable[HasItemId | int] | None,
+    group: object,
+    retry: bool,
+    timeout: float | None,
+) -> int:
+    """See `AsyncQueue.retry` and `AsyncQueue.discard`."""
+    total = 0
+    settled: RetriedOrDiscarded
+    if items is None and group is None:
+        while (settled := await client.submit(RetryOrDiscardAll(label, retry), timeout)).items:
+            total += settled.items
+        return total
+    if items is None:
+        ids = tuple([each.item_id async for each in list_failed(client, label, group, timeout)])
+    elif group is None:
+        is_one = hasattr(items, "id") or not isinstance(items, Iterable)
+        chosen: Any = [items] if is_one else items  # an item of a listing is a tuple itself
+        ids = await in_calling_thread(lambda: tuple(map(item_id_of, chosen)))
+    else:
+        raise errors.BadArgument("give either items or a group")
+    for first in range(0, len(ids), MAX_ITEMS):
+        some = RetryOrDiscard(label, ids[first : first + MAX_ITEMS], retry)
+        settled = await client.submit(some, timeout)
+        total += settled.items
+    return total
 
 
 async def first_of(items: AsyncGenerator[ItemRow, None], limit: int) -> list[ItemRow]:

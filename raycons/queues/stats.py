@@ -12,6 +12,7 @@ from raycons.client.claims.lease_manager import owner_of
 from raycons.client.names import text_bytes
 from raycons.client.paging import page_limit
 from raycons.client.shell import AsyncClient
+from raycons.error_groups import ErrorGroup
 from raycons.errors import BadArgument
 from raycons.formatting import brief
 from raycons.machines.kv.stats.messages import (
@@ -39,6 +40,8 @@ class QueueStats(msgspec.Struct, frozen=True, kw_only=True):
     oldest_s: float | None = None  # the longest time free; None also for an earlier release's item
     idle_s: float | None = None  # for how long items have been free, and none taken
     paused: bool = False
+    retries: int = 0  # attempts of the last minute after which the item has returned
+    retry_errors: tuple[ErrorGroup, ...] = ()  # of these attempts, the most frequent first
 
 
 class QueuePage(msgspec.Struct, frozen=True, kw_only=True):
@@ -113,5 +116,7 @@ def _stats(row: QueueRow) -> QueueStats:
         oldest_s=None if row.oldest_us is None else row.oldest_us / 1e6,
         idle_s=None if row.idle_us is None else row.idle_us / 1e6,
         paused=row.paused,
+        retries=sum(each.count for each in row.retries),
+        retry_errors=row.retries,
         **msgspec.structs.asdict(row.counts),
     )

@@ -10,6 +10,7 @@ origin_records       where and when they were computed
 run_records          the plans and statuses of its runs
 checkpoint_records   the checkpoints of its units
 row_records          the rows of its units, and its end, if it has an output
+key_lists            the stored form of the keys of inputs
 encoding             the stored form of inputs and results
 outcomes             what a unit returned or raised, as bytes
 selection            the units that a list of inputs selects

@@ -253,7 +253,11 @@ class ClaimOperations:
         found = [id for id in ids if get(id) is not None] if lease in self._leases else []
         if asked.ending is Disposition.DECLINED:
             after_us = asked.after_us if isinstance(asked, Postpone) else 0
+            # `RetryAfter(0)` names itself, because it has no delay that would show it.
+            error = f"RetryAfter: {after_us / 1e6}" if after_us else asked.error
             for id in found:
+                if error and (held := get(id)) and held.item:
+                    self._queues.retries.add(held.name, error, time_us)
                 self._claims.decline(id, after_us and time_us + after_us)
         if isinstance(asked, RejectItems):
             for id in found:

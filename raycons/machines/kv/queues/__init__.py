@@ -6,6 +6,7 @@ table             all queues, and what happens to their items
 ready_items       which free item is next
 timers            the times at which items become free or expire, and results are deleted
 idempotency_keys  the keys of items
+retries           counts the recent attempts after which items have returned
 producers         the operations and questions that need no claim
 schedules         which ticks have entered their queues
 operations        carries out the operations of `messages`

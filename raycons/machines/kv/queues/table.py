@@ -41,6 +41,7 @@ from raycons.machines.kv.queues.items import (
 )
 from raycons.machines.kv.queues.messages import ItemState
 from raycons.machines.kv.queues.ready_items import ReadyItems, rank, ranked_key
+from raycons.machines.kv.queues.retries import QueueRetries
 from raycons.machines.kv.queues.timers import ItemTimers
 
 _CURRENT = Table.CURRENT
@@ -79,6 +80,7 @@ class QueueTable:
         self.command_format = 0  # of the present command
         self._free_us = 0  # the `StoredItem.free_us` of items that the present command frees
         self.items_done = 0  # since this process started
+        self.retries = QueueRetries()
         self.timers = ItemTimers(state)
         self.settled: list[int] = []  # the ids of items that this command ended or dead-lettered
         self._known = IdempotencyKeys(state)
@@ -316,6 +318,7 @@ class QueueTable:
         item.error = error
         if is_excused:
             item.excused += 1
+            self.retries.add(queue.name, error, time_us)
             self._insert(queue, item_id, item)
             return
         item.deliveries += 1
@@ -324,6 +327,7 @@ class QueueTable:
             queue.sizes.aside += 1
             self.settled.append(item_id)
             return
+        self.retries.add(queue.name, error, time_us)
         delays_us = held.delays_us
         delay_us = delays_us[min(item.deliveries, len(delays_us)) - 1] if delays_us else 0
         item.due_us = time_us + delay_us if delay_us else 0

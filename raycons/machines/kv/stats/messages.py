@@ -9,6 +9,8 @@ import enum
 
 import msgspec
 
+from raycons.error_groups import ErrorGroup
+
 MAX_ROWS = 200  # in one reply
 
 
@@ -71,6 +73,7 @@ class QueueRow(_Wire, frozen=True):
     oldest_us: int | None  # for how long it has been free; None also if an earlier format put it
     idle_us: int | None  # for how long items have been free and none taken; None: one is taken
     paused: bool = False
+    retries: tuple[ErrorGroup, ...] = ()  # see `QueueRetries`
 
 
 class QueuesListed(_Wire, tag=110, frozen=True):

@@ -79,7 +79,10 @@ class Statistics:
         idle_us = None
         if counts.free and not counts.taken:
             idle_us = self._age_us(max(free_us, self._queues.released_us(name)))
-        return QueueRow(name, counts, item_id, oldest_us, idle_us, self._queues.is_paused(name))
+        is_paused, retries = self._queues.is_paused(name), self._queues.retries
+        return QueueRow(
+            name, counts, item_id, oldest_us, idle_us, is_paused, retries.groups(name, self._now_us)
+        )
 
     def _oldest_free(self, name: bytes) -> tuple[int, int]:
         """As `QueueTable.oldest_free`, but a retried or delayed item hides no older one's age.
