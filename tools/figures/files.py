@@ -9,14 +9,22 @@ FILES = "map --job files"
 
 
 def files(bench: Bench) -> Rows:
-    """Whole jobs."""
+    """Whole jobs, with a function that costs nothing."""
+    return _in_turns(
+        bench,
+        {"1,000,000 vectors, in a folder": "--rounds 1", "the same in MinIO": "--minio --rounds 1"},
+    )
+
+
+def model_files(bench: Bench) -> Rows:
+    """A whole job with a real model. It takes much longer than the others."""
+    return _in_turns(bench, {"2,000 paragraphs, all-MiniLM-L6-v2": "--case model --rounds 2"})
+
+
+def _in_turns(bench: Bench, jobs: dict[str, str]) -> Rows:
     memory = "largest worker, MB", "program, MB"
     yield "job", "done by", "time, s", "times `map_batches`", *memory, "stored for a shard, bytes"
-    for job, arguments in {
-        "1,000,000 vectors, in a folder": "--rounds 1",
-        "the same in MinIO": "--minio --rounds 1",
-        "2,000 paragraphs, all-MiniLM-L6-v2": "--case model --rounds 2",
-    }.items():
+    for job, arguments in jobs.items():
         for it in bench(FilesReport, f"{FILES} {arguments}").contenders:
             sizes = map(median, (it.worker_mb, it.program_mb, it.bytes_per_shard))
             yield job, it.name, median(it.seconds), ranged(it.ratio), *sizes

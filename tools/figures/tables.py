@@ -15,7 +15,7 @@ TABLES: dict[str, Callable[[Bench], Rows]] = {
         *(features.coordination, features.levels, features.maps, features.actors, features.queues),
         *(features.limiters, features.transactions, features.large, features.partition),
         *(features.jobs, features.dashboard, features.archive),
-        *(files.files, files.large_files, files.second_runs),
+        *(files.files, files.model_files, files.large_files, files.second_runs),
         *(printed.fixture, printed.deletion, printed.footprint, printed.pieces),
     )
 }

@@ -172,7 +172,7 @@ _FREE = Run(Vectors(), batch_size=500)
 _VECTORS = _FREE._replace(ray_data=RayDataSettings(blocks=40))
 _MODEL = Run(Model(), batch_size=32, ray_data=RayDataSettings(blocks=8))
 _SLOW = Run(Vectors(SLOW_ROW_S), 500, ray_data=RayDataSettings(checkpoints=True, blocks=40))
-_RESUMABLE = _FREE._replace(ray_data=RayDataSettings(checkpoints=True))
+_RESUMABLE = _FREE._replace(ray_data=RayDataSettings(checkpoints=True, blocks=40))
 
 CASES = {
     "vectors": Case(_once, _VECTORS, _short_texts, rows=1_000_000, files=40),
