@@ -186,3 +186,14 @@ def test_the_columns_of_several_calls_reach_one_file(columns: list[Any], values:
 def test_a_result_of_the_wrong_kind_is_explained(result: Any, words: str) -> None:
     with pytest.raises(GiveUp, match=words):
         from_batch(result, NO_ROWS)
+
+
+def test_only_vectors_that_do_not_shrink_are_stored_without_compression() -> None:
+    dense = np.random.default_rng(0).random((50, 64), "float32")
+    columns = {"dense": dense, "ragged": [*dense], "sparse": dense * (dense > 0.95)}
+    table = from_batch(columns | {"labels": [{"a": ["x"]}] * 50}, NO_ROWS)
+    codec, sink = ParquetCodec(), io.BytesIO()
+    codec.write(sink, (), [table], codec.unify([], [table]), FOOTER)
+    group = pq.read_metadata(sink).row_group(0)
+    found = [group.column(at).compression for at in range(group.num_columns)]
+    assert found == ["UNCOMPRESSED", "UNCOMPRESSED", "SNAPPY", "SNAPPY"]

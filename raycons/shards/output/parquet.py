@@ -21,6 +21,7 @@ from raycons.shards.output import schemas
 
 KEY = b"raycons"
 ROW_GROUP_BYTES = 32 << 20
+SAMPLE_ROWS, MIN_SAVING = 32, 0.1  # vectors that shrink less are not compressed
 # A footer lists each failed row, and pyarrow cannot open a file with 100 MB of metadata.
 MAX_PLAIN_FOOTER_BYTES = 1 << 20
 # DuckDB refuses a file without columns.
@@ -61,9 +62,16 @@ class ParquetCodec:
         # Dictionaries and statistics for the numbers of a vector cost much, and gain nothing.
         flat = [each.name for each in wanted if not _has_many_values(each.type)]
         tables = chain(chain.from_iterable(map(_row_groups, files)), results)
-        with pq.ParquetWriter(sink, wanted, use_dictionary=flat, write_statistics=flat) as writer:
-            for group in _in_groups(schemas.conform(each, wanted) for each in tables if len(each)):
+        groups = _in_groups(schemas.conform(each, wanted) for each in tables if len(each))
+        group = next(groups, None)
+        dense = () if group is None else _dense_vectors(group)
+        compression = {path: "none" if path in dense else "snappy" for path in _paths(schema)}
+        with pq.ParquetWriter(
+            sink, wanted, use_dictionary=flat, write_statistics=flat, compression=compression
+        ) as writer:
+            while group is not None:
                 writer.write_table(group)
+                group = next(groups, None)
             writer.add_key_value_metadata({KEY: _packed(msgspec.json.encode(footer))})
 
 
@@ -106,6 +114,26 @@ def _unified(*encoded: bytes) -> bytes:
 
 def _has_many_values(kind: pa.DataType) -> bool:
     return bool(pa.types.is_nested(getattr(kind, "storage_type", kind)))
+
+
+@functools.lru_cache(maxsize=64)
+def _paths(schema: bytes) -> list[str]:
+    """Parquet's names for the innermost columns."""
+    sink = io.BytesIO()
+    pq.ParquetWriter(sink, decode_schema(schema)).close()
+    return [column.path for column in pq.read_metadata(sink).schema]
+
+
+def _dense_vectors(table: pa.Table) -> list[str]:
+    """The `_paths` of floats such as embeddings, whose compression would only cost time."""
+    found = []
+    for name, column in zip(table.column_names, table.columns, strict=True):
+        is_list = pa.types.is_fixed_size_list(column.type) or pa.types.is_list(column.type)
+        if is_list and pa.types.is_floating(column.type.value_type):
+            sample = column[:SAMPLE_ROWS].combine_chunks().values.buffers()[1]
+            if sample and len(pa.compress(sample, "snappy")) > (1 - MIN_SAVING) * len(sample):
+                found.append(f"{name}.list.element")
+    return found
 
 
 def _row_groups(stream: IO[bytes]) -> Iterator[pa.Table]:
