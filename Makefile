@@ -16,6 +16,7 @@ ETCD := $(VENV)/etcd
 MINIO := $(VENV)/minio
 KUBERNETES := $(VENV)/kubernetes
 CHROMIUM := $(VENV)/chromium
+SLURM := $(VENV)/slurm
 export PATH := $(PATH):$(CURDIR)/$(CHROMIUM)/bin:$(CURDIR)/$(POSTGRES)/bin:$(CURDIR)/$(ETCD)/bin:$(CURDIR)/$(MINIO)/bin:$(CURDIR)/$(KUBERNETES)/bin
 conda = { $(PINNED) '.[dev-conda]' && $(BIN)/python tools/conda_forge.py $(1) $(2) || \
 	{ rm -rf $(1); false; }; }
@@ -40,7 +41,7 @@ export RAY_USAGE_STATS_ENABLED := 0
 
 .DEFAULT_GOAL := help
 .PHONY: figures help setup demo test test-rest test-all test-full newest-ray lower-bounds kubernetes
-.PHONY: benchmark notebooks docs dist pictures check format clean
+.PHONY: slurm benchmark notebooks docs dist pictures check format clean
 # Each target uses all cores, and several install into the same environment.
 .NOTPARALLEL:
 
@@ -55,7 +56,7 @@ setup: $(STAMP) ## make .venv with the pinned versions, and get PostgreSQL, etcd
 	echo "Some tests will fail without etcd: apt-get install etcd-server etcd-client" >&2
 	@command -v minio >/dev/null || $(call conda,$(MINIO),minio-server) || \
 	echo "Some tests will fail without MinIO: put its program minio on the PATH" >&2
-	@command -v chromedriver >/dev/null || $(BIN)/python tools/debian_chromium.py $(CHROMIUM) || \
+	@command -v chromedriver >/dev/null || $(BIN)/python tools/debian.py chromium $(CHROMIUM) || \
 	echo "The tests in a browser are skipped without Chromium and chromedriver on the PATH" >&2
 
 $(STAMP): pyproject.toml constraints.txt
@@ -91,7 +92,7 @@ test-all: test test-rest ## both; about 30 minutes on two cores
 
 # The long campaigns begin with another seed each time, unless it is named.
 test-full: FIRST_SEED := $(shell date +%s)
-test-full: check setup newest-ray lower-bounds kubernetes docs ## the long tests too
+test-full: check setup newest-ray lower-bounds kubernetes slurm docs ## the long tests too
 	@echo "The long campaigns begin with seed $(FIRST_SEED). To repeat them: make test-full FIRST_SEED=$(FIRST_SEED)"
 	@$(PINNED) '.[dev-aws,dev-etcd,dev-frameworks,dev-models]'
 	FIRST_SEED=$(FIRST_SEED) $(PYTEST) --fresh-workers -m 'not alone'
@@ -130,6 +131,10 @@ lower-bounds: setup ## each feature once, with the oldest dependencies that pypr
 kubernetes: $(STAMP) ## install kube-apiserver for the long tests, unless this host has it
 	@command -v kube-apiserver >/dev/null || $(call conda,$(KUBERNETES),kubernetes-server=1.34) || \
 	echo "A long test will fail without kube-apiserver on the PATH" >&2
+
+slurm: $(STAMP) ## unpack Debian's SLURM into .venv for the long tests; it starts no daemon
+	@test -d $(SLURM) || $(BIN)/python tools/debian.py slurm $(SLURM) || { rm -rf $(SLURM); \
+	echo "Without apt-get, the long tests of SLURM are skipped; otherwise they will fail" >&2; }
 
 benchmark: $(STAMP) ## time the pieces, save the figures, compare them with the last saved ones
 	$(BIN)/pytest benchmarks --benchmark-enable --benchmark-autosave --benchmark-compare \
