@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Any, Protocol, Self, TextIO
 
 from raycons.batches.progress import Progress, format_duration
-from raycons.formatting import printable
+from raycons.formatting import printable, shortened
 
 FIRST_S = 1.0  # a program that gets all results sooner shows no bar
 BAR_CELLS = 20
@@ -183,6 +183,7 @@ class LogDisplay:
             progress.reading,
             progress.finishing,
             bool(progress.straggler),
+            [each.id for each in progress.retry_errors[:1]],
         )
         if news != self._last:
             print(f"{name}: {format_progress(progress)}", file=self._stream, flush=True)
@@ -221,6 +222,8 @@ def format_progress(progress: Progress) -> str:
         parts.append("reading inputs")
     if progress.failed:
         parts.append(f"{progress.failed:,} failed")
+    if progress.retries:
+        parts.append(f"{progress.retries:,} retried in the last minute")
     if progress.per_second:
         parts.append(format_rate(progress.per_second))
     if progress.left_s:
@@ -231,6 +234,8 @@ def format_progress(progress: Progress) -> str:
         parts.append("cancelled")
     if progress.trouble:
         parts.append(f"waits: {printable(progress.trouble)}")
+    elif progress.retry_errors:
+        parts.append(f"mostly after {printable(shortened(progress.retry_errors[0].error, 80))}")
     if progress.output:  # last: a narrow terminal leaves it out
         parts.append(f"to {printable(progress.output)}")
     return ", ".join(parts)

@@ -1,20 +1,30 @@
-"""Lists the failed units of a batch, and removes results so that their units run again."""
+"""Lists the failed units of a batch, and removes results so that their units run again.
+
+A `retry` stores its wish before it removes a failure, so the scheduler completes the removal if the
+program ends in it. The wish for all failures is `BatchSpec.retried`. That for some of them is a key
+with their units. There is one such key, so each `retry` first completes the one before it.
+"""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
 import msgspec
 
-from raycons.batches.core.bitmaps import PAGE, bitmap_ranges, range_bitmap
+from raycons.batches.core.bitmaps import PAGE, bitmap_ranges, from_bytes, range_bitmap, to_bytes
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.execution import ResultRecord, StoreResults, UnitResult
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import BatchRecords, inlined_value
 from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.storage.spec import BatchSpec
+from raycons.errors import BadArgument, BatchDeleted
+from raycons.formatting import brief
 from raycons.kv.transactions import Condition
+from raycons.numeric import whole_number
 
 
 class FailedInput(NamedTuple):
@@ -25,11 +35,13 @@ class FailedInput(NamedTuple):
     answer: UnitResult
 
 
-async def list_failures(records: BatchRecords, selection: UnitSelection) -> list[FailedInput]:
-    """The inputs that have failed, in their order."""
+async def list_failures(
+    records: BatchRecords, selection: UnitSelection, among: Mapping[int, int] | None = None
+) -> list[FailedInput]:
+    """The inputs that have failed, in their order; `among`: only these sets of units, by page."""
     found: dict[int, UnitResult] = {}
     for page, bitmap in (await records.results.pages()).items():
-        if failed := bitmap.failed & selection.pages.get(page, 0):
+        if failed := bitmap.failed & (selection.pages if among is None else among).get(page, 0):
             async for _, record in records.results.records_of(page):
                 found |= {
                     unit: result
@@ -47,16 +59,66 @@ async def retry_failures(
     batches: BatchCatalog, records: BatchRecords, selection: UnitSelection
 ) -> int:
     """Have the failed units run again; returns the number of inputs whose unit this is."""
+    await finish_retry(batches, records)
     pages = await records.results.pages()
     count = sum((each.failed & selection.pages.get(n, 0)).bit_count() for n, each in pages.items())
     if count or await _may_have_failed_rows(records):
         until = await records.revision()
         # First of all: the scheduler goes on with the release if this program ends in it.
         await batches.update(
-            records.id, lambda now: msgspec.structs.replace(now, retried=max(now.retried, until))
+            records.id,
+            lambda now: msgspec.structs.replace(
+                now, retried=max(now.retried, until), retried_groups=()
+            ),
         )
         await clear_failures(records, until)
     return count
+
+
+def units_at(selection: UnitSelection, numbers: Iterable[object]) -> dict[int, int]:
+    """The sets of the units of the inputs with these numbers, by page; raises BadArgument."""
+    found: defaultdict[int, int] = defaultdict(int)
+    for each in numbers:  # a FailedUnit or a UnitError stands for its number
+        number = whole_number(getattr(each, "number", each))
+        if number is None or not 0 <= number < selection.total:
+            raise BadArgument(
+                f"there is no unit {brief(each)}; give numbers from 0 to {selection.total - 1:,}"
+            )
+        page, offset = divmod(selection.units[number], PAGE)
+        found[page] |= 1 << offset
+    return found
+
+
+async def retry_some(batches: BatchCatalog, records: BatchRecords, units: Mapping[int, int]) -> int:
+    """Have those of these sets of units run again that have failed; returns their number."""
+    pages = await records.results.pages(min(units), max(units) + 1) if units else {}
+    failed = {n: some for n, each in pages.items() if (some := each.failed & units.get(n, 0))}
+    if failed:
+        wish = msgspec.msgpack.encode({page: to_bytes(some) for page, some in failed.items()})
+        packed = await records.pack(wish)
+        while not await records.errors.begin_retry(packed):
+            await records.read_spec()  # raises BatchDeleted
+            await finish_retry(batches, records)
+        await finish_retry(batches, records)
+    return sum(some.bit_count() for some in failed.values())
+
+
+async def finish_retry(batches: BatchCatalog, records: BatchRecords) -> None:
+    """Complete the `retry` of some units, if one has begun. Several processes can do it at once."""
+    if (found := await records.errors.retrying()) is None:
+        return
+    until, packed = found
+    await batches.update(records.id, _redone(until))  # first; see `summing`
+    with suppress(BatchDeleted):  # another process was faster
+        wish = msgspec.msgpack.decode(await records.unpack(packed), type=dict[int, bytes])
+        for page, units in wish.items():
+            await _clear_page(records, page, from_bytes(units), until)
+        await records.errors.end_retry(until)
+        await records.delete_large(packed)
+
+
+def _redone(revision: int) -> Callable[[BatchSpec], BatchSpec]:
+    return lambda now: msgspec.structs.replace(now, redone=max(now.redone, revision))
 
 
 async def _may_have_failed_rows(records: BatchRecords) -> bool:
@@ -72,11 +134,15 @@ async def clear_failures(records: BatchRecords, until: int) -> None:
     """
     for page, bitmap in (await records.results.pages()).items():
         if bitmap.failed:
-            async for revision, record in records.results.records_of(page):
-                if revision <= until:
-                    results = enumerate(record.results, record.first % PAGE)
-                    failed = sum(1 << position for position, result in results if result.failed)
-                    await _remove_from_record(records, page, record, revision, failed)
+            await _clear_page(records, page, bitmap.failed, until)
+
+
+async def _clear_page(records: BatchRecords, page: int, units: int, until: int) -> None:
+    async for revision, record in records.results.records_of(page):
+        if revision <= until:
+            results = enumerate(record.results, record.first % PAGE)
+            failed = sum(1 << position for position, result in results if result.failed)
+            await _remove_from_record(records, page, record, revision, failed & units)
 
 
 async def release_units(batches: BatchCatalog, records: BatchRecords, units: Iterable[int]) -> None:

@@ -31,7 +31,7 @@ class _ProgressFields(NamedTuple):
     total: int
     per_second: float = 0.0  # units, lately; 0: none
     left_s: float | None = None  # the remaining time at this rate; None: unknown
-    trouble: str = ""  # why no unit can run now, such as a missing module; "": nothing keeps them
+    trouble: str = ""  # why no unit can run or succeed, such as a missing module; "": they can
     cancelled: bool = False  # before its end
 
 
@@ -140,9 +140,14 @@ async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progr
         return counts._replace(left_s=0.0)
     if spec.is_cancelled:
         return counts._replace(cancelled=True)
-    blocked_reason = spec.paused or throughput.blocked_reason
+    blocked_reason = spec.paused or throughput.blocked_reason or throughput.stall
     if not (spec.is_detached or spec.paused or await records.has_waiter()):
         blocked_reason = NO_WAITER
+    elif not spec.paused:
+        retries = sum(each.count for each in throughput.retries)
+        counts = (
+            counts._replace(retries=retries, retry_errors=throughput.retries) if retries else counts
+        )
     if blocked_reason:
         return counts._replace(trouble=blocked_reason)
     left = counts.total - counts.done - counts.failed

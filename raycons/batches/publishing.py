@@ -142,6 +142,7 @@ class Publisher:
         spec = self._wanted
         if before is not None:
             kept = ["total", "selection", "is_open", "ahead", "retried", "redone"]
+            kept += ["retried_groups"]
             kept += ["is_cancelled", "paused"] if self.has_begun else []
             kept += ["function", "program"] if before.code == spec.code else []
             spec = replace(spec, **{field: getattr(before, field) for field in kept})
@@ -180,7 +181,8 @@ async def runs_elsewhere(records: BatchRecords, spec: BatchSpec, job: str) -> bo
     if spec.job == job or not in_same_ray(spec.job, job):
         return False
     progress = await progress_of(records, await records.scheduled(spec))
-    return not (progress.finished or progress.cancelled or progress.trouble)
+    is_blocked = progress.trouble and progress.trouble != (await records.throughput()).stall
+    return not (progress.finished or progress.cancelled or is_blocked)
 
 
 def _grown(matcher: InputMatcher, spec: BatchSpec) -> BatchSpec:

@@ -20,6 +20,7 @@ import msgspec
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.summary import PageSummary
+from raycons.batches.storage.indexing import errors_by_page
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
@@ -47,9 +48,16 @@ class ResultCounts(NamedTuple):
         return self.summary.failed + sum(each.failed.bit_count() for each in self.pages.values())
 
 
-async def count_results(records: BatchRecords, selection: UnitSelection) -> ResultCounts:
-    """Count the results of the selected units; raises BatchDeleted."""
+async def count_results(
+    records: BatchRecords, selection: UnitSelection, *, with_groups: bool = False
+) -> ResultCounts:
+    """Count the results of the selected units; raises BatchDeleted.
+
+    `with_groups`: the summary must have the groups of its failures.
+    """
     summary = await records.results.summary() if selection.total >= MIN_UNITS else PageSummary()
+    if with_groups and summary.failed and summary.groups is None:
+        summary = PageSummary()
     while True:
         pages = await _other_pages(records, selection, summary)
         _, spec = await records.read_spec()  # last: the pages of a deleted batch look empty
@@ -76,9 +84,10 @@ class Summarizer:
         last = (selection.spans[-1][1] - 1) // PAGE  # further inputs may join it
         try:
             pages = await _other_pages(self._records, selection, before)
-            summary = before.adding(
-                {n: p for n, p in pages.items() if n < last and p.recorded == selection.units_in(n)}
-            )
+            finished = {
+                n: p for n, p in pages.items() if n < last and p.recorded == selection.units_in(n)
+            }
+            summary = before.adding(finished, await errors_by_page(self._records, finished))
             summary = msgspec.structs.replace(summary, basis=_basis(spec, selection, summary.end))
             if summary != self._stored:
                 await self._records.results.put_summary(summary)

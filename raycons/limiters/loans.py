@@ -26,6 +26,7 @@ from raycons import errors
 from raycons.backoff import doubled
 from raycons.calling.deadlines import clock_stopped
 from raycons.client.background import MAX_SLEEP_S, AwaitedCall, background
+from raycons.client.names import decode_name
 from raycons.client.timers import ResettableTimer
 from raycons.exit_hooks import before_ray_ends, is_ending
 from raycons.green_threads import new_lock, new_mailbox
@@ -120,6 +121,13 @@ class PermitPools:
             limits = client.companions[cls] = cls(client)
             client.before_close.append(limits._end_with_client)
         return limits
+
+    def awaited(self) -> list[bytes]:
+        """The name of its rate limit for each call that waits."""
+        with self._mutex:
+            return [
+                terms.name for terms, it in self._accounts.items() for _ in range(it.pool.calls)
+            ]
 
     async def _end_with_client(self, lost: errors.ClusterLost | None) -> None:
         """End the calls, and give back the pools, for `RETURN_TIMEOUT_S` at most."""
@@ -428,6 +436,11 @@ def _before_child_exits(pid: int) -> None:
     """A forked child of `multiprocessing` ends without the handlers of `atexit`."""
     if multiprocessing.parent_process() is not None:
         multiprocessing.util.Finalize(None, return_unused_permits, exitpriority=0)
+
+
+def awaited_limiters() -> list[str]:
+    """The name of its limiter for each call of this process that waits for permits."""
+    return [decode_name(name) for each in [*_all] for name in each.awaited()]
 
 
 def return_unused_permits() -> None:

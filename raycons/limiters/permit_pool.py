@@ -128,6 +128,11 @@ class PermitPool:
         return bool(self._waiting)
 
     @property
+    def calls(self) -> int:
+        """The number of calls that wait."""
+        return len(self._waiting)
+
+    @property
     def has_unused(self) -> bool:
         """Whether the cluster may count permits that no call has used."""
         return self._allowed > self._used or self._unanswered is not None

@@ -55,7 +55,7 @@ def test_the_answers_of_a_quick_run_are_stored_together_and_without_a_status() -
     assert store(run, 0.3) == StoreResults(DoneBitmap(0b11111, 0b10), records)
     assert run.is_over
     assert run.next_status(0.4) is None
-    assert run.report(0.5) == RunReport(0b11111, 0, 4, pytest.approx(0.4), pytest.approx(0.1))
+    assert run.report(0.5) == RunReport(0b11111, 0, 4, pytest.approx(0.4), pytest.approx(0.1), 1)
 
 
 def test_answers_are_stored_while_a_call_goes_on() -> None:

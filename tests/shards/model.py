@@ -386,7 +386,9 @@ class _Unit:
             model.saves += 1
             model._change(self._shard, saved=(self.run, blame))
 
-    def count(self, done: int, failed: int, error: str, *, is_last: bool = False) -> None:
+    def count(
+        self, done: int, failed: int, error: str, *calls: object, is_last: bool = False
+    ) -> None:
         pass
 
     def fence(self) -> None:

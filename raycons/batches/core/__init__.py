@@ -5,10 +5,12 @@ runs          what a worker reports about them
 blame         what an attempt or a death costs a unit
 execution     what a worker does with its units
 live_runs     the runs under way, and their time limits from outside
+retries       the attempts that will be tried again, and whether others still succeed
 checkpoint    which save of a unit replaces which
 durations     how long units take
 timeline      how many have ended, over time
 done_bitmap   which units of a page have a result
 summary       the sums of the finished pages
+error_index   which failed units are in which group of errors
 bitmaps       sets of units, as the bits of an integer
 """

@@ -29,6 +29,7 @@ from raycons.batches.core.bitmaps import PAGE, bitmap_of, bitmap_ranges, offsets
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.durations import Durations
 from raycons.batches.core.planner import MAX_RUN_S, Run, RunReport
+from raycons.batches.core.retries import RetryCounts, count_retries, retry_after
 from raycons.batches.core.runs import STATUS_S, RunningCall, RunOptions, RunStatus, heartbeat_s
 from raycons.calling.lists import halves, singles
 
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 STORE_EVERY_S = 0.5  # while calls go on
 # The next call waits for the store after so long: it may keep all other threads from running.
 UNSTORED_S = 1.0
+OVERDUE_ERROR = "TimeoutError: it exceeded at_most"
 RECORD_BYTES = 256 << 10  # the usual size of the results after which they are stored
 
 
@@ -99,6 +101,7 @@ class RunExecution:
         self._given_back = 0
         self._raised: list[int] = []  # units that can be tried again
         self._postponed: dict[int, float] = {}
+        self._retried: RetryCounts = {}  # the errors of both
         self._overdue: list[int] = []
         self._failures = 0
         self._is_stuck = False
@@ -160,9 +163,15 @@ class RunExecution:
                 self._keep(offset, results[at], now)
 
     def raised(
-        self, call: Call, failure: UnitResult, now: float, *, is_final: bool = False
+        self,
+        call: Call,
+        failure: UnitResult,
+        now: float,
+        *,
+        is_final: bool = False,
+        error: str = OVERDUE_ERROR,
     ) -> None:
-        """A call has raised; `is_final`: no attempt would mend it."""
+        """A call has raised, or is overdue; `is_final`: no attempt would mend it."""
         if not self._end(call, now):
             return
         if len(call.offsets) > 1:
@@ -174,6 +183,7 @@ class RunExecution:
             self._keep(offset, failure, now)
         else:
             self._raised.append(offset)
+            count_retries(self._retried, error)
             self._end_if_careful(now)
 
     def mismatched(self, call: Call, failure: UnitResult, now: float) -> None:
@@ -187,6 +197,8 @@ class RunExecution:
         """A call has raised RetryAfter."""
         if self._end(call, now):
             self._postponed |= dict.fromkeys(call.offsets, delay_s)
+            if not self._options.has_rows:  # the user's RetryAfter does not leave such a unit
+                count_retries(self._retried, retry_after(delay_s), len(call.offsets))
             self._end_if_careful(now)
 
     def _end(self, call: Call, now: float) -> bool:
@@ -317,17 +329,20 @@ class RunExecution:
         """Whether nothing is left to do."""
         return not (self._calls or self.has_waiting or self._results or self._is_stuck)
 
-    def next_status(self, now: float) -> RunStatus | None:
-        """The status, if it is time for one. Its times are those of `now`'s clock."""
+    def next_status(self, now: float, waiting: Sequence[str] = ()) -> RunStatus | None:
+        """The status, if it is time for one. Its times are those of `now`'s clock.
+
+        `waiting` has the name of a limiter for each call of this process that waits for permits.
+        """
         last, age_s, options = self._status, now - self._status_at, self._options
         if self.is_over:  # the report has all else
-            is_due = last is not None or bool(self._postponed)
+            is_due = last is not None or bool(self._postponed or self._retried)
         else:
             has_room = options.concurrency > 1 and not self.has_waiting
             is_due = age_s >= STATUS_S or (has_room and (last is None or last.has_waiting))
         if not is_due:
             return None
-        status = self.status()
+        status = self.status(waiting[0] if 0 < len(self._calls) <= len(waiting) else "")
         is_heartbeat = options.at_most_s and (
             age_s >= heartbeat_s(options.at_most_s) or (self.has_waiting and not self._calls)
         )
@@ -336,7 +351,7 @@ class RunExecution:
         self._status, self._status_at = status, now
         return status
 
-    def status(self) -> RunStatus:
+    def status(self, limiter: str = "") -> RunStatus:
         """All that has happened so far."""
         tries, durations = self._run.tries, self._durations
         for took_s in self._took_s[durations.count :]:
@@ -353,6 +368,9 @@ class RunExecution:
             postponed=dict(self._postponed),
             overdue=[*self._overdue],
             durations=Durations({**durations.counts}),
+            succeeded=len(self._took_s) - len(self._raised) - self._failures,
+            retried={**self._retried},
+            limiter=limiter,
         )
 
     def report(self, took_s: float) -> RunReport:
@@ -362,7 +380,9 @@ class RunExecution:
         overhead_s = took_s - worked_s if self._options.concurrency == 1 else 0.0
         raised = bitmap_of([*self._raised, *self._postponed])
         executed = len(self._took_s) + len(self._postponed)
-        return RunReport(self._bitmap.recorded, raised, executed, worked_s, overhead_s)
+        return RunReport(
+            self._bitmap.recorded, raised, executed, worked_s, overhead_s, self._failures
+        )
 
 
 def store_effect_for(

@@ -25,6 +25,7 @@ MAX_UNHEARD = 1000  # runs, so that they fit one value
 @dataclass
 class _LiveRun:
     run: Run
+    added_at: float
     revision: int = 0  # of the status
     status: RunStatus | None = None
     heard_at: float = 0.0  # when the status came
@@ -41,9 +42,9 @@ class LiveRuns:
     def __contains__(self, number: int) -> bool:
         return number in self._runs
 
-    def add(self, run: Run) -> None:
+    def add(self, run: Run, now: float = 0.0) -> None:
         """This run is handed out."""
-        self._runs[run.number] = _LiveRun(run)
+        self._runs[run.number] = _LiveRun(run, now)
 
     def remove(self, run: Run) -> bool:
         """This run has ended; returns whether it had a status."""
@@ -52,6 +53,10 @@ class LiveRuns:
     def knows(self, run: Run) -> bool:
         """Whether a status of this run has come."""
         return run.number in self._runs and self._runs[run.number].status is not None
+
+    def status(self, number: int) -> RunStatus:
+        """The last status of a run; an empty one if none has come."""
+        return (self._runs[number].status if number in self._runs else None) or RunStatus(0)
 
     def take_status(
         self, number: int, revision: int, status: RunStatus, now: float, at_most_s: float
@@ -114,6 +119,19 @@ class LiveRuns:
             if live.status is not None:
                 together.merge(live.status.durations)
         return together
+
+    def busy_s(self, now: float, epoch_s: float) -> float | None:
+        """For how long the oldest call has run, or a run without a status; None: there is none."""
+        ages = [now - each.added_at for each in self._runs.values() if each.status is None]
+        statuses = [each.status for each in self._runs.values() if each.status]
+        ages += [epoch_s - status.calls[0].began_at for status in statuses if status.calls]
+        return max(ages, default=None)
+
+    @property
+    def limiter(self) -> str:
+        """The one for whose permits all known calls wait; "": some call does not wait."""
+        statuses = [each.status for each in self._runs.values() if each.status]
+        return min((status.limiter for status in statuses if status.calls), default="")
 
     def straggler(self, epoch_s: float, least_age_s: float) -> tuple[int, float] | None:
         """The unit that has run longest at this time, and its age; None: none is so old."""

@@ -66,6 +66,7 @@ class RunReport(NamedTuple):
     executed: int  # the number of units that ran
     took_s: float  # to run them, divided by the worker's concurrency
     overhead_s: float = 0.0  # to read their inputs, and to store their results
+    failed: int = 0  # the number of units that ran, and have no attempts left
 
 
 class PagePlan(NamedTuple):

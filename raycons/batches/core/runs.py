@@ -14,6 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.batches.core.durations import Durations
+from raycons.batches.core.retries import RetryCounts
 
 STATUS_S = 0.5  # between two statuses of a run, if it has news
 OVERDUE = "it exceeded at_most"  # as `Run.given_up`
@@ -73,6 +74,9 @@ class RunStatus(msgspec.Struct, frozen=True, array_like=True):
     overdue: list[int] = []  # the offsets of units whose common call exceeded `at_most`
     is_stuck: bool = False  # a call exceeded `at_most`, and only the end of its process stops it
     durations: Durations = msgspec.field(default_factory=Durations)
+    succeeded: int = 0  # units
+    retried: RetryCounts = {}  # the errors of `raised` and `postponed`
+    limiter: str = ""  # for whose permits all `calls` wait; "": some do not wait
 
 
 class RunStart(NamedTuple):

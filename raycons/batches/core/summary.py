@@ -12,9 +12,10 @@ from collections.abc import Mapping
 import msgspec
 
 from raycons.batches.core.done_bitmap import DoneBitmap
+from raycons.batches.core.error_index import GroupSums, PageErrors
 
 MAX_GAPS = 64  # a reader sends a request for each
-MAX_FAILING = 200  # as many failures as `errors` can list
+MAX_FAILING = 200
 
 
 class PageSummary(msgspec.Struct, frozen=True):
@@ -29,10 +30,13 @@ class PageSummary(msgspec.Struct, frozen=True):
     gaps: tuple[tuple[int, int], ...] = ()  # the first page of each, and the one after its last
     recorded: int = 0  # units
     failed: int = 0
-    failing: tuple[int, ...] = ()  # the first summed pages with a failure
+    failing: tuple[int, ...] = ()  # the first summed pages with a failure, for earlier releases
     basis: bytes = b""  # a digest of what the sums depend on
+    groups: GroupSums | None = None  # of the failures; earlier releases have stored none
 
-    def adding(self, finished: Mapping[int, DoneBitmap]) -> PageSummary:
+    def adding(
+        self, finished: Mapping[int, DoneBitmap], errors: Mapping[int, PageErrors] | None = None
+    ) -> PageSummary:
         """The summary with these further pages, as far as they leave at most `MAX_GAPS` gaps."""
         end, gaps, added = self.end, [*self.gaps], dict[int, DoneBitmap]()
         for page in sorted(finished):
@@ -52,4 +56,7 @@ class PageSummary(msgspec.Struct, frozen=True):
             self.recorded + sum(each.recorded.bit_count() for each in added.values()),
             self.failed + sum(each.failed.bit_count() for each in added.values()),
             tuple(failing[:MAX_FAILING]),
+            groups=(self.groups or GroupSums()).adding(
+                {page: each for page, each in (errors or {}).items() if page in added}
+            ),
         )

@@ -17,7 +17,7 @@ from raycons.batches.core.execution import Call, UnitResult
 from raycons.batches.core.planner import RunReport
 from raycons.batches.running.checkpoints import running
 from raycons.batches.running.monitor import Monitor
-from raycons.batches.storage.outcomes import encode_failure
+from raycons.batches.storage.outcomes import encode_failure, type_and_message
 from raycons.batches.storage.records import inline_value
 from raycons.calling.deadlines import Deadline, current_deadline, within
 from raycons.calling.failures import decisive
@@ -188,10 +188,10 @@ class ConcurrentCalls:
             now = time.monotonic()
             is_overdue = call.deadline is not None and call.deadline.left_s(now) <= 0
             may_retry = is_overdue or isinstance(error, self._function.retry_on)
-            failure = _failure(error)
+            failure, words = _failure(error), type_and_message(error)
             with self._monitor.lock:
                 is_final = isinstance(error, GiveUp) or not may_retry
-                self._execution.raised(call, failure, now, is_final=is_final)
+                self._execution.raised(call, failure, now, is_final=is_final, error=words)
 
 
 def _failure(error: BaseException) -> UnitResult:

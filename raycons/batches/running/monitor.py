@@ -21,16 +21,19 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.error_index import PageErrors
 from raycons.batches.core.execution import ResultRecord, RunExecution, StoreResults, UnitResult
 from raycons.batches.core.planner import RunReport
 from raycons.batches.core.runs import RunningCall, RunStatus
 from raycons.batches.provenance import CodeVersionFence
 from raycons.batches.running.checkpoints import Checkpoints
+from raycons.batches.storage.indexing import errors_in
 from raycons.batches.storage.origin_records import Origin
 from raycons.batches.storage.records import inlined_value
 from raycons.batches.storage.result_records import PageState
 from raycons.client.retrying import retry_until_served
 from raycons.errors import NoRoom, OutcomeUnknown
+from raycons.limiters.loans import awaited_limiters
 
 log = logging.getLogger(__name__)
 
@@ -144,7 +147,9 @@ class Monitor:
         await self.report()
 
     async def _store(self, change: StoreResults) -> bool:
-        await self._check(change.bitmap.failed != self._page.bitmap.failed)
+        has_failures = change.bitmap.failed != self._page.bitmap.failed
+        await self._check(has_failures)
+        errors = await errors_in(self._records, change.records) if has_failures else {}
         packed = StoreResults(change.bitmap, [await self._packed(each) for each in change.records])
         finished = [
             unit
@@ -152,7 +157,8 @@ class Monitor:
             for unit, result in enumerate(results, first)
             if unit in self.checkpoints.present and not result.failed
         ]
-        is_stored, self._page = await retry_while_full(partial(self._try_store, packed, finished))
+        store = partial(self._try_store, packed, finished, errors)
+        is_stored, self._page = await retry_while_full(store)
         with self.lock:
             if is_stored:
                 self.execution.stored(change, time.monotonic())
@@ -160,11 +166,15 @@ class Monitor:
                 self.execution.store_rejected(self._page.bitmap)
         return is_stored
 
-    async def _try_store(self, change: StoreResults, finished: list[int]) -> tuple[bool, PageState]:
+    async def _try_store(
+        self, change: StoreResults, finished: list[int], errors: PageErrors
+    ) -> tuple[bool, PageState]:
         steps = [*map(self._records.checkpoints.deletion, finished)]
         steps += self._records.origins.addition(
             self._run.page, self._page.revision, self._origin(change)
         )
+        if errors:
+            steps.append(await self._records.errors.addition(self._run.page, errors))
         try:
             return await self._fence.store(self._run.page, self._page, change, steps)
         except OutcomeUnknown:  # the page shows whether it was stored
@@ -196,8 +206,9 @@ class Monitor:
     async def report(self) -> None:
         """Store the status, if it is time for one."""
         async with self._reporting:
+            waiting = awaited_limiters()
             with self.lock:
-                status = self.execution.next_status(time.monotonic())
+                status = self.execution.next_status(time.monotonic(), waiting)
             if status is not None:
                 await self._put(status)
 

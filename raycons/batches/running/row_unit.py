@@ -12,6 +12,7 @@ from functools import partial
 from typing import TypeVar
 
 from raycons.batches.core.blame import DeathCause
+from raycons.batches.core.retries import RetryCounts
 from raycons.batches.provenance import CodeVersion
 from raycons.batches.running.checkpoints import Unit, running
 from raycons.batches.running.monitor import retry_while_full
@@ -55,6 +56,12 @@ class RowUnit(Unit):
         return f"{self._checkpoints.records.id}/{retried}" if retried else ""
 
     @property
+    def group_retries(self) -> tuple[tuple[str, str], ...]:
+        """The groups of errors with a later `retry` of their own, each with what identifies it."""
+        id, retried = self._checkpoints.records.id, self._checkpoints.spec.retried_groups
+        return (*((group, f"{id}/{revision}") for group, revision in retried),)
+
+    @property
     def max_failed(self) -> int:
         """See `BatchSpec`."""
         return self._checkpoints.spec.max_failed
@@ -64,9 +71,19 @@ class RowUnit(Unit):
         records, page = self._checkpoints.records, self._checkpoints.run.page
         return self._wait(partial(read_plan, records, page)).history.last_deaths.get(self._offset)
 
-    def count(self, done: int, failed: int, error: str = "", *, is_last: bool = False) -> None:
-        """Report its rows so far; `error` is the traceback of a call that has failed."""
-        rows = UnitRows(done, failed, is_last, self._checkpoints.spec.tries, error[-ERROR_CHARS:])
+    def count(
+        self,
+        done: int,
+        failed: int,
+        error: str = "",
+        *,
+        is_last: bool = False,
+        retried: RetryCounts | None = None,
+        busy_s: float | None = None,
+    ) -> None:
+        """Report its rows so far; see `UnitRows`."""
+        tries, error = self._checkpoints.spec.tries, error[-ERROR_CHARS:]
+        rows = UnitRows(done, failed, is_last, tries, error, self.run, retried or {}, busy_s)
         self._wait(partial(self._checkpoints.records.rows.put, self._unit, rows))
 
     def fence(self, *, has_failures: bool) -> None:

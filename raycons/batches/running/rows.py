@@ -15,6 +15,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.retries import RetryTracker
 from raycons.batches.failures import release_units
 from raycons.batches.pauses import pause
 from raycons.batches.progress import RateMeter
@@ -58,6 +59,10 @@ class RowSums:
         if self._failed_calls >= FIRST_FAILURES:
             self._failing_since = min(self._failing_since, now)
 
+    def of(self, unit: int) -> UnitRows:
+        """The rows that a unit has reported last."""
+        return self._units.get(unit) or UnitRows(0, 0, False, b"")
+
     def _add(self, rows: UnitRows, sign: int) -> None:
         self.done += sign * rows.done
         self._failed += sign * rows.failed
@@ -99,30 +104,46 @@ class RowScheduler:
 
     def __init__(self, client: AsyncClient, records: BatchRecords) -> None:
         self._client, self._records = client, records
+        self._busy_since: dict[int, float] = {}  # when the oldest call of each unit has begun
+
+    def busy_s(self, now: float) -> float | None:
+        """For how long the oldest call of the user's function has run; None: no call runs."""
+        return now - min(self._busy_since.values()) if self._busy_since else None
 
     @contextmanager
-    def supervising(self, spec: BatchSpec, selection: UnitSelection) -> Iterator[None]:
+    def supervising(
+        self, spec: BatchSpec, selection: UnitSelection, retries: RetryTracker
+    ) -> Iterator[None]:
         """During the block, store the sums, and pause the batch if they say so."""
-        task = asyncio.create_task(self._keep_supervising(spec, selection))
+        task = asyncio.create_task(self._keep_supervising(spec, selection, retries))
         try:
             yield
         finally:
             task.cancel()
 
-    async def _keep_supervising(self, spec: BatchSpec, selection: UnitSelection) -> None:
+    async def _keep_supervising(
+        self, spec: BatchSpec, selection: UnitSelection, retries: RetryTracker
+    ) -> None:
         while spec.has_rows:
             with suppress(RayconsError):  # the runs report it, too
-                await self._supervise(spec, RowSums(spec, selection))
+                await self._supervise(spec, RowSums(spec, selection), retries)
             await asyncio.sleep(EVERY_S)
 
-    async def _supervise(self, spec: BatchSpec, sums: RowSums) -> None:
+    async def _supervise(self, spec: BatchSpec, sums: RowSums, retries: RetryTracker) -> None:
         def take(unit: int, rows: UnitRows) -> None:
-            sums.take(unit, rows, time.monotonic())
+            now, before = time.monotonic(), sums.of(unit)
+            sums.take(unit, rows, now)
+            retries.retried(before.retried if before.run == rows.run else {}, rows.retried, now)
+            if rows.done > before.done:
+                retries.succeeded(now)
+            self._busy_since.pop(unit, None)
+            if rows.busy_s is not None:
+                self._busy_since[unit] = now - rows.busy_s
 
-        records = self._records
+        records, self._busy_since = self._records, {}
         revision, counted = await records.rows.all()
         for unit, rows in counted.items():
-            take(unit, rows)
+            sums.take(unit, rows, time.monotonic())
         following = asyncio.create_task(records.rows.follow(revision, take))
         rate, done, stored = RateMeter(time.monotonic()), sums.done, None
         try:

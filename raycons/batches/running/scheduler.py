@@ -20,8 +20,9 @@ from raycons.batches.core.blame import DeathCause, WorkerDeath
 from raycons.batches.core.durations import Durations
 from raycons.batches.core.live_runs import LiveRuns
 from raycons.batches.core.planner import Run, RunPlanner, RunReport
+from raycons.batches.core.retries import RetryCounts, RetryTracker, count_retries
 from raycons.batches.core.runs import STATUS_S, RunStart, RunStatus
-from raycons.batches.failures import clear_failures
+from raycons.batches.failures import clear_failures, finish_retry
 from raycons.batches.pauses import pause
 from raycons.batches.progress import RateMeter
 from raycons.batches.provenance import CodeVersion, Provenance, finish_code_change
@@ -30,6 +31,7 @@ from raycons.batches.running.rows import RowScheduler
 from raycons.batches.running.timelines import TimelineRecorder
 from raycons.batches.running.worker import InitFailed
 from raycons.batches.running_units import straggler_age_s
+from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.plans import StoredPlans
 from raycons.batches.storage.records import BatchRecords, Throughput
 from raycons.batches.storage.row_records import Ending
@@ -138,6 +140,7 @@ class BatchScheduler:
         self._failed_inits = 0
         self._is_deleted = False
         self._rate_meter = RateMeter(time.monotonic())
+        self._retries = RetryTracker(time.monotonic())
         self._durations = Durations()
         self._told_at = time.monotonic()
         self._telling: asyncio.Task[None] | None = None
@@ -205,6 +208,7 @@ class BatchScheduler:
         )  # its program may have died in it
         if spec.retried:
             await retry_until_served(partial(clear_failures, records, spec.retried))
+        await retry_until_served(partial(finish_retry, BatchCatalog(self._client), records))
         selection = await retry_until_served(partial(records.scheduled, spec))
         self.blocked_reason = ""
         self._selection = selection
@@ -230,7 +234,7 @@ class BatchScheduler:
                 await self._put_throughput(Throughput(durations=self._durations))
                 await self._timeline.record_end(spec, selection)
                 return
-            with self._rows.supervising(spec, selection):
+            with self._rows.supervising(spec, selection, self._retries):
                 await self._dispatch_runs(planner, spec)
 
     async def _finish(self, spec: BatchSpec) -> None:
@@ -249,6 +253,7 @@ class BatchScheduler:
         last_number, plans = await self._plans.begin(), await self._plans.load(spec)
         if not self._has_planned:
             self._durations = (await retry_until_served(self._records.throughput)).durations
+        self._retries = RetryTracker(time.monotonic())
         planner = RunPlanner(spec.run_options, slots=1, last_number=last_number, random=Random())
         lost = WorkerLost("it ended together with the batch's coordinator")
         runs = planner.restore(plans, missing)
@@ -271,7 +276,7 @@ class BatchScheduler:
                 return
             now = time.monotonic()
             while now >= self._paused_until and (run := planner.next_run(now)):
-                self._live.add(run)
+                self._live.add(run, now)
                 self._start(self._execute(planner, run, spec))
             self._executor.ask_for(planner.missing_slots, spec)
             self._timeline.record_if_due(spec, self._selection)
@@ -329,6 +334,8 @@ class BatchScheduler:
         elif report.executed:  # quickly, so the mean is good enough
             calls = -(-report.executed // spec.run_options.units_per_call)
             self._durations.add(report.took_s * spec.concurrency / calls, report.executed)
+            if report.executed > report.failed:
+                self._retries.succeeded(time.monotonic())
         if spec.max_failed:
             await self._read_page(run.page)
         self._rate_meter.record(report.executed - report.raised.bit_count(), time.monotonic())
@@ -344,6 +351,8 @@ class BatchScheduler:
             name = printable(self._spec.name)
             log.warning("event=worker-died batch=%s reason=%s", name, end)
             saved = await retry_until_served(partial(saved_in, self._records, run))
+            count_retries(deaths := RetryCounts(), f"WorkerDied: {end}")
+            self._retries.retried({}, deaths, time.monotonic())
             planner.died(run, recorded, WorkerDeath(str(end), end.cause, saved), time.monotonic())
         elif isinstance(end, WorkerKilled) and self._live.was_silent(run):
             cause = DeathCause.SHARED if end.is_shared else DeathCause.OVERDUE
@@ -398,13 +407,16 @@ class BatchScheduler:
     def _take_status(
         self, planner: RunPlanner, number: int, revision: int, status: RunStatus
     ) -> None:
-        now = time.monotonic()
+        now, before = time.monotonic(), self._live.status(number)
         run = self._live.take_status(number, revision, status, now, self._spec.at_most_s)
         if run is None:
             if number not in self._live:  # its worker was late, or of an earlier planner
                 self._plans.ended.add(number)
             return
         planner.progressed(run, status, now)
+        self._retries.retried(before.retried, status.retried, now)
+        if status.succeeded > before.succeeded:
+            self._retries.succeeded(now)
         if status.is_stuck:
             self._executor.kill(run)
         elif not status.has_waiting:
@@ -457,12 +469,16 @@ class BatchScheduler:
             return
         self._told_at = now
         durations = self._live.with_durations(self._durations)
+        retries, has_rows = self._retries, self._spec.has_rows
+        busy_s = self._rows.busy_s(now) if has_rows else self._live.busy_s(now, time.time())
         throughput = Throughput(
-            self._rate_meter.units_per_s(now),
+            0.0 if retries.has_only_failed else self._rate_meter.units_per_s(now),
             self.blocked_reason or self._executor.shortage,
             durations,
             self._live.straggler(time.time(), straggler_age_s(durations)),
             self._live.unheard(self._executor.starts, now, time.time()),
+            retries.groups(now),
+            retries.stall(now, busy_s, self._live.limiter),
         )
         self._telling = asyncio.create_task(self._put_throughput(throughput))
 

@@ -8,6 +8,8 @@ raycons/batches/data/ID/keys/UNIT    their keys, for people; see `key_lists`
 raycons/batches/data/ID/pages/PAGE   the units of a page with a result; see `bitmap`
 raycons/batches/data/ID/summary      the sums of the finished pages; see `summing`
 raycons/batches/data/ID/out/UNIT     the results from this unit on
+raycons/batches/data/ID/errors/PAGE  the groups of a page's failures; see `error_records`
+raycons/batches/data/ID/retrying     the units of a `retry` that has not ended; see `failures`
 raycons/batches/data/ID/origins/PAGE/REVISION   who has stored which results; see `origin_records`
 raycons/batches/data/ID/latest       the page that has got results last
 raycons/batches/data/ID/code         the versions of the function; see `provenance`

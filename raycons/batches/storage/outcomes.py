@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import io
 import pickle
 import traceback
-from typing import Any
+from typing import Any, NoReturn
 
 from raycons.calling.failures import causes
 from raycons.errors import UnitFailed
@@ -37,6 +38,21 @@ def decode_failure(data: bytes) -> Exception:
     error = _unpickle_error(pickled) or UnitFailed(words)
     error.__cause__ = _RemoteTraceback(text)
     return error
+
+
+def failure_text(data: bytes) -> tuple[str, str]:
+    """A stored failure in one line, and its traceback. It runs no code of the user's.
+
+    >>> failure_text(encode_failure(KeyError("page")))[0]
+    "KeyError: 'page'"
+    """
+    _, words, text = _TextOnly(io.BytesIO(data)).load()
+    return words, text
+
+
+class _TextOnly(pickle.Unpickler):
+    def find_class(self, module: str, name: str, /) -> NoReturn:
+        raise pickle.UnpicklingError(f"a stored failure has no classes, but this names {name}")
 
 
 def describe_failure(error: BaseException) -> tuple[str, str]:

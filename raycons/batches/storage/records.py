@@ -1,6 +1,6 @@
 """The data of a batch: its spec, its function, its speed, and values of any length.
 
-`keys` lists all keys. Inputs, results, origins, runs, checkpoints and rows have a file each.
+`keys` lists all keys. Most kinds of records have a file of their own.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from raycons.batches.core.execution import RECORD_BYTES
 from raycons.batches.core.runs import SilentRun
 from raycons.batches.core.timeline import Timeline
 from raycons.batches.storage.checkpoint_records import CheckpointRecords
+from raycons.batches.storage.error_records import ErrorRecords
 from raycons.batches.storage.input_records import InputRecords
 from raycons.batches.storage.keys import READERS, WAITERS, BatchKeys
 from raycons.batches.storage.origin_records import OriginRecords
@@ -26,6 +27,7 @@ from raycons.batches.storage.run_records import RunRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, inputs_replaced_error
 from raycons.client.shell import AsyncClient
+from raycons.error_groups import ErrorGroup
 from raycons.errors import BatchDeleted, NoRoom
 from raycons.kv.parts import get_parts, put_parts
 from raycons.kv.transactions import Condition
@@ -43,6 +45,8 @@ class Throughput(msgspec.Struct, frozen=True):
     durations: Durations = msgspec.field(default_factory=Durations)
     straggler: tuple[int, float] | None = None  # the oldest one's unit, and its age in seconds
     silent: list[SilentRun] = []
+    retries: tuple[ErrorGroup, ...] = ()  # of the last minute; see `RetryTracker`
+    stall: str = ""  # why no unit succeeds, although units run
 
 
 FULL_DISKS = Throughput(
@@ -59,6 +63,7 @@ class BatchRecords:
         self.inputs, self.results = InputRecords(keys), ResultRecords(keys)
         self.runs, self.checkpoints = RunRecords(keys), CheckpointRecords(keys)
         self.rows, self.origins = RowRecords(keys), OriginRecords(keys)
+        self.errors = ErrorRecords(keys)
         self._kv = keys.kv
         self._part_bytes = client.settings.max_value_bytes
         # Inputs and results are stored together as soon as they have so many bytes. A longer one is

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from raycons.batches.core.retries import RetryCounts
 from raycons.batches.storage.encoding import unit_of_key
 from raycons.batches.storage.keys import BatchKeys
 from raycons.batches.storage.spec import BatchSpec, RowCounts
@@ -22,6 +23,9 @@ class UnitRows(msgspec.Struct, frozen=True, array_like=True):
     is_last: bool  # whether the unit has no more rows
     tried_in: bytes  # see `BatchSpec.tries`; failures of other tries are about to run again
     error: str = ""  # the traceback of a call that has failed
+    run: int = 0  # the number of the run that `retried` is of
+    retried: RetryCounts = {}  # rows
+    busy_s: float | None = None  # for how long its oldest call has run; None: no call runs
 
 
 class Ending(NamedTuple):

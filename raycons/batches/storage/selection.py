@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from array import array
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from functools import cached_property
 
 import msgspec
@@ -102,6 +102,24 @@ class UnitSelection:
                 return first + position
             position -= length
         return None
+
+    def runs_in(self, pages: Container[int], start: int) -> Iterator[tuple[int, int, int]]:
+        """Consecutive units of one of these pages, in the order of the inputs from `start` on.
+
+        Each comes as the position of the first unit, that unit, and the one after the last.
+
+        >>> [*UnitSelection([(1998, 4), (5, 2), (1000, 1)]).runs_in({1}, start=1)]
+        [(1, 1999, 2000), (6, 1000, 1001)]
+        """
+        before = 0
+        for first, length in self._chains:
+            unit, end = first + max(start - before, 0), first + length
+            while unit < end:
+                stop = min(unit - unit % PAGE + PAGE, end)
+                if unit // PAGE in pages:
+                    yield before + unit - first, unit, stop
+                unit = stop
+            before += length
 
     def joined(self, other: UnitSelection) -> UnitSelection:
         """These units, and after them those that only the other selection has."""

@@ -41,7 +41,7 @@ class BatchSpec(msgspec.Struct, frozen=True):
     selection: bytes = b""  # the units of the inputs, packed, if they have keys; see `selection`
     fingerprint: str = ""  # of the function with all that it uses; earlier releases drop it
     data_fingerprint: str = ""  # of a part of that, for other versions of Python; see `fingerprint`
-    redone: int = 0  # changes when results of other code are removed; see `provenance`
+    redone: int = 0  # changes when some results are removed; see `provenance` and `failures`
     max_deaths: int = 0  # of a unit's workers, after which it fails; 0: see `blame`
     paused: str = ""  # why no unit may run until the next `map` or `retry`; "": they may
     later_delays_s: tuple[float, ...] = ()  # after further attempts; the last delay repeats
@@ -59,6 +59,8 @@ class BatchSpec(msgspec.Struct, frozen=True):
     output: str = ""  # the address of the results; "": they are in the cluster
     rows: RowCounts = RowCounts()  # at the start; those that are done belong to no selected unit
     last_step: bytes = b""  # pickled; other bytes at each start
+    # The ids of groups of failed rows with a later `retry` than `retried`, each with its revision.
+    retried_groups: tuple[tuple[str, int], ...] = ()
     parameters: tuple[str, ...] = ()  # if `map` has got several iterables: a name for each
 
     def has_other_code(self, before: BatchSpec) -> bool:
@@ -85,12 +87,13 @@ class BatchSpec(msgspec.Struct, frozen=True):
     @property
     def tries(self) -> bytes:
         """A digest that changes whenever failures get another try."""
-        return _digest(self.source, self.fingerprint, self.modules_fingerprint, self.retried)
+        code = self.source, self.fingerprint, self.modules_fingerprint
+        return _digest(*code, self.retried, *self.retried_groups)
 
     @property
     def round(self) -> bytes:
         """A digest that changes whenever the last step has to run again."""
-        return _digest(self.last_step, self.retried, self.redone)
+        return _digest(self.last_step, self.retried, self.redone, *self.retried_groups)
 
     @property
     def run_options(self) -> RunOptions:

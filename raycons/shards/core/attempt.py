@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from raycons.batches.core.blame import MIN_DEATHS
+from raycons.batches.core.retries import RetryCounts, count_retries, retry_after
 from raycons.errors import UnitFailed
 from raycons.shards.core.batching import Batch, batches_of
 from raycons.shards.core.blame import Blame, Limits, Step
@@ -93,7 +94,8 @@ class ShardAttempt:
         self._ready: deque[Batch] = deque()
         self._delayed: list[tuple[float, int, Batch]] = []  # a heap, by time and `_numbers`
         self._numbers = count()
-        self._running: dict[Batch, None] = {}
+        self._running: dict[Batch, float] = {}  # with the time of its call
+        self._retried: RetryCounts = {}  # rows
         self._error = ""  # of the first call that has failed for good
         self._part_at = self._count_at = calls.now()
 
@@ -118,7 +120,8 @@ class ShardAttempt:
 
     def _take_blame(self) -> None:
         saved, death = self._unit.load(), self._unit.last_death
-        if saved is not None and self._rules.round.accepts(saved.round):
+        round = self._rules.round
+        if saved is not None and round.accepts(saved.round) and round.groups == saved.round.groups:
             self._blame = self._saved_blame = saved
         self._blame = self._blame.after(death, self._rules.limits)
         if self._blame.step_deaths >= MIN_DEATHS:
@@ -133,7 +136,8 @@ class ShardAttempt:
         return is_own and self._record.accepts(footer.code)
 
     def _is_final(self, footer: Footer) -> bool:
-        return not footer.failures or self._rules.round.accepts(footer.round)
+        standing = self._rules.round.standing(footer.round, footer.failures)
+        return len(standing) == len(footer.failures)
 
     def _resume(self, base: Piece | None) -> None:
         parts = self._output.parts(parts_folder(self._shard))
@@ -143,8 +147,8 @@ class ShardAttempt:
             if self._is_usable(footer) and without(footer.done, self._done) == footer.done:
                 self._pieces.append(piece)
                 self._done = merged((*self._done, *footer.done))
-                if self._rules.round.accepts(footer.round):
-                    self._failures |= {each.position: each for each in footer.failures}
+                standing = self._rules.round.standing(footer.round, footer.failures)
+                self._failures |= {each.position: each for each in standing}
         # One worker may have failed in a row in which another one has succeeded.
         left = without(singles(self._failures), self._done)
         self._failures = {at: self._failures[at] for rows in left for at in range(*rows)}
@@ -186,7 +190,7 @@ class ShardAttempt:
                 if self._blame.suspects:  # the next death must not cost the acquitted ones
                     self._write_part()
                 batch = self._ready.popleft()
-                self._running[batch] = None
+                self._running[batch] = self._calls.now()
                 self._announce("reading")
                 self._calls.start(batch)
             if not (self._running or self._delayed):
@@ -246,6 +250,7 @@ class ShardAttempt:
                 self._results_bytes += size_bytes
                 self._new_done += batch.positions
             case Postponed(delay_s):
+                count_retries(self._retried, retry_after(delay_s), batch.size)
                 self._delay(batch, delay_s)
             case Raised() if batch.size > 1:
                 self._ready.extendleft(reversed(batch.halves()))
@@ -254,6 +259,7 @@ class ShardAttempt:
                 if is_final or batch.tries >= attempts:
                     self._fail(Failure(batch.first, error, traceback))
                 else:
+                    count_retries(self._retried, error)
                     self._delay(batch, delays_s[min(batch.tries, len(delays_s)) - 1])
             case Stuck(error, traceback):
                 self._blame = self._blame.suspecting(batch.positions, attempts, error, traceback)
@@ -283,8 +289,10 @@ class ShardAttempt:
 
     def _count(self) -> None:
         # Only the failures in parts: `failed()` lists each one that has paused the job.
-        self._count_at = self._calls.now()
-        self._unit.count(size((*self._done, *self._new_done)), len(self._failures), self._error)
+        now = self._count_at = self._calls.now()
+        busy_s = now - min(self._running.values()) if self._running else None
+        done = size((*self._done, *self._new_done))
+        self._unit.count(done, len(self._failures), self._error, self._retried, busy_s)
 
     # --- files ------------------------------------------------------------------------------------
 
@@ -355,7 +363,8 @@ class ShardAttempt:
         # Parts beside failed rows may be those of a later retry. The job's last step removes them.
         if not footer.failures:
             self._output.store.delete([each.name for each in self._pieces if "/" in each.name])
-        self._unit.count(size(footer.done), len(footer.failures), self._error, is_last=True)
+        done, failed = size(footer.done), len(footer.failures)
+        self._unit.count(done, failed, self._error, self._retried, None, is_last=True)
         return footer
 
     def _sorted(self) -> list[Any]:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import IO, Any, NamedTuple, Protocol
 
+from raycons.batches.core.retries import RetryCounts
 from raycons.errors import BadArgument
 from raycons.shards.core.batching import Batch
 from raycons.shards.core.blame import Blame, Death
@@ -162,8 +163,17 @@ class Unit(Protocol):
     def save(self, blame: Blame) -> None:
         """Store a checkpoint, unless a later attempt has."""
 
-    def count(self, done: int, failed: int, error: str, *, is_last: bool = False) -> None:
-        """Report the rows so far. `error` is the traceback of a call that has failed, or ""."""
+    def count(
+        self,
+        done: int,
+        failed: int,
+        error: str,
+        retried: RetryCounts,
+        busy_s: float | None,
+        *,
+        is_last: bool = False,
+    ) -> None:
+        """Report the rows so far; see `UnitRows`."""
 
     def fence(self) -> None:
         """Raise Overtaken unless the batch still wants this attempt's result."""

@@ -23,6 +23,7 @@ from typing import NamedTuple, TypeVar
 import msgspec
 
 from raycons.batches.provenance import CodeVersion
+from raycons.error_groups import group_id
 from raycons.errors import StoreFormatMismatch
 from raycons.shards.core.ranges import Ranges
 from raycons.sources.file import File
@@ -48,10 +49,19 @@ class Round(msgspec.Struct, frozen=True):
 
     code: CodeVersion
     retry: str = ""  # identifies the last `retry` of the batch; "": there was none
+    # The ids of the groups of errors with a later `retry` of their own, and what identifies it.
+    groups: tuple[tuple[str, str], ...] = ()
 
     def accepts(self, earlier: Round) -> bool:
         """Whether the failures of that round stand. A new cluster is no reason for another try."""
         return self.code.matches(earlier.code) and self.retry in ("", earlier.retry)
+
+    def standing(self, earlier: Round, failures: Iterable[Failure]) -> list[Failure]:
+        """Those of that round's failures that get no other try."""
+        if not self.accepts(earlier):
+            return []
+        retried = {id for id, _ in {*self.groups} - {*earlier.groups}}
+        return [each for each in failures if not retried or group_id(each.error) not in retried]
 
 
 class Failure(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 import msgspec
 import pyarrow as pa
 
+from raycons.batches.core.retries import RetryCounts
 from raycons.batches.running.row_unit import RowUnit, Superseded
 from raycons.batches.running.worker import CannotRun
 from raycons.calling.deadlines import clock_stopped, current_deadline
@@ -135,7 +136,7 @@ class ShardWorker:
         options = self._options
         plan, output = self._open(given.output)
         rules = Rules(
-            Round(unit.version, unit.retry),
+            Round(unit.version, unit.retry, unit.group_retries),
             options.batch_size,
             options.calls.concurrency,
             options.limits,
@@ -218,8 +219,18 @@ class _Unit:
     def save(self, blame: Blame) -> None:
         self._unit.save(msgspec.msgpack.encode(blame))
 
-    def count(self, done: int, failed: int, error: str, *, is_last: bool = False) -> None:
-        self._unit.count(done, failed, error or self._malformed(), is_last=is_last)
+    def count(
+        self,
+        done: int,
+        failed: int,
+        error: str,
+        retried: RetryCounts,
+        busy_s: float | None,
+        *,
+        is_last: bool = False,
+    ) -> None:
+        error = error or self._malformed()
+        self._unit.count(done, failed, error, is_last=is_last, retried=retried, busy_s=busy_s)
 
     def fence(self) -> None:
         try:
