@@ -12,6 +12,7 @@ core/        decides what runs next, without clock and I/O
 running/     the coordinator and the workers on Ray
 results      the results, for a loop that waits
 reading      reads them in order, or as they come
+tables/      the results with their inputs: pairs, a DataFrame, a file
 waiting      what follows from a program's waiting
 exit_notice  the line of a program that leaves a batch unfinished
 liveness     whether the missing results can still come

@@ -5,10 +5,11 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import contextmanager
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from raycons.batches.bar import ProgressBar, find_display
 from raycons.batches.core.durations import Durations  # noqa: F401 - see `forward`
@@ -22,6 +23,7 @@ from raycons.batches.handle import (
     ResultOptions,
     StartOptions,
     begin_storing_inputs,
+    has_batch,
     warn_of_code_change,
 )
 from raycons.batches.inputs.counts import print_counts
@@ -29,18 +31,28 @@ from raycons.batches.progress import Progress
 from raycons.batches.results import Results
 from raycons.batches.running_units import RunningUnit  # noqa: F401 - see `forward`
 from raycons.batches.storage.spec import BatchSpec
+from raycons.batches.tables.methods import (
+    HasLength,
+    check_has_results,
+    parquet_file,
+    require_pandas,
+)
 from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.forwarding import forward
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.errors import RayconsError
 
+if TYPE_CHECKING:
+    from raycons.batches.tables.building import Counts
+    from raycons.batches.tables.destinations import Destination
+
 R = TypeVar("R")
 T = TypeVar("T")
 
 
 @inherit_docstrings(AsyncBatch)
-class Batch(NotPicklable, Generic[R]):
+class Batch(HasLength, NotPicklable, Generic[R]):
     """A parallel map that goes on without its program; made by `cluster.map` and `cluster.batch`.
 
     Iterating over it returns the results, and raises BatchCancelled, BatchPaused or BatchDeleted if
@@ -60,6 +72,7 @@ class Batch(NotPicklable, Generic[R]):
         self.total = spec.total
         self._client = client
         self._id = id
+        self._spec = spec
         self._parts = cluster, id, spec, reader
         self._batch: AsyncBatch[R] | None = None
 
@@ -72,11 +85,39 @@ class Batch(NotPicklable, Generic[R]):
             return self._wait(AsyncBatch._html_table)
         return None
 
-    def __length_hint__(self) -> int:
-        return self.total
-
     def __iter__(self) -> Iterator[R]:
         return BlockingResults(self._client, self._wait(_results), self._id)
+
+    def items(self) -> Iterator[tuple[Any, R]]:
+        return BlockingResults(self._client, self._wait(_items), self._id)
+
+    def to_pandas(self, *, wait: bool = True, timeout: float | None = None) -> Any:
+        check_has_results(self._spec)
+        require_pandas()
+        left_s = self._wait_for_end(wait, timeout)
+        return self._wait(lambda batch: batch.to_pandas(wait=wait, timeout=left_s))
+
+    def write_parquet(
+        self, folder: str | os.PathLike[str], *, wait: bool = True, timeout: float | None = None
+    ) -> str:
+        destination = parquet_file(folder, self._spec)
+        self._export(destination, wait, timeout)
+        return destination.url
+
+    def _export(self, to: Destination, wait: bool, timeout_s: float | None) -> Counts:
+        to.scratch().close()  # so a wrong path shows before the wait
+        left_s = self._wait_for_end(wait, timeout_s)
+        return self._wait(lambda batch: batch._export(to, wait, left_s))
+
+    def _wait_for_end(self, wait: bool, timeout_s: float | None) -> float | None:
+        """The wait of a table, with its bar in this thread; returns what is left of the time."""
+        if wait is not True:
+            return timeout_s
+        waiting = self._wait(lambda batch: _progress_poller(batch, timeout_s, is_incidental=True))
+        with _noticed(self._id), waiting.bar:
+            while waiting.show(self._client.run(lambda _: waiting.poll())):
+                pass
+        return waiting.left_s
 
     progress = forward(AsyncBatch[R].progress)
 
@@ -124,8 +165,14 @@ async def _results(batch: AsyncBatch[R]) -> Results[R]:
     return aiter(batch)
 
 
-async def _progress_poller(batch: AsyncBatch[Any], timeout_s: float | None) -> ProgressPoller:
-    return ProgressPoller(batch, timeout_s)
+async def _items(batch: AsyncBatch[Any]) -> Results[Any]:
+    return batch._items()
+
+
+async def _progress_poller(
+    batch: AsyncBatch[Any], timeout_s: float | None, *, is_incidental: bool = False
+) -> ProgressPoller:
+    return ProgressPoller(batch, timeout_s, is_incidental=is_incidental)
 
 
 class BlockingResults(Iterator[R]):
@@ -162,7 +209,7 @@ def start_batch(
     starting = client.run(
         lambda client: begin_storing_inputs(client, cluster, wanted, code, inputs, options)
     )
-    has_bar = options.bar and not isinstance(inputs, Batch)  # which has its own
+    has_bar = options.bar and not has_batch(inputs)
     try:
         with ProgressBar(wanted.name, find_display() if has_bar else None) as bar:
             for each in inputs:

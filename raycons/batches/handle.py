@@ -14,10 +14,18 @@ import asyncio
 import sys
 import time
 import warnings
-from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Sequence, Sized
+from collections.abc import (
+    AsyncIterable,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Sequence,
+    Sized,
+)
 from collections.abc import Set as AbstractSet
 from functools import partial
-from typing import Any, Generic, NamedTuple, TypeVar, get_args
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, get_args
 
 import msgspec
 
@@ -26,6 +34,7 @@ from raycons.batches.core.durations import Durations
 from raycons.batches.errors import UnitError, first_errors
 from raycons.batches.failures import list_failures, retry_failures
 from raycons.batches.inputs.counts import InputCounts, describe_counts, print_counts
+from raycons.batches.inputs.iterables import iterables_of
 from raycons.batches.inputs.limit import InputLimit
 from raycons.batches.liveness import LivenessCheck
 from raycons.batches.progress import Progress, progress_of
@@ -47,6 +56,8 @@ from raycons.batches.storage.outcomes import decode_failure
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
+from raycons.batches.tables.items import Items
+from raycons.batches.tables.methods import HasLength, TableMethods, check_has_results
 from raycons.batches.waiting import Waiter
 from raycons.client.calling_thread import in_calling_thread
 from raycons.client.not_picklable import NotPicklable
@@ -58,8 +69,10 @@ from raycons.cluster.deadline import with_deadline
 from raycons.cluster.settings import check_seconds
 from raycons.errors import BadArgument, OutcomeUnknown, RayconsError, Unavailable
 from raycons.formatting import DISPLAY_S, html_table
-from raycons.serialization.pickles import loads
-from raycons.serialization.unreadable import Unreadable
+from raycons.serialization.unreadable import decode_or_unreadable
+
+if TYPE_CHECKING:
+    from raycons.batches.tables.building import Source
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -107,7 +120,7 @@ class FailedUnit(NamedTuple):
     error: BaseException
 
 
-class AsyncBatch(NotPicklable, Generic[R]):
+class AsyncBatch(TableMethods, NotPicklable, Generic[R]):
     """A parallel map that goes on without its program; made by `cluster.map` and `cluster.batch`.
 
     Iterating over it returns the results, and raises BatchCancelled, BatchPaused or BatchDeleted if
@@ -149,21 +162,30 @@ class AsyncBatch(NotPicklable, Generic[R]):
             return None
         note = "cancelled" if now.cancelled else now.trouble
         left = f"{now.left_s:,.0f} s" if now.left_s else ""
-        return html_table(
+        table = html_table(
             f"batch {self.name!r}{note and ': '}{note}",
             ("done", "failed", "total", "a second", "time left"),
             [(now.done, now.failed, now.total, f"{now.per_second:,.1f}", left)],
         )
-
-    def __length_hint__(self) -> int:
-        return self.total
+        return table if now.output else table + await self._first_rows()
 
     def __aiter__(self) -> Results[R]:
+        return self._results(Results)
+
+    def items(self) -> AsyncIterator[tuple[Any, R]]:
+        """As a loop over the batch, with pairs of an input and its result."""
+        return self._items()
+
+    def _items(self) -> Results[Any]:
+        check_has_results(self._spec)
+        return self._results(Items)
+
+    def _results(self, kind: type[Results[Any]]) -> Results[Any]:
         ordered, errors, has_bar, timeout_s = self._reader
         reading = (OrderedReader if ordered else AsCompletedReader)(self._records, self._spec)
         bar = ProgressBar(self.name, find_display() if has_bar else None)
         reading.on_spec = self._waiter.follow
-        return Results(reading, self._records, errors, bar, self.progress, timeout_s, self._waiter)
+        return kind(reading, self._records, errors, bar, self.progress, timeout_s, self._waiter)
 
     async def progress(self, *, timeout: float | None = None) -> Progress:
         """How many units have a result or have failed, and how fast the others follow.
@@ -251,6 +273,19 @@ class AsyncBatch(NotPicklable, Generic[R]):
         selection = await self._selection()
         return await progress_of(self._records, selection, is_reading=self._spec.is_open)
 
+    async def _source(self, *, wait: bool) -> Source:
+        from raycons.batches.tables.building import Source
+
+        if wait:
+            waiting = ProgressPoller(self, None, is_incidental=True)
+            with waiting.bar:
+                while waiting.show(await waiting.poll()):
+                    pass
+        else:
+            await self._records.read_spec()  # it raises if no member answers; the reader would wait
+        selection = await self._selection()
+        return Source(self._records, self._spec, selection)
+
     async def _failed(self) -> list[FailedUnit]:
         found = []
         for position, unit, result in await list_failures(self._records, await self._selection()):
@@ -306,12 +341,16 @@ class AsyncBatch(NotPicklable, Generic[R]):
 class ProgressPoller:
     """Looks at the progress of a batch as often as its bar wants."""
 
-    def __init__(self, batch: AsyncBatch[Any], timeout_s: float | None) -> None:
+    def __init__(
+        self, batch: AsyncBatch[Any], timeout_s: float | None, *, is_incidental: bool = False
+    ) -> None:
+        """If the wait `is_incidental` to another call, it has a bar only where a loop has one."""
         if timeout_s is not None:
             timeout_s = check_seconds("timeout", timeout_s)
         self._timeout_s, self._since = timeout_s, time.monotonic()
         screen = find_display() or LogDisplay(sys.stderr)
-        self.bar = ProgressBar(batch.name, screen)
+        is_hidden = is_incidental and (isinstance(screen, LogDisplay) or not batch._reader.bar)
+        self.bar = ProgressBar(batch.name, None if is_hidden else screen)
         self._every_s = screen.every_s
         self._batch = batch
         self._liveness: LivenessCheck | None = None
@@ -333,6 +372,19 @@ class ProgressPoller:
             self._batch._waiter.end()
         return progress
 
+    @property
+    def left_s(self) -> float | None:
+        """What is left of the timeout, and at least a moment."""
+        return self._timeout_s and max(self._since + self._timeout_s - time.monotonic(), 1e-3)
+
+    def show(self, progress: Progress) -> bool:
+        """Update the bar of an incidental wait; returns whether that goes on."""
+        if not progress.finished and self.bar.is_due:
+            self.bar.show(progress)
+        elif progress.finished and self.bar.was_shown:
+            self.bar.end(progress)
+        return not progress.finished
+
     async def _progress_at(self, due_at: float) -> Progress:
         """The progress at this time, or the end as soon as it has come."""
         while True:
@@ -352,14 +404,6 @@ async def retry_until_timeout(
         return await call()
     async with with_deadline(timeout_s, "the cluster did not answer: repeat the call", error):
         return await retry_until_served(call)
-
-
-def decode_or_unreadable(pickled: bytes) -> Any:
-    """The value, or an `Unreadable` that says why this program cannot read it."""
-    try:
-        return loads(pickled)
-    except Exception as error:  # noqa: BLE001  a module is missing, or a user's class raises
-        return Unreadable(pickled, str(error))
 
 
 async def begin_storing_inputs(
@@ -388,8 +432,14 @@ async def begin_storing_inputs(
         client, wanted, code, key, if_changed, limit=limit, cluster=cluster, listed=listed
     )
     await starting.begin()
-    starting.publish_from(FIRST_OF_LIST_S if isinstance(inputs, Sized) else FIRST_OF_ITERATOR_S)
+    is_list = all(isinstance(it, Sized) for it in iterables_of(inputs)) and not has_batch(inputs)
+    starting.publish_from(FIRST_OF_LIST_S if is_list else FIRST_OF_ITERATOR_S)
     return starting
+
+
+def has_batch(inputs: object) -> bool:
+    """Whether the inputs are results of another batch, which take time and have their own bar."""
+    return any(isinstance(each, HasLength) for each in iterables_of(inputs))
 
 
 def warn_of_code_change(starting: BatchStarter, name: str) -> None:
@@ -417,7 +467,7 @@ async def start_batch(
 ) -> tuple[str, BatchSpec]:
     """Store a batch unless it exists, and have it run; returns its identity and spec."""
     starting = await begin_storing_inputs(client, cluster, wanted, code, inputs, options)
-    has_bar = options.bar and not isinstance(inputs, AsyncBatch)  # which has its own
+    has_bar = options.bar and not has_batch(inputs)
 
     async def catch_up() -> None:
         await starting.flush()

@@ -128,7 +128,7 @@ class Results(AsyncIterator[R]):
             if self._waiter is not None and self._reading.is_finished:
                 self._waiter.end()
                 self._waiter = None
-        while self._results and not self.is_ready:
+        while self._results and inlined_value(self._results[0][1].data) is None:
             unit, result = self._results[0]
             try:
                 data = await retry_until_leader(partial(self._records.get_large, result.data))

@@ -12,6 +12,7 @@ import msgspec
 from rich.console import Group, RenderableType
 from rich.table import Table
 
+from raycons.cli.batch_export import export_batch
 from raycons.cli.output import Format, Text, emit, format_option
 from raycons.cli.session import connected, running_option
 from raycons.errors import BadArgument, OutputUnreachable
@@ -88,9 +89,17 @@ class ChangeResult(msgspec.Struct, frozen=True, omit_defaults=True):
 @click.option("--retry", is_flag=True, help="Run what has failed again, and go on after --cancel.")
 @click.option("--cancel", is_flag=True, help="Run no more units; the results stay.")
 @click.option("--delete", is_flag=True, help="Delete it with its results; output files stay.")
+@click.option(
+    "--export",
+    metavar="FILE",
+    help="Write its inputs and results to a .parquet, .jsonl or .csv file, also in a bucket. With "
+    "--watch, wait for its end first.",
+)
 @running_option
 @format_option
-def command(batch_name: str | None, name: str | None, form: Format, **flags: bool) -> int:
+def command(
+    batch_name: str | None, name: str | None, form: Format, export: str | None, **flags: bool
+) -> int:
     """List the batches that `map` and `map_batches` have started, or show or change BATCH.
 
     A job over files counts input rows. With --watch, the exit code is 1 if a unit or a row has
@@ -101,6 +110,10 @@ def command(batch_name: str | None, name: str | None, form: Format, **flags: boo
         raise click.UsageError(f"give either --{chosen[0]} or --{chosen[1]}")
     if chosen and batch_name is None:
         raise click.UsageError(f"--{chosen[0]} needs the name of a batch; `raycons batch` has them")
+    if export is not None:
+        if batch_name is None or chosen not in ([], ["watch"]):
+            raise click.UsageError("--export needs the name of a batch, and no other action")
+        return export_batch(name, batch_name, export, form, watch=bool(chosen))
     with connected(name) as cluster:
         if batch_name is None:
             found = _list_batches(cluster)

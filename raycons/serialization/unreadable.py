@@ -13,6 +13,7 @@ import msgspec
 from raycons.errors import BadArgument
 from raycons.formatting import brief
 from raycons.serialization.codecs import ValueCodec, codec_named
+from raycons.serialization.pickles import loads
 
 
 class Unreadable(msgspec.Struct, frozen=True):
@@ -43,6 +44,14 @@ class TolerantCodec:
             return self._codec.decode(data)
         except Exception as error:  # noqa: BLE001 - a user's codec may raise anything
             return Unreadable(data, str(error))
+
+
+def decode_or_unreadable(pickled: bytes) -> Any:
+    """The value, or an `Unreadable` that says why this program cannot read it."""
+    try:
+        return loads(pickled)
+    except Exception as error:  # noqa: BLE001  a module is missing, or a user's class raises
+        return Unreadable(pickled, str(error))
 
 
 def decode_value(codec: ValueCodec[Any], key: bytes, data: bytes) -> Any:

@@ -1,0 +1,76 @@
+"""A batch as a DataFrame of pandas, whose cells are the objects themselves."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+import numpy
+
+from raycons.batches.tables.columns import MAX_FIELDS, Fields, columns_for
+from raycons.batches.tables.rows import Row
+from raycons.batches.tables.shapes import EXACT_IN_FLOAT
+from raycons.batches.tables.values import fields_of
+
+
+class FrameBuilder:
+    """Collects rows in memory."""
+
+    def __init__(self) -> None:
+        self._rows: dict[int, Row] = {}  # by position
+
+    def add(self, positions: Sequence[int], rows: Sequence[Row]) -> None:
+        """See `building.Table`."""
+        for position, (key, given, result, error, version) in zip(positions, rows, strict=True):
+            self._rows[position] = Row(key, _spread(given), _spread(result), error, version)
+
+    def clear(self) -> None:
+        """See `building.Table`."""
+        self._rows = {}
+
+    def build(self) -> Any:
+        """The DataFrame, whose index has the positions of the inputs."""
+        import pandas
+
+        positions = sorted(self._rows)
+        rows = [self._rows[position] for position in positions]
+        columns = columns_for(*(_fields([row[at] for row in rows]) for at in (1, 2)))
+        frame = pandas.DataFrame({each.name: _series(each.cells(rows)) for each in columns})
+        if positions and positions[-1] >= len(positions):
+            frame.index = pandas.Index(positions)
+        return frame
+
+
+def _spread(value: Any) -> Any:
+    fields = fields_of(value)
+    return value if fields is None else fields
+
+
+def _fields(values: Sequence[Any]) -> Fields:
+    names = {name: None for each in values if type(each) is dict for name in each}
+    has_others = any(each is not None and type(each) is not dict for each in values)
+    return Fields(names if len(names) <= MAX_FIELDS else (), has_others)
+
+
+def _series(cells: list[Any]) -> Any:
+    """A column with the best type that changes no value."""
+    import pandas
+
+    # Not from the list itself, in which pandas would take vectors for a second dimension.
+    objects = pandas.Series(numpy.fromiter(cells, object, len(cells)), dtype=object)
+    kinds = {type(each) for each in cells}
+    has_missing = type(None) in kinds
+    kinds.discard(type(None))
+    wholes = {each for each in kinds if issubclass(each, int | numpy.integer) and each is not bool}
+    with suppress(OverflowError, TypeError, ValueError):  # a number, or text, that it cannot hold
+        if has_missing and kinds and kinds <= {bool, numpy.bool_}:
+            return objects.astype("boolean")
+        if has_missing and kinds and kinds == wholes:  # as floats, long numbers would be rounded
+            return pandas.Series(pandas.array(cells, "Int64"))
+        if kinds != wholes and any(
+            abs(int(n)) > EXACT_IN_FLOAT for n in cells if type(n) in wholes
+        ):
+            return objects
+        return objects.infer_objects()
+    return objects

@@ -1,0 +1,128 @@
+"""The methods of `AsyncBatch` that give tables. They import numpy, pandas and Arrow when called."""
+
+# ruff: noqa: ASYNC109 - as all calls of a cluster, these raise errors that say what is certain
+
+from __future__ import annotations
+
+import asyncio
+import os
+from abc import abstractmethod
+from contextlib import suppress
+from functools import partial
+from importlib.util import find_spec
+from typing import TYPE_CHECKING, Any
+
+from raycons.batches.storage.spec import BatchSpec
+from raycons.errors import BadArgument, RayconsError, Unsupported
+from raycons.formatting import DISPLAY_S
+
+if TYPE_CHECKING:
+    from raycons.batches.tables.building import Counts, Request, Source
+    from raycons.batches.tables.destinations import Destination
+
+
+class HasLength:
+    """A part of `Batch` and `AsyncBatch`. It asks no cluster, because `list(batch)` calls `len`."""
+
+    name: str
+    total: int
+    _spec: BatchSpec
+
+    def __len__(self) -> int:
+        if self._spec.output:  # its units are shards
+            raise TypeError(f"job {self.name!r} has no len(): progress().total counts its rows")
+        return self.total
+
+    def __bool__(self) -> bool:
+        return True  # also without inputs
+
+
+class TableMethods(HasLength):
+    """A part of `AsyncBatch`."""
+
+    async def to_pandas(self, *, wait: bool = True, timeout: float | None = None) -> Any:
+        """A DataFrame with a row for each input, in their order, also for those that have failed.
+
+        The columns are `key`, `input`, `result`, `error` and `version`. The fields of dictionaries,
+        dataclasses, named tuples and pydantic models take the place of `input` and `result`.
+
+        Args:
+            wait: whether to wait for the end of the batch. With False, the table has only the units
+                that have ended, and its index has their positions.
+            timeout: the seconds for that wait and for reading the results; None: no limit.
+
+        Raises:
+            BatchCancelled, BatchPaused: the batch will not end. `wait=False` gives what it has.
+            TimeoutError: the time is over, and the batch goes on.
+        """
+        from raycons.batches.tables.building import to_frame
+
+        request = self._request(wait, timeout)
+        require_pandas()
+        return await to_frame(request)
+
+    async def write_parquet(
+        self, folder: str | os.PathLike[str], *, wait: bool = True, timeout: float | None = None
+    ) -> str:
+        """Write the table of `to_pandas` as `NAME.parquet`; returns the file's path or address.
+
+        It holds only a few MB of rows in memory. The file appears whole, and replaces an earlier
+        one of this batch. A column whose values have several types becomes text.
+
+        Args:
+            folder: a path on this host, or an address such as `s3://bucket/results`.
+            wait: as for `to_pandas`.
+            timeout: as for `to_pandas`.
+
+        Raises:
+            OutputUnreachable: the file cannot be written.
+        """
+        destination = parquet_file(folder, self._spec)
+        await self._export(destination, wait, timeout)
+        return destination.url
+
+    async def _first_rows(self) -> str:
+        from raycons.batches.tables.building import first_rows_as_html
+
+        with suppress(RayconsError, TimeoutError):
+            async with asyncio.timeout(DISPLAY_S):
+                return await first_rows_as_html(await self._source(wait=False))
+        return ""
+
+    async def _export(self, to: Destination, wait: bool, timeout_s: float | None) -> Counts:
+        from raycons.batches.tables.building import to_file
+
+        return await to_file(self._request(wait, timeout_s), to)
+
+    def _request(self, wait: bool, timeout_s: float | None) -> Request:
+        from raycons.batches.tables.building import Request
+
+        check_has_results(self._spec)
+        return Request.checked(partial(self._source, wait=wait), wait, timeout_s)
+
+    @abstractmethod
+    async def _source(self, *, wait: bool) -> Source:
+        """The batch as it is now, or after its end."""
+
+
+def check_has_results(spec: BatchSpec) -> None:
+    """Raise BadArgument for a job over files, whose results are not in the cluster."""
+    if spec.output:
+        raise BadArgument(
+            f"the results of job {spec.name!r} are Parquet files already: wait for its end, and "
+            f"read them, for example with pandas.read_parquet({spec.output!r})"
+        )
+
+
+def parquet_file(folder: str | os.PathLike[str], spec: BatchSpec) -> Destination:
+    """The file of `write_parquet`."""
+    from raycons.batches.tables.destinations import Destination, file_name
+
+    check_has_results(spec)
+    return Destination(folder, file_name(spec.name))
+
+
+def require_pandas() -> None:
+    """Raise Unsupported unless pandas is installed."""
+    if find_spec("pandas") is None:
+        raise Unsupported("to_pandas needs pandas: pip install pandas")
