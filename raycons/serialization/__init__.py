@@ -5,6 +5,7 @@ round_trip       finds the part of a value that a codec would change
 unreadable       values that another program wrote in another format
 pickles          pickles nearly any object
 views            pickles a slice of an Arrow table or a tensor without the rest of it
+arrays           pickles all rows of an array in one pass
 bytecode         marks pickles with bytecode with their version of Python
 classes          classes that other processes cannot import by name
 origins          recognizes a function, whether its file is run or imported

@@ -66,6 +66,16 @@ def test_a_list_that_raises_is_halved_until_the_bad_input_is_alone(client: Block
     assert seen == [[*range(8)], [0, 1, 2, 3], [4, 5, 6, 7], [4, 5], [4], [5], [6, 7]]
 
 
+def vectors(numbers: list[int]) -> Any:
+    return np.outer(numbers, np.ones(4, "float32"))
+
+
+def test_the_rows_of_an_array_are_pickled_in_one_pass(client: BlockingClient) -> None:
+    with mock.patch("raycons.batches.running.lanes.dumps", side_effect=AssertionError):
+        found = mapped(client, vectors, 8, batch_size=3)
+    np.testing.assert_array_equal(found, vectors([*range(8)]), strict=True)
+
+
 def test_a_function_gets_lists_although_an_earlier_release_has_dropped_the_size(
     client: BlockingClient,
 ) -> None:

@@ -27,6 +27,7 @@ from raycons.calling.loops import SharedEventLoop
 from raycons.calling.results import PLAIN, awaited, finished
 from raycons.client.blocking import BlockingClient
 from raycons.errors import GiveUp, RetryAfter
+from raycons.serialization.arrays import dumps_rows
 from raycons.serialization.pickles import Definitions, dumps
 
 
@@ -168,7 +169,10 @@ class ConcurrentCalls:
                 with self._monitor.lock:
                     self._execution.mismatched(call, _failure(error), time.monotonic())
                 return
-            results = [*map(self._encoded, rows)]
+            if (pickles := dumps_rows(returned)) is not None:
+                results = [UnitResult(inline_value(each)) for each in pickles]
+            else:
+                results = [*map(self._encoded, rows)]
         else:
             results = [self._encoded(returned)]
         with self._monitor.lock:

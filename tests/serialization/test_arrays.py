@@ -1,0 +1,58 @@
+"""The rows of an array come back as from their own pickles."""
+
+from __future__ import annotations
+
+import pickle
+from typing import Any
+
+import numpy
+import pytest
+
+from raycons.serialization.arrays import dumps_rows
+from raycons.serialization.pickles import dumps, loads
+
+CUBE = numpy.arange(24).reshape(2, 3, 4)
+
+
+@pytest.mark.parametrize(
+    "array",
+    [
+        *(CUBE.astype(dtype) for dtype in ("?", "u1", "i8", "f2", "f4", ">f8", "c16", "g")),
+        CUBE[:, ::-1, 1],
+        CUBE.T,
+        CUBE[:1, :1, 0],
+        numpy.broadcast_to(CUBE[0, 0], (3, 4)),
+        numpy.ones((2, 70_000), "u1"),
+    ],
+)
+def test_each_row_keeps_its_numbers_its_type_and_its_shape(array: Any) -> None:
+    pickles = dumps_rows(array)
+    assert pickles is not None
+    for row, pickled in zip(array, pickles, strict=True):
+        found = pickle.loads(pickled)
+        numpy.testing.assert_array_equal(found, row, strict=True)
+        assert found.flags.writeable and found.flags.aligned
+        assert len(pickled) < len(dumps(row))
+
+
+def test_a_row_as_the_input_of_another_map_has_the_bytes_that_it_had_before() -> None:
+    first, _ = dumps_rows(CUBE) or ()
+    assert dumps(loads(first)) == dumps(CUBE[0])
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        [[1], [2]],
+        numpy.arange(3),
+        numpy.empty((2, 0)),
+        CUBE.astype(object),
+        CUBE.astype(str),
+        CUBE.astype("datetime64[s]"),
+        CUBE.astype([("a", "i4")]),
+        CUBE.astype(numpy.dtype("f4", metadata={"unit": "m"})),
+        numpy.ma.masked_less(CUBE, 5),
+    ],
+)
+def test_other_values_are_left_to_pickle(value: Any) -> None:
+    assert dumps_rows(value) is None
