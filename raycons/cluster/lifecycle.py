@@ -16,9 +16,14 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from raycons.client.settings import ClientSettings
+from raycons.client.shell import AsyncClient
 from raycons.cluster import store_holders
 from raycons.cluster.deadline import MARGIN_S, with_deadline
-from raycons.cluster.host_count import wait_for_machines, warn_of_shared_hosts
+from raycons.cluster.host_count import (
+    NO_PERSISTENCE_WARNING,
+    wait_for_machines,
+    warn_of_shared_hosts,
+)
 from raycons.cluster.hosts import (
     destroy_everywhere,
     destroy_here,
@@ -164,12 +169,12 @@ async def _start_and_open(
         supervisor = await call_in_thread(_supervisor, check_name(name), supervisor_class)
         cluster_spec = await _start(supervisor, settings, deadline - loop.time(), asked)
         await configure(supervisor, deadline - loop.time())
-        await _emit_warnings(supervisor)
         if settings.path is None and settings.storage == "disk" and "RAYCONS_HOME" in os.environ:
             await _warn_of_other_root(name, supervisor)
         connection = await Connection.open(cluster_spec, client)
         try:
             await warn_of_shared_hosts(connection.cluster_spec, connection.client)
+            await _emit_warnings(supervisor, connection.client)
         except BaseException:
             connection.client.drop()
             raise
@@ -276,13 +281,14 @@ async def has_method(supervisor: Any, method: str) -> bool:
     return bool(await supervisor.__ray_call__.remote(has))
 
 
-async def _emit_warnings(supervisor: Any) -> None:
+async def _emit_warnings(supervisor: Any, client: AsyncClient) -> None:
     """Issue the warnings that the supervisor collected at the start, such as slow disks."""
     import ray
 
     with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
         for note in await asyncio.wait_for(_await(supervisor.notes.remote()), NOTES_S):
-            warnings.warn(note, stacklevel=3)
+            if note != NO_PERSISTENCE_WARNING or not client.has_archive:  # that outlives Ray
+                warnings.warn(note, stacklevel=3)
 
 
 async def _warn_of_other_root(name: str, supervisor: Any) -> None:
