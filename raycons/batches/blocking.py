@@ -41,6 +41,7 @@ from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.forwarding import forward
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
+from raycons.error_groups import ErrorGroup  # noqa: F401 - see `forward`
 from raycons.errors import RayconsError
 
 if TYPE_CHECKING:
@@ -131,6 +132,7 @@ class Batch(HasLength, NotPicklable, Generic[R]):
 
     failed = forward(AsyncBatch[R].failed)
     errors = forward(AsyncBatch[R].errors)
+    error_groups = forward(AsyncBatch[R].error_groups)
     running = forward(AsyncBatch[R].running)
     durations = forward(AsyncBatch[R].durations)
     retry = forward(AsyncBatch[R].retry)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Iterable
 from itertools import groupby, islice
 from typing import NamedTuple
@@ -16,6 +17,9 @@ from raycons.batches.storage.records import BatchRecords, inlined_value
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.summing import count_results
 from raycons.error_groups import ErrorGroup
+from raycons.errors import BadArgument
+from raycons.formatting import brief
+from raycons.numeric import whole_number
 
 AT_ONCE = 10  # pages that are read
 
@@ -48,13 +52,26 @@ async def error_groups(
     return [*filter(None, found)]
 
 
-async def failed_units(records: BatchRecords, selection: UnitSelection, id: str) -> dict[int, int]:
-    """The sets of the failed units in a group, by page."""
-    sums = await _sums(records, selection)
-    pages, found = sums.pages(id), dict[int, int]()
-    for at in range(0, len(pages), AT_ONCE):
-        found |= await _failed_in(records, selection, pages[at : at + AT_ONCE], sums, id)
+async def failed_units(
+    records: BatchRecords,
+    selection: UnitSelection,
+    group: str | None,
+    limit: int = 0,
+    start: int = 0,
+) -> dict[int, int]:
+    """The sets of the units that `first_errors` would list, by page; a `limit` of 0: all."""
+    found: defaultdict[int, int] = defaultdict(int)
+    for unit in await _first_failed(records, selection, limit or selection.total, group, start):
+        found[unit // PAGE] |= 1 << unit % PAGE
     return found
+
+
+def position_after(unit: object) -> int:
+    """The `start` of a listing that follows this unit or number; raises BadArgument."""
+    number = -1 if unit is None else whole_number(getattr(unit, "number", unit))
+    if number is None or number < -1:
+        raise BadArgument(f"after is {brief(unit)}; give the last unit of a page, or its number")
+    return number + 1
 
 
 async def first_errors(

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -75,10 +75,14 @@ async def retry_failures(
     return count
 
 
-def units_at(selection: UnitSelection, numbers: Iterable[object]) -> dict[int, int]:
-    """The sets of the units of the inputs with these numbers, by page; raises BadArgument."""
+def units_at(selection: UnitSelection, numbers: Any) -> dict[int, int]:
+    """The sets of the units of the inputs with these numbers, by page; raises BadArgument.
+
+    A `FailedUnit` or a `UnitError` stands for its number, and a single one for a list.
+    """
     found: defaultdict[int, int] = defaultdict(int)
-    for each in numbers:  # a FailedUnit or a UnitError stands for its number
+    is_one = isinstance(getattr(numbers, "number", None), int) or not isinstance(numbers, Iterable)
+    for each in [numbers] if is_one else numbers:
         number = whole_number(getattr(each, "number", each))
         if number is None or not 0 <= number < selection.total:
             raise BadArgument(
@@ -89,11 +93,15 @@ def units_at(selection: UnitSelection, numbers: Iterable[object]) -> dict[int, i
     return found
 
 
+async def failed_among(records: BatchRecords, units: Mapping[int, int]) -> dict[int, int]:
+    """The failed part of these sets of units, by page."""
+    pages = await records.results.pages(min(units), max(units) + 1) if units else {}
+    return {n: some for n, each in pages.items() if (some := each.failed & units.get(n, 0))}
+
+
 async def retry_some(batches: BatchCatalog, records: BatchRecords, units: Mapping[int, int]) -> int:
     """Have those of these sets of units run again that have failed; returns their number."""
-    pages = await records.results.pages(min(units), max(units) + 1) if units else {}
-    failed = {n: some for n, each in pages.items() if (some := each.failed & units.get(n, 0))}
-    if failed:
+    if failed := await failed_among(records, units):
         wish = msgspec.msgpack.encode({page: to_bytes(some) for page, some in failed.items()})
         packed = await records.pack(wish)
         while not await records.errors.begin_retry(packed):

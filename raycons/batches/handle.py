@@ -20,6 +20,7 @@ from collections.abc import (
     Awaitable,
     Callable,
     Iterable,
+    Iterator,
     Sequence,
     Sized,
 )
@@ -31,8 +32,20 @@ import msgspec
 
 from raycons.batches.bar import LogDisplay, ProgressBar, find_display
 from raycons.batches.core.durations import Durations
-from raycons.batches.errors import UnitError, first_errors
-from raycons.batches.failures import list_failures, retry_failures
+from raycons.batches.errors import (
+    UnitError,
+    error_groups,
+    failed_units,
+    first_errors,
+    position_after,
+)
+from raycons.batches.failures import (
+    failed_among,
+    list_failures,
+    retry_failures,
+    retry_some,
+    units_at,
+)
 from raycons.batches.inputs.counts import InputCounts, describe_counts, print_counts
 from raycons.batches.inputs.iterables import iterables_of
 from raycons.batches.inputs.limit import InputLimit
@@ -62,11 +75,12 @@ from raycons.batches.waiting import Waiter
 from raycons.client.calling_thread import in_calling_thread
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.notebooks import display_later
-from raycons.client.paging import page_limit
+from raycons.client.paging import checked_group, listing_limit, page_limit
 from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
 from raycons.cluster.deadline import with_deadline
 from raycons.cluster.settings import check_seconds
+from raycons.error_groups import ErrorGroup
 from raycons.errors import BadArgument, OutcomeUnknown, RayconsError, Unavailable
 from raycons.formatting import DISPLAY_S, html_table
 from raycons.serialization.unreadable import decode_or_unreadable
@@ -214,18 +228,45 @@ class AsyncBatch(TableMethods, NotPicklable, Generic[R]):
             bar.end(progress)
         return progress
 
-    async def failed(self, *, timeout: float | None = None) -> list[FailedUnit]:
-        """The units that have failed, in the order of the inputs."""
-        return await retry_until_timeout(self._failed, timeout)
+    async def failed(
+        self,
+        limit: int = 0,
+        *,
+        after: FailedUnit | UnitError | int | None = None,
+        group: ErrorGroup | str | None = None,
+        timeout: float | None = None,
+    ) -> list[FailedUnit]:
+        """The units that have failed, in the order of the inputs.
 
-    async def errors(self, limit: int = 100, *, timeout: float | None = None) -> list[UnitError]:
-        """The first `limit` failed units, with their errors as text; it unpickles nothing."""
-        most = page_limit(limit)
+        Args:
+            limit: only so many; 0: all.
+            after: a unit, or its number; only later ones are listed.
+            group: only those of one of the `error_groups`.
+            timeout: the seconds to wait for the cluster.
+        """
+        chosen = checked_group(group), listing_limit(limit), position_after(after)
+        return await retry_until_timeout(partial(self._failed, *chosen), timeout)
 
-        async def read() -> list[UnitError]:
-            return await first_errors(self._records, await self._selection(), most)
+    async def errors(
+        self,
+        limit: int = 100,
+        *,
+        after: FailedUnit | UnitError | int | None = None,
+        group: ErrorGroup | str | None = None,
+        timeout: float | None = None,
+    ) -> list[UnitError]:
+        """As `failed`, for up to 200 units, with their errors as text; it unpickles nothing."""
+        chosen = page_limit(limit), checked_group(group), position_after(after)
+        return await self._read(first_errors, chosen, timeout)
 
-        return await retry_until_timeout(read, timeout)
+    async def error_groups(
+        self, limit: int = 0, *, timeout: float | None = None
+    ) -> list[ErrorGroup]:
+        """The errors of all failed units in groups, the largest first; it unpickles nothing.
+
+        `limit`: only so many groups; 0: all. Beyond 100, one group has all others.
+        """
+        return await self._read(error_groups, (listing_limit(limit) or None,), timeout)
 
     async def running(
         self,
@@ -249,9 +290,29 @@ class AsyncBatch(TableMethods, NotPicklable, Generic[R]):
         """How long the attempts took that have ended, as of some seconds ago."""
         return (await retry_until_timeout(self._records.throughput, timeout)).durations
 
-    async def retry(self, *, timeout: float | None = None) -> int:
-        """Run the failed units again, and go on after `cancel`; returns how many had failed."""
-        count = await retry_until_timeout(self._retry, timeout, OutcomeUnknown)
+    async def retry(
+        self,
+        units: Iterable[FailedUnit | UnitError | int] | int | None = None,
+        *,
+        group: ErrorGroup | str | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Run the failed units again, and go on after `cancel`; returns how many had failed.
+
+        Args:
+            units: only these, as numbers or as what `failed` has returned.
+            group: only those of one of the `error_groups`.
+            timeout: the seconds to wait for the cluster.
+
+        If none of the chosen units has failed, nothing changes. The failures that stay count
+        toward `max_failed`, so a batch that has paused for them may pause again at once.
+        """
+        if units is not None and group is not None:
+            raise BadArgument("give either units or a group")
+        if isinstance(units, Iterator):  # the call may be repeated
+            units = await in_calling_thread(list, units)
+        retry = partial(self._retry, units, checked_group(group))
+        count = await retry_until_timeout(retry, timeout, OutcomeUnknown)
         await ensure_coordinator(self._client, self._cluster)
         return count
 
@@ -286,9 +347,19 @@ class AsyncBatch(TableMethods, NotPicklable, Generic[R]):
         selection = await self._selection()
         return Source(self._records, self._spec, selection)
 
-    async def _failed(self) -> list[FailedUnit]:
-        found = []
-        for position, unit, result in await list_failures(self._records, await self._selection()):
+    async def _read(
+        self, read: Callable[..., Awaitable[T]], arguments: tuple[Any, ...], timeout_s: float | None
+    ) -> T:
+        async def once() -> T:
+            return await read(self._records, await self._selection(), *arguments)
+
+        return await retry_until_timeout(once, timeout_s)
+
+    async def _failed(self, group: str | None, limit: int, start: int) -> list[FailedUnit]:
+        found, selection, among = [], await self._selection(), None
+        if group or limit or start:
+            among = await failed_units(self._records, selection, group, limit, start)
+        for position, unit, result in await list_failures(self._records, selection, among):
             (packed,) = await self._records.inputs.between(unit, unit + 1)
             value = await self._records.unpack(packed)
             found.append((position, value, await self._records.unpack(result.data)))
@@ -305,12 +376,23 @@ class AsyncBatch(TableMethods, NotPicklable, Generic[R]):
         found, decode = await read(skips_long=load is not None), load or decode_or_unreadable
         return await in_calling_thread(list, (it._replace(input=decode(it.input)) for it in found))
 
-    async def _retry(self) -> int:
+    async def _retry(self, units: object = None, group: str | None = None) -> int:
+        batches, records = BatchCatalog(self._client), self._records
+        selection = await self._selection()
+        if units is None and group is None:
+            return await self._resume(partial(retry_failures, batches, records, selection))
+        if group is None:
+            chosen = await in_calling_thread(units_at, selection, units)
+        else:
+            chosen = await failed_units(records, selection, group)
+        failed = await failed_among(records, chosen)
+        return await self._resume(partial(retry_some, batches, records, failed)) if failed else 0
+
+    async def _resume(self, release: Callable[[], Awaitable[int]]) -> int:
+        """Have the units run that `release` frees, and all others without a result."""
         await self._move_to_this_job()
         await self._waiter.begin()
-        count = await retry_failures(
-            BatchCatalog(self._client), self._records, await self._selection()
-        )
+        count = await release()
         await self._change(is_cancelled=False, paused="")
         return count
 

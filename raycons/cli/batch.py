@@ -5,7 +5,7 @@ from __future__ import annotations
 import reprlib
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 import msgspec
@@ -13,8 +13,10 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 
 from raycons.cli.batch_export import export_batch
+from raycons.cli.error_groups import group_table, retry_lines
 from raycons.cli.output import Format, Text, emit, format_option
 from raycons.cli.session import connected, running_option
+from raycons.error_groups import ErrorGroup
 from raycons.errors import BadArgument, OutputUnreachable
 from raycons.formatting import printable
 
@@ -40,6 +42,8 @@ class BatchJson(msgspec.Struct, frozen=True):
     straggler: str
     output: str = ""  # of a job over files, whose counts and rate are of input rows
     estimated: bool = False  # whether `total` is a guess
+    retries: int = 0  # see `Progress`
+    retry_errors: tuple[ErrorGroup, ...] = ()
 
 
 class FailedUnitJson(msgspec.Struct, frozen=True):
@@ -81,12 +85,34 @@ class ChangeResult(msgspec.Struct, frozen=True, omit_defaults=True):
     retried: int | None = None  # units or rows
 
 
+class _Choice(NamedTuple):
+    """The options that choose some of the failures."""
+
+    group: str | None
+    unit: tuple[int, ...]
+    limit: int | None
+    after: str | None
+
+
+_ACTIONS = {  # to which each of them belongs
+    "group": ("failed", "retry"),
+    "unit": ("retry",),
+    "limit": ("failed", "errors"),
+    "after": ("failed",),
+}
+
+
 @click.command(name="batch")
 @click.argument("batch_name", metavar="[BATCH]", required=False)
 @click.option("--watch", is_flag=True, help="Show a progress bar until its end.")
 @click.option("--running", is_flag=True, help="List the units that run now, the oldest first.")
 @click.option("--failed", is_flag=True, help="List its failed units or rows, with errors.")
+@click.option("--errors", is_flag=True, help="Count its failures by their errors, in groups.")
 @click.option("--retry", is_flag=True, help="Run what has failed again, and go on after --cancel.")
+@click.option("--group", help="List or retry only this group of --errors.")
+@click.option("--unit", type=int, multiple=True, help="Retry only this unit; repeatable.")
+@click.option("--limit", type=click.IntRange(0), help="List only so many failures or groups.")
+@click.option("--after", metavar="UNIT", help="List the failures after this unit, or FILE:NUMBER.")
 @click.option("--cancel", is_flag=True, help="Run no more units; the results stay.")
 @click.option("--delete", is_flag=True, help="Delete it with its results; output files stay.")
 @click.option(
@@ -98,13 +124,17 @@ class ChangeResult(msgspec.Struct, frozen=True, omit_defaults=True):
 @running_option
 @format_option
 def command(
-    batch_name: str | None, name: str | None, form: Format, export: str | None, **flags: bool
+    batch_name: str | None, name: str | None, form: Format, export: str | None, **flags: Any
 ) -> int:
     """List the batches that `map` and `map_batches` have started, or show or change BATCH.
 
     A job over files counts input rows. With --watch, the exit code is 1 if a unit or a row has
     failed, or the batch was cancelled. Ctrl-C ends only the command, not the batch.
     """
+    choice = _Choice(*map(flags.pop, _Choice._fields))
+    for option, actions in _ACTIONS.items():
+        if getattr(choice, option) not in (None, ()) and not any(map(flags.get, actions)):
+            raise click.UsageError(f"--{option} needs --{' or --'.join(actions)}")
     chosen = [flag for flag, is_set in flags.items() if is_set]
     if len(chosen) > 1:
         raise click.UsageError(f"give either --{chosen[0]} or --{chosen[1]}")
@@ -120,10 +150,10 @@ def command(
             emit(found, form, lambda: _table(found))
             return 0
         batch = cluster.batch(batch_name, errors="return")
-        return _run_action(batch, chosen[0] if chosen else "", form)
+        return _run_action(batch, chosen[0] if chosen else "", choice, form)
 
 
-def _run_action(batch: Batch[Any], action: str, form: Format) -> int:
+def _run_action(batch: Batch[Any], action: str, choice: _Choice, form: Format) -> int:
     from raycons.shards.blocking import FileBatch
 
     named, noun, kept = f"batch {batch.name!r}", "units", ""
@@ -131,18 +161,23 @@ def _run_action(batch: Batch[Any], action: str, form: Format) -> int:
         noun, kept = "rows", f"; its files stay in {printable(batch.output)}"
     match action:
         case "failed" if isinstance(batch, FileBatch):
-            rows = _failed_rows(batch)
+            rows = _failed_rows(batch, choice)
             emit(rows, form, lambda: _failed_row_list(rows))
         case "failed":
-            failures = _failures(batch)
+            failures = _failures(batch, choice)
             emit(failures, form, lambda: _failure_list(failures))
+        case "errors":
+            groups = batch.error_groups(choice.limit or 0)
+            emit(groups, form, lambda: group_table(groups, noun.removesuffix("s")))
         case "running":
             units = _running(batch)
             emit(units, form, lambda: _running_list(units))
         case "retry":
-            count = batch.retry()
-            changed = ChangeResult(batch.name, retried=count)
-            emit(changed, form, lambda: f"{named} goes on; failed {noun} to run again: {count:,}")
+            count = batch.retry(choice.unit or None, group=choice.group)
+            words = f"{named} goes on; failed {noun} to run again: {count:,}"
+            if not count and (choice.group or choice.unit):
+                words = f"{named} has no such failed {noun}"
+            emit(ChangeResult(batch.name, retried=count), form, lambda: words)
         case "cancel":
             batch.cancel()
             emit(ChangeResult(batch.name, cancelled=True), form, lambda: f"{named} was cancelled")
@@ -182,6 +217,8 @@ def _to_json(batch: Batch[Any]) -> BatchJson:
         progress.straggler,
         progress.output,
         progress.estimated,
+        progress.retries,
+        progress.retry_errors,
     )
 
 
@@ -208,28 +245,39 @@ def _table(found: Sequence[BatchJson]) -> RenderableType:
     waiting = [f"{printable(each.name)} waits: {each.trouble}" for each in found if each.trouble]
     slow = [f"{printable(each.name)}: {each.straggler}" for each in found if each.straggler]
     outputs = [printable(f"{each.name} writes to {each.output}") for each in found if each.output]
-    return Group(table, *outputs, *waiting, *slow)
+    retries = [line for each in found for line in retry_lines(each.name, each.retry_errors)]
+    return Group(table, *outputs, *waiting, *slow, *retries)
 
 
-def _failures(batch: Batch[Any]) -> list[FailedUnitJson]:
+def _failures(batch: Batch[Any], choice: _Choice) -> list[FailedUnitJson]:
     from raycons.batches.storage.outcomes import describe_failure
 
+    if choice.after is not None and not choice.after.isdecimal():
+        raise click.UsageError("--after needs the number of a unit")
+    after = None if choice.after is None else int(choice.after)
     return [
         FailedUnitJson(each.number, _shortened(each.input), *describe_failure(each.error))
-        for each in batch.failed()
+        for each in batch.failed(choice.limit or 0, after=after, group=choice.group)
     ]
 
 
-def _failed_rows(job: FileBatch) -> list[FailedRowJson]:
+def _failed_rows(job: FileBatch, choice: _Choice) -> list[FailedRowJson]:
     counted = job.progress().failed
-    rows = [FailedRowJson(*row) for row in job.failed()]
-    if counted and not rows:
+    rows = [FailedRowJson(*row) for row in job.failed(group=choice.group)]
+    if counted and not rows and not choice.group:
         raise OutputUnreachable(
             f"job {job.name!r} has failed rows ({counted:,}), but this host finds none in "
             f"{job.output}: run the command where that output is visible. A running job lists "
             "them some seconds after it has counted them"
         )
-    return rows
+    if choice.after is not None:
+        names = [
+            each.file if each.number is None else f"{each.file}:{each.number}" for each in rows
+        ]
+        if choice.after not in names:
+            raise click.UsageError("--after needs a row of this listing, as FILE:NUMBER")
+        rows = rows[names.index(choice.after) + 1 :]
+    return rows[: choice.limit or None]
 
 
 def _failed_row_list(rows: Sequence[FailedRowJson]) -> RenderableType:

@@ -17,6 +17,14 @@ def page_limit(limit: object) -> int:
     return rows
 
 
+def listing_limit(limit: object) -> int:
+    """The length of a listing that may need several answers, or 0 for all; raises BadArgument."""
+    rows = whole_number(limit)
+    if rows is None or rows < 0:
+        raise BadArgument(f"limit is {brief(limit)}; give a number, or 0 for all")
+    return rows
+
+
 def checked_group(group: object) -> str | None:
     """The id of a group of errors, or None for all groups; raises BadArgument."""
     id = group.id if isinstance(group, ErrorGroup) else group

@@ -11,6 +11,7 @@ from raycons.batches.progress import Progress
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import inherit_docstrings
 from raycons.client.shell import AsyncClient
+from raycons.error_groups import ErrorGroup
 from raycons.shards.core.format import FailedRow
 from raycons.shards.handle import AsyncFileBatch, no_results
 
@@ -38,11 +39,32 @@ class FileBatch(Batch[None]):
         end = super().watch(timeout=self._parts[3].timeout_s if timeout is None else timeout)
         return self._client.run(lambda client: self._with(client)._checked(end))
 
-    def failed(self, *, timeout: float | None = None) -> list[FailedRow]:  # type: ignore[override]
-        return self._client.run(lambda client: self._with(client).failed(timeout=timeout))
+    def failed(  # type: ignore[override]
+        self,
+        limit: int = 0,
+        *,
+        group: ErrorGroup | str | None = None,
+        timeout: float | None = None,
+    ) -> list[FailedRow]:
+        return self._client.run(
+            lambda client: self._with(client).failed(limit, group=group, timeout=timeout)
+        )
 
-    def retry(self, *, timeout: float | None = None) -> int:
-        return self._client.run(lambda client: self._with(client).retry(timeout=timeout))
+    def error_groups(self, limit: int = 0, *, timeout: float | None = None) -> list[ErrorGroup]:
+        return self._client.run(
+            lambda client: self._with(client).error_groups(limit, timeout=timeout)
+        )
+
+    def retry(
+        self,
+        units: object = None,
+        *,
+        group: ErrorGroup | str | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        return self._client.run(
+            lambda client: self._with(client).retry(units, group=group, timeout=timeout)
+        )
 
     def _with(self, client: AsyncClient) -> AsyncFileBatch:
         if not isinstance(self._batch, AsyncFileBatch) or self._batch._client is not client:

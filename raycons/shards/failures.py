@@ -26,8 +26,8 @@ def list_failed_rows(url: str, id: str, ends: Mapping[str, UnitEnd]) -> list[Fai
     return [*_failed_rows(output, record, ends)]
 
 
-def first_failed_rows(url: str, limit: int) -> list[FailedRow]:
-    """The first that the output at `url` lists, without asking the cluster. It blocks."""
+def first_failed_rows(url: str, limit: int | None) -> list[FailedRow]:
+    """The first that the output at `url` lists, or all, without asking the cluster. It blocks."""
     output, record = _open(url)
     ends = dict.fromkeys(shards_of(record), UnitEnd())
     return [*islice(_failed_rows(output, record, ends), limit)]

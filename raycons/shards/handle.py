@@ -14,10 +14,15 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NoReturn
 
+from raycons.batches.errors import first_errors
+from raycons.batches.failures import retry_some, units_at
 from raycons.batches.handle import AsyncBatch, retry_until_timeout
 from raycons.batches.progress import Progress
+from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
+from raycons.client.paging import checked_group, listing_limit
+from raycons.error_groups import ErrorGroup, group_id, grouped
 from raycons.errors import BadArgument, OutputUnreachable, RowsFailed
 from raycons.shards.core.format import FailedRow
 from raycons.sources.tables.formats import require_pyarrow
@@ -56,12 +61,38 @@ class AsyncFileBatch(AsyncBatch[None]):
         timeout = self._reader.timeout_s if timeout is None else timeout
         return await self._checked(await super().watch(timeout=timeout))
 
-    async def failed(self, *, timeout: float | None = None) -> list[FailedRow]:  # type: ignore[override]
+    async def failed(  # type: ignore[override]
+        self,
+        limit: int = 0,
+        *,
+        group: ErrorGroup | str | None = None,
+        timeout: float | None = None,
+    ) -> list[FailedRow]:
         """The rows that have failed, in the order of the inputs. It reads the output's footers.
+
+        Args:
+            limit: only so many; 0: all.
+            group: only those of one of the `error_groups`.
+            timeout: the seconds to wait for the cluster.
 
         Raises:
             OutputUnreachable: this host does not see the output. `progress` counts them anywhere.
         """
+        id, most = checked_group(group), listing_limit(limit) or None
+        rows = await self._failed_rows(timeout)
+        return [each for each in rows if id is None or group_id(each.error) == id][:most]
+
+    async def error_groups(
+        self, limit: int = 0, *, timeout: float | None = None
+    ) -> list[ErrorGroup]:
+        """The errors of all rows that `failed` lists in groups, the largest first.
+
+        `limit`: only so many groups; 0: all.
+        """
+        most, rows = listing_limit(limit) or None, await self._failed_rows(timeout)
+        return grouped((each.error, each.traceback) for each in rows)[:most]
+
+    async def _failed_rows(self, timeout: float | None) -> list[FailedRow]:
         require_pyarrow()
         from raycons.shards.failures import list_failed_rows
         from raycons.shards.running.last_step import unit_ends
@@ -81,11 +112,50 @@ class AsyncFileBatch(AsyncBatch[None]):
             )
         return rows
 
-    async def retry(self, *, timeout: float | None = None) -> int:
-        """Run the failed rows again, and go on after `cancel`; returns how many had failed."""
+    async def retry(
+        self,
+        units: object = None,
+        *,
+        group: ErrorGroup | str | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Run the failed rows again, and go on after `cancel`; returns how many had failed.
+
+        `group`: only those of one of the `error_groups`. This reads the output, as `failed` does.
+        `units` must be None, because single rows have no number in the job.
+        """
+        if units is not None:
+            raise BadArgument("a job over files retries all failed rows, or those of a group")
+        if group is not None:
+            return await super().retry(group=group, timeout=timeout)
         failed = (await self.progress(timeout=timeout)).failed
         await super().retry(timeout=timeout)
         return failed
+
+    async def _retry(self, units: object = None, group: str | None = None) -> int:
+        if group is None:
+            return await super()._retry()
+        require_pyarrow()
+        from raycons.shards.failures import first_failed_rows
+
+        batches, records = BatchCatalog(self._client), self._records
+        selection = await self._selection()
+        rows = await asyncio.to_thread(first_failed_rows, self.output, None)
+        count, shards = sum(group_id(each.error) == group for each in rows), []
+        for each in await first_errors(records, selection, selection.total):
+            if each.error.startswith(f"{RowsFailed.__name__}:"):
+                shards.append(each)  # it ends at once if it has no row of the group
+            elif group_id(each.error) == group:
+                shards.append(each)
+                count += 1
+
+        async def release() -> int:
+            revision = await records.revision()
+            await batches.update(records.id, lambda now: now.retrying_group(group, revision))
+            await retry_some(batches, records, units_at(selection, shards))
+            return count
+
+        return await self._resume(release) if count else 0
 
     async def _checked(self, end: Progress) -> Progress:
         if not end.failed or self._reader.errors == "return":

@@ -101,6 +101,8 @@ def test_items_are_put_listed_worked_off_and_retried_from_the_shell(sandbox: San
         overview = console.json("queue")
         lengths = {"name": "jobs", "free": 0, "delayed": 1, "taken": 0, "failed": 1, "aside": 1}
         lengths["paused"] = False
+        (retried,) = overview["queues"][0].pop("retry_errors") or [None]  # for a minute
+        assert overview["queues"][0].pop("retries") == bool(retried)
         assert overview["queues"] == [lengths]
         assert overview["schedules"][0]["next"].endswith("-01-01T00:00:00+00:00")
         assert b"0 0 1 1 *" in console.run("queue").stdout

@@ -100,7 +100,7 @@ CALLS: dict[str, Callable[[Cluster, Number], object]] = {
 }
 # These need a Ray, and have tests of their own; or only raycons calls them.
 ELSEWHERE = {
-    "Batch.errors",
+    *("Batch.errors", "Batch.error_groups", "Batch.failed", "Batch.retry"),
     "Batch.running",
     "Cluster.map",
     "Cluster.map_batches",

@@ -134,6 +134,8 @@ row(AsyncBatch.progress, lambda h: h.batch, Unavailable)
 row(AsyncBatch.watch, lambda h: h.batch, TimeoutError)
 row(AsyncBatch.failed, lambda h: h.batch, Unavailable)
 row(AsyncBatch.errors, lambda h: h.batch, Unavailable)
+row(AsyncBatch.error_groups, lambda h: h.batch, Unavailable)
+row(AsyncBatch.to_pandas, lambda h: h.batch, TimeoutError)
 row(AsyncBatch.running, lambda h: h.batch, Unavailable)
 row(AsyncBatch.durations, lambda h: h.batch, Unavailable)
 row(AsyncBatch.retry, lambda h: h.batch, OutcomeUnknown)
@@ -156,6 +158,7 @@ ELSEWHERE = {
     *(AsyncCluster.add_member, AsyncCluster.remove_member, AsyncCluster.status),
     *(AsyncCluster.map, AsyncCluster.batch, AsyncCluster.kill_member, AsyncCluster.sync),
     AsyncCluster.map_batches,
+    AsyncBatch.write_parquet,
 }
 
 

@@ -74,6 +74,11 @@ class BatchSpec(msgspec.Struct, frozen=True):
         names = "options", "batch_size", "concurrency", "at_most_s"
         return any(getattr(self, name) != getattr(before, name) for name in names)
 
+    def retrying_group(self, id: str, revision: int) -> BatchSpec:
+        """The spec in which the failed rows of this group get another try."""
+        groups = dict(self.retried_groups) | {id: revision}
+        return msgspec.structs.replace(self, retried_groups=(*groups.items(),))
+
     @property
     def delays_s(self) -> tuple[float, ...]:
         """The seconds after each attempt; the last one repeats."""
