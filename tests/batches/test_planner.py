@@ -280,3 +280,22 @@ def test_a_new_checkpoint_ends_a_row_of_losses() -> None:
         (run,) = handed_out(planner)
         assert not run.given_up
         planner.died(run, 0, WorkerDeath("preempted", DeathCause.LOST, int(count % 5 == 0)), 0.0)
+
+
+@pytest.mark.parametrize("is_stuck", [False, True])
+def test_the_workers_that_bad_rows_cost_do_not_use_up_the_tries_of_a_shard(is_stuck: bool) -> None:
+    planner = planned(1, slots=1, attempts=2, has_rows=True)
+    for _ in range(5):
+        (run,) = handed_out(planner)
+        planner.died(run, 0, WorkerDeath("silent at its start", DeathCause.OVERDUE), 0.0)
+        (run,) = handed_out(planner)
+        assert not run.given_up
+        if is_stuck:
+            planner.progressed(run, RunStatus(0, postponed={0: 0.0}, is_stuck=True), 0.0)
+            planner.finished(run, RunReport(0, 0, 0, 0.0), 0.0)
+        else:
+            planner.died(run, 0, WorkerDeath("a bad row", saved=1), 0.0)
+    for _ in range(2):
+        (run,) = handed_out(planner)
+        planner.died(run, 0, WorkerDeath("silent at its start", DeathCause.OVERDUE), 0.0)
+    assert handed_out(planner)[0].given_up

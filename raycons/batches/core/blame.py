@@ -98,6 +98,14 @@ class AttemptHistory:
         self._keep_suspects(~units)
         self.alone &= ~units
 
+    def forget_tries(self, units: int) -> None:
+        """These units of many rows have got further, so only failures in a row add up.
+
+        Each bad row costs such a unit some workers, and any start of a worker may fail by chance.
+        """
+        for offset in offsets_of(units):
+            self.tries.pop(offset, None)
+
     def _count_death(self, offset: int, death: WorkerDeath, allowed: int) -> None:
         is_certain = death.cause is DeathCause.CRASH or self.alone >> offset & 1
         _count(self.tries if is_certain else self.shared_deaths, offset)

@@ -274,6 +274,8 @@ class RunPlanner:
             return
         if run.page in self._histories:
             self._histories[run.page].keep(~recorded)
+            if self._options.has_rows:  # such a unit is postponed after it has found a stuck call
+                self._histories[run.page].forget_tries(postponed)
         self._running[run.number] = present._replace(units=present.units & ~gone)
         self.changed.add(run.page)
         if given_back and status.unit_s:
@@ -311,6 +313,8 @@ class RunPlanner:
             return
         history, suspects = self._histories[page], left & ~death.saved
         history.acquit(left & death.saved)
+        if options.has_rows:
+            history.forget_tries(left & death.saved)
         if death.cause is DeathCause.LOST:
             suspects = history.count_loss(suspects if offset is None else suspects & 1 << offset)
         self._halve(page, suspects)
