@@ -43,6 +43,7 @@ def test_a_stuck_call_ends_with_the_processes_whose_parents_have_ended() -> None
         ((_, outcome),) = eventually(lambda: calls.wait(0.1))
         is_over.set()
     assert isinstance(outcome, Stuck)
+    assert not calls.close()  # also if the attempt fails while it saves that
     eventually(lambda: has_ended(orphans[0]))
 
 

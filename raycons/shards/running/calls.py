@@ -83,6 +83,7 @@ class FunctionCalls:
         self._ended: SimpleQueue[tuple[Batch, Outcome] | BaseException] = SimpleQueue()
         self._running: dict[Batch, Future[None] | None] = {}  # with the future of a coroutine
         self._deadlines: dict[Batch, Deadline] = {}
+        self._has_stuck = False  # a call, which keeps its thread until the process ends
 
     # --- in the unit's thread ---------------------------------------------------------------------
 
@@ -140,6 +141,7 @@ class FunctionCalls:
         for batch, deadline in self._deadlines.copy().items():
             if batch not in ended and is_stuck(deadline, now):
                 ended[batch] = Stuck(*_described(deadline.error()))
+                self._has_stuck = True
                 deadline.children.kill()  # the worker's end would miss those without a parent
         found = [(batch, outcome) for batch, outcome in ended.items() if batch in self._running]
         for batch, _ in found:
@@ -151,10 +153,9 @@ class FunctionCalls:
         for batch, coroutine in [*self._running.items()]:
             if coroutine is not None and coroutine.cancel():
                 del self._running[batch]
-        while self._running:
-            if any(isinstance(outcome, Stuck) for _, outcome in self.wait(LOOK_S)):
-                return False
-        return True
+        while self._running and not self._has_stuck:
+            self.wait(LOOK_S)
+        return not self._has_stuck
 
     # --- in the thread of a call ------------------------------------------------------------------
 
