@@ -181,9 +181,19 @@ class RayExecutor:
 
     async def finish(self, spec: BatchSpec) -> Ending:
         """See Executor."""
-        await self._check_uploads(spec)
-        arguments, light = (self._cluster, self._id, spec), for_last_step(spec)
-        ending: Ending = await self._run_in_task(finish, arguments, light, _RunLocation())
+        arguments, instances = (self._cluster, self._id, spec), self._instances
+        ending: Ending
+        if instances is None or not instances.has_free:
+            self.stop()  # the workers may have the room that the task needs
+            await self._check_uploads(spec)
+            ending = await self._run_in_task(finish, arguments, for_last_step(spec), _RunLocation())
+            return ending
+        actor = await instances.acquire()  # a new process would take seconds to start
+        instances.drain()  # the others free their resources now, and this one after the step
+        try:
+            ending = await await_result(actor.finish.remote(*arguments))
+        finally:
+            self.stop()
         return ending
 
     async def _check_uploads(self, spec: BatchSpec) -> None:

@@ -76,6 +76,11 @@ class ActorPool:
         """Whether an actor can have several runs."""
         return self._room > 1
 
+    @property
+    def has_free(self) -> bool:
+        """Whether an actor has an instance and no run, so that `acquire` returns at once."""
+        return bool(self._free)
+
     def make_room(self, actor: Any) -> None:
         """A run of this actor is in its last calls, and takes no room any more."""
         if actor in self._ready:

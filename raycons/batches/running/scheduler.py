@@ -98,7 +98,7 @@ class Executor(Protocol):
         """
 
     async def finish(self, spec: BatchSpec) -> Ending:
-        """Carry out the batch's last step, where its units could run; raises what that raises."""
+        """Carry out the last step where units could run, and `stop`; raises what that raises."""
 
     def has_begun(self, run: Run) -> None:
         """All units of this run have begun, so its worker may have room for another one."""
@@ -187,6 +187,9 @@ class BatchScheduler:
     def _stop(self) -> None:
         """End all runs, and drop the plan."""
         self._executor.stop()
+        self._drop_plan()
+
+    def _drop_plan(self) -> None:
         self._timeline.stop()
         for task in self._running:  # some may wait for a process, and must not begin
             task.cancel()
@@ -241,7 +244,7 @@ class BatchScheduler:
         """Carry out the last step, if one is due."""
         is_due = await retry_until_served(partial(self._records.rows.awaits_last_step, spec))
         if is_due and self._is_current(spec):
-            self._stop()  # its workers may have the room that the step needs
+            self._drop_plan()
             await self._rows.finish(spec, partial(self._executor.finish, spec))
 
     async def _begin_planning(self, missing: dict[int, int], spec: BatchSpec) -> None:

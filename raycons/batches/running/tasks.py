@@ -87,6 +87,10 @@ class Instance:
         """See `carry_out`."""
         return carry_out(*arguments)
 
+    def finish(self, *arguments: Any) -> Ending:
+        """See `finish`."""
+        return finish(*arguments)
+
 
 @functools.cache
 def remote_instance(name: str = "") -> Any:

@@ -1,4 +1,4 @@
-"""Completes the output folder after all units, in a Ray task that the coordinator starts."""
+"""Completes the output folder after all units, in a worker that the coordinator chooses."""
 
 from __future__ import annotations
 
