@@ -17,6 +17,9 @@ MINIO := $(VENV)/minio
 KUBERNETES := $(VENV)/kubernetes
 CHROMIUM := $(VENV)/chromium
 SLURM := $(VENV)/slurm
+SEAWEEDFS := $(VENV)/seaweedfs
+NODEJS := $(VENV)/nodejs
+AZURITE := $(VENV)/azurite
 export PATH := $(PATH):$(CURDIR)/$(CHROMIUM)/bin:$(CURDIR)/$(POSTGRES)/bin:$(CURDIR)/$(ETCD)/bin:$(CURDIR)/$(MINIO)/bin:$(CURDIR)/$(KUBERNETES)/bin
 conda = { $(PINNED) '.[dev-conda]' && $(BIN)/python tools/conda_forge.py $(1) $(2) || \
 	{ rm -rf $(1); false; }; }
@@ -41,7 +44,7 @@ export RAY_USAGE_STATS_ENABLED := 0
 
 .DEFAULT_GOAL := help
 .PHONY: figures help setup demo test test-rest test-all test-full newest-ray lower-bounds kubernetes
-.PHONY: slurm benchmark notebooks docs dist pictures check format clean
+.PHONY: slurm buckets benchmark notebooks docs dist pictures check format clean
 # Each target uses all cores, and several install into the same environment.
 .NOTPARALLEL:
 
@@ -92,7 +95,7 @@ test-all: test test-rest ## both; about 30 minutes on two cores
 
 # The long campaigns begin with another seed each time, unless it is named.
 test-full: FIRST_SEED := $(shell date +%s)
-test-full: check setup newest-ray lower-bounds kubernetes slurm docs ## the long tests too
+test-full: check setup newest-ray lower-bounds kubernetes slurm buckets docs ## the long tests too
 	@echo "The long campaigns begin with seed $(FIRST_SEED). To repeat them: make test-full FIRST_SEED=$(FIRST_SEED)"
 	@$(PINNED) '.[dev-aws,dev-etcd,dev-frameworks,dev-models]'
 	FIRST_SEED=$(FIRST_SEED) $(PYTEST) --fresh-workers -m 'not alone'
@@ -131,6 +134,12 @@ lower-bounds: setup ## each feature once, with the oldest dependencies that pypr
 kubernetes: $(STAMP) ## install kube-apiserver for the long tests, unless this host has it
 	@command -v kube-apiserver >/dev/null || $(call conda,$(KUBERNETES),kubernetes-server=1.34) || \
 	echo "A long test will fail without kube-apiserver on the PATH" >&2
+
+buckets: $(STAMP) ## install SeaweedFS and Azurite for the long tests, and Node.js unless this host has it
+	@test -x $(SEAWEEDFS)/bin/weed || $(call conda,$(SEAWEEDFS),seaweedfs=4.18)
+	@command -v npm >/dev/null || test -x $(NODEJS)/bin/npm || $(call conda,$(NODEJS),nodejs=22)
+	@test -x $(AZURITE)/node_modules/.bin/azurite-blob || PATH="$$PATH:$(CURDIR)/$(NODEJS)/bin" \
+	npm install --loglevel=error --no-audit --no-fund --ignore-scripts --prefix $(AZURITE) azurite@3.35.0
 
 slurm: $(STAMP) ## unpack Debian's SLURM into .venv for the long tests; it starts no daemon
 	@test -d $(SLURM) || $(BIN)/python tools/debian.py slurm $(SLURM) || { rm -rf $(SLURM); \

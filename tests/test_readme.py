@@ -55,6 +55,7 @@ ONE_PROGRAM = (
 OTHER_PAGES = {
     "docs/tutorial.md": "tests/docs/test_tutorial.py",
     "docs/guides/archive.md": "tests/archive/test_programs.py",
+    "docs/reference/buckets.md": "tests/archive/test_servers.py",
     "docs/guides/histories.md": "tests/verify/test_docs.py",
     "docs/guides/testing.md": "tests/api/test_pytest_plugin.py",
     "docs/guides/transactions.md": "tests/databases/test_docs.py",

@@ -1,6 +1,7 @@
 """The archive: a copy of everything in a bucket, from which a cluster continues without its disks.
 
 settings     the argument `archive`
+credentials  the keys that a start brings to a running archiver
 core         the decisions, without I/O: claims, the format, what is written, read and deleted
 stores       a folder, and the buckets of clouds
 running      the archiver: the Ray actor that starts a run, and then follows the cluster's log

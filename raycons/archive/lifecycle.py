@@ -14,10 +14,11 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from raycons.archive.credentials import secrets_for
 from raycons.archive.progress import ProgressDisplay
 from raycons.archive.running.actor import archiver_name, run_archiver
 from raycons.archive.running.messages import Ending, StartRequest
-from raycons.archive.settings import address, check_outlives_ray, is_archive
+from raycons.archive.settings import address, check_outlives_ray, is_archive, is_in_cloud
 from raycons.client.shell import AsyncClient
 from raycons.cluster.hosts import inspect_hosts, on_every_node
 from raycons.cluster.lifecycle import data_roots, has_method
@@ -70,6 +71,7 @@ async def start(name: str, request: StartRequest) -> None:
                 f"the supervisor of cluster {name!r} runs an earlier release, which knows no "
                 "archives: stop the cluster, and start it with this one"
             )
+        await _offer_credentials(name, request.archive.url)
         with ProgressDisplay(name) as display:
             starting = asyncio.ensure_future(_ask_archiver(name, "start", request))
             try:
@@ -89,6 +91,22 @@ async def start(name: str, request: StartRequest) -> None:
         display.say(done)
     _started[name] = os.getpid(), ray_connection_id(), await call_in_thread(run_archiver, name)
     after_all_other_work(_end_of_program)  # so the locks that it releases are free in the archive
+
+
+async def _offer_credentials(name: str, url: str) -> None:
+    """Give the archiver this program's keys for the bucket, in case its own have expired."""
+    import ray
+
+    if not is_in_cloud(url):
+        return
+    of_job = await call_in_thread(lambda: ray.get_runtime_context().runtime_env.get("env_vars"))
+    credentials = secrets_for(url, of_job or {})
+    node: Any = ray._private.worker._global_node
+    if not credentials and node is not None:
+        credentials = secrets_for(url, os.environ)  # those of a Ray Client stay on its host
+    # The archiver of an earlier release lacks the method.
+    if credentials and hasattr(await call_in_thread(run_archiver, name), "offer"):
+        await _ask_archiver(name, "offer", credentials)
 
 
 async def _ask_archiver(name: str, method: str, *arguments: Any) -> Any:
@@ -259,6 +277,7 @@ async def destroy(name: str, url: str | None, link: Link | None, *, has_ray: boo
     token = link.token if link is not None and link.url == url else None
     try:
         if has_ray:
+            await _offer_credentials(name, url)
             is_destroyed = bool(await _ask_archiver(name, "destroy", url, token, 2 * FINISH_S))
         else:
             from raycons.archive.running.destruction import destroy_archive

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
@@ -19,13 +20,19 @@ MAX_LAG_S = 600.0
 # successor skips (`machines.restored`).
 LAG_BOUNDS_S = (5.0, 7200.0)
 
+_AZURE = re.compile(
+    r"(?i:az|abfss?)://?(?:([a-z0-9-]+@[a-z0-9]+)\.(?:dfs|blob)"
+    r"(\.core\.(?:windows\.net|usgovcloudapi\.net|chinacloudapi\.cn))(?=/|$))?"
+)
+
 
 class ArchiveSettings(msgspec.Struct, frozen=True):
     """Where a cluster keeps a copy of everything, from which it continues without its disks.
 
     Attributes:
-        url: `s3://bucket/path`, `gs://bucket/path`, `az://container/path`, or a folder whose parent
-            exists. Each cluster needs an address of its own.
+        url: `s3://bucket/path`, `gs://bucket/path`, `az://container/path`,
+            `abfss://container@account.dfs.core.windows.net/path`, or a folder whose parent exists.
+            Each cluster needs an address of its own.
         max_lag: seconds that the archive may fall behind before the cluster refuses writes. None:
             as before, or 600.
         moved: accept that the archive, or the cluster, had another address before. Nothing may use
@@ -80,11 +87,14 @@ def address(url: object) -> str:
         raise BadArgument(f"archive={url!r}: {expected}")
     if ":/" not in text and not text.startswith(tuple(f"{each}:" for each in SCHEMES)):
         return os.path.abspath(os.path.expanduser(text))
+    text = azure_spelling(text) if "://" in text else text
     try:
         parts = urlsplit(text)
     except ValueError:
         raise BadArgument(f"archive={text!r}: {expected}") from None
-    if "@" in parts.netloc or parts.query:  # the address is stored, and shown
+    if (
+        has_credentials(parts.scheme, parts.netloc) or parts.query
+    ):  # the address is stored, and shown
         raise BadArgument(
             "the archive's address has credentials or options: put them into the environment, as "
             "for the cloud's own tools"
@@ -94,6 +104,22 @@ def address(url: object) -> str:
     if parts.scheme not in SCHEMES or not parts.netloc or parts.fragment:
         raise BadArgument(f"archive={text!r}: {expected}")
     return "/".join([f"{parts.scheme}:/", parts.netloc, *filter(None, parts.path.split("/"))])
+
+
+def azure_spelling(url: str) -> str:
+    """An address in Azure with the scheme `az`; any other as it is.
+
+    >>> azure_spelling("abfss://data@me.dfs.core.windows.net/ml"), azure_spelling("abfs://data/ml")
+    ('az://data@me.blob.core.windows.net/ml', 'az://data/ml')
+    """
+    if (found := _AZURE.match(url)) is None:
+        return url
+    return "az://" + (f"{found[1]}.blob{found[2]}" if found[1] else "") + url[found.end() :]
+
+
+def has_credentials(scheme: str, host: str) -> bool:
+    """Whether an address names a user. In Azure's long form, the container stands in that place."""
+    return "@" in host and not _AZURE.fullmatch(f"{scheme}://{host}")
 
 
 def is_archive(source: str | os.PathLike[str]) -> bool:

@@ -102,8 +102,9 @@ def _store(bucket: str, path: str) -> Iterator[Any]:
         yield _cached_store(bucket, os.getpid(), tuple(settings))
     except RayconsError:
         raise
-    except Exception as error:  # boto3 and obstore have no common class for them
-        raise FileUnreachable(f"{path} cannot be read: {cause_of(error)}") from error
+    except Exception as error:  # noqa: BLE001  the libraries have no common class for them
+        _cached_store.cache_clear()  # the next attempt looks for the settings again
+        raise FileUnreachable(f"{path} cannot be read: {cause_of(error)}") from None
 
 
 @functools.lru_cache(maxsize=32)

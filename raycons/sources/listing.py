@@ -9,7 +9,7 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import TypeAlias, overload
 from urllib.parse import unquote
 
-from raycons.archive.settings import SCHEMES, is_in_cloud
+from raycons.archive.settings import SCHEMES, azure_spelling, has_credentials, is_in_cloud
 from raycons.cluster.settings import check_seconds
 from raycons.errors import BadArgument, FileUnreachable
 from raycons.formatting import brief
@@ -103,14 +103,14 @@ def address(source: object) -> str:
     text = os.fspath(source) if isinstance(source, str | os.PathLike) else None
     if not isinstance(text, str) or not text.strip() or "\0" in text:
         raise BadArgument(f"{brief(source)} names no files: {_EXPECTED}")
-    scheme, _, rest = text.partition(":/")  # `Path` makes one slash of the two
+    scheme, _, rest = azure_spelling(text).partition(":/")  # `Path` makes one slash of the two
     scheme = scheme.lower()
     if not rest or not scheme.isalnum():
         return os.path.abspath(os.path.expanduser(text))
     names = [name for name in rest.split("/") if name]
     if scheme == "file":
         return os.path.abspath(unquote("/" + "/".join(names)))
-    if names and "@" in names[0]:  # the address is stored, and shown
+    if names and has_credentials(scheme, names[0]):  # the address is stored, and shown
         raise BadArgument(
             "the address of the files has credentials: put them into the environment, as for the "
             "cloud's own tools"

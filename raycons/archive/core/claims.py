@@ -11,6 +11,7 @@ courtesy: they keep a second cluster from superseding one that lives.
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -24,6 +25,7 @@ from raycons.errors import ArchiveError, ArchiveHeld
 HEARTBEAT_S = 12.0  # a run writes something at least this often
 SILENCE_S = 25.0  # a run that has written nothing for this time counts as dead
 LOOK_S = 1.0  # between two looks at a run that may live
+OUTAGE_S = 8.0  # a look that takes this much longer than the fastest has met an outage
 ATTEMPTS = 4  # of a write whose answer is lost
 
 
@@ -134,12 +136,17 @@ async def wait_for_turn(
     ArchiveHeld at the deadline.
     """
     seen, since, changes = None, runtime.now(), -1
+    fastest_s = math.inf
     while True:
         asked_at = runtime.now()
         heartbeat = await read_heartbeat(bucket, owner)
         if heartbeat.ended:
             return
         signs = heartbeat, sorted(await bucket.list(format.run_folder(owner.run)))
+        took_s = runtime.now() - asked_at
+        fastest_s = min(fastest_s, took_s)
+        if took_s > fastest_s + OUTAGE_S:
+            since = runtime.now()  # the owner could not write either, so its silence shows nothing
         if signs != seen:
             seen, since, changes = signs, runtime.now(), changes + 1
         if asked_at - since >= SILENCE_S:

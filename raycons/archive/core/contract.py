@@ -10,6 +10,7 @@ from collections.abc import Coroutine, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from raycons.consensus.quorum import Index
+from raycons.errors import ArchiveError
 from raycons.member.protocol import BackupChunk, LogTail
 
 
@@ -18,6 +19,14 @@ class Listed(NamedTuple):
 
     name: str
     size_bytes: int
+
+
+class Unreachable(ArchiveError):
+    """The bucket was busy, or did not answer: the same request may succeed later."""
+
+
+class Full(ArchiveError):
+    """The volume or the quota has no room for another object."""
 
 
 class Bucket(Protocol):
@@ -31,6 +40,10 @@ class Bucket(Protocol):
     @property
     def url(self) -> str:
         """The address."""
+
+    @property
+    def server(self) -> str:
+        """The endpoint or the account, which the address lacks; "" for a folder."""
 
     async def get(self, name: str) -> bytes | None:
         """The content of an object; None if it certainly does not exist."""

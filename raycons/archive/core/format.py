@@ -53,6 +53,9 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
     adopted: bool = False  # the cluster had disks before it had this archive
     destroyed: bool = False  # a tombstone: the cluster has ended, and this run writes nothing
     moved_to: str = ""  # the cluster goes on at this address, and this run writes nothing
+    # The endpoint or the account at which `url` was used. It is left out for a folder, and by
+    # releases before 0.3.0, whose claims must be encoded again as they were.
+    server: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class Heartbeat(msgspec.Struct, frozen=True):
@@ -167,7 +170,7 @@ def damaged(url: str, what: str) -> ArchiveCorrupt:
     """The error for an archive that has lost something."""
     return ArchiveCorrupt(
         f"the archive {url} is damaged: {what}. Bring the object back, for example from the "
-        "bucket's earlier versions, and keep lifecycle rules away from the archive"
+        "bucket's earlier versions, and let no lifecycle rule expire its current objects"
     )
 
 

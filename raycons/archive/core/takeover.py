@@ -17,6 +17,7 @@ import enum
 from functools import partial
 from typing import NamedTuple, Protocol
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from raycons.archive.core import format
@@ -31,7 +32,7 @@ from raycons.archive.core.claims import (
     wait_for_turn,
     write_claim,
 )
-from raycons.archive.core.contract import Bucket, Runtime, Source
+from raycons.archive.core.contract import Bucket, Full, Runtime, Source
 from raycons.archive.core.format import Claim, Position
 from raycons.archive.core.reader import Sink, find_chain, read_chain, read_last
 from raycons.archive.core.writer import Sizes, Writer, continues
@@ -52,6 +53,7 @@ class Request(NamedTuple):
     deadline: float  # for the wait for another owner
     moved: bool = False  # the user says that the archive has another address than before
     sizes: Sizes = Sizes()
+    server: str = ""  # see Bucket
 
 
 class Disks(NamedTuple):
@@ -229,6 +231,7 @@ async def _acquire(
             made_at=runtime.date(),
             serial=max(claims.next_run, linked + 1, owner.serial + 1 if owner else 0),
             adopted=owner.adopted if owner else disks is not None,
+            server=request.server or UNSET,
         )
         if await write_claim(bucket, claim):
             return claim
@@ -251,12 +254,21 @@ def _refuse_address(url: str, owner: Claim | None, request: Request) -> None:
             f"the archive {url} has moved to {owner.moved_to}: use that address; to move it back, "
             "first delete all objects at this one"
         )
-    if owner is not None and owner.url != url and not request.moved:
+    if owner is not None and not request.moved and (origin := _other_place(url, owner, request)):
         raise ArchiveError(
-            f"the archive {url} was written at {owner.url}. If it has moved, and no cluster will "
+            f"the archive {url} was written at {origin}. If it has moved, and no cluster will "
             f"use the old address again, start once with {moved}. If it is a copy, "
             f"`raycons restore {url} --name NAME` makes a cluster with an identity of its own"
         )
+
+
+def _other_place(url: str, owner: Claim, request: Request) -> str:
+    """Where `owner` has written its claim; "" if that is where it is read now."""
+    if owner.url != url:
+        return owner.url
+    if owner.server not in (UNSET, request.server):
+        return f"{owner.server}, and is read at {request.server}"
+    return ""
 
 
 def _refuse_another(url: str, claims: Claims, request: Request, disks: Disks | None) -> None:
@@ -342,8 +354,16 @@ async def destroy(bucket: Bucket, owner: Claim, hostname: str, runtime: Runtime)
     if not owner.destroyed:
         owner = replace(owner, run=owner.run + 1, token=f"{runtime.random():016x}", destroyed=True)
         owner = replace(owner, hostname=hostname, made_at=runtime.date())
-        if not await write_claim(bucket, owner):
+        if not await _write_tombstone(bucket, owner):
             return False
     objects = format.objects_of_runs(await bucket.list())
     await bucket.delete([each.name for each in objects if each.run < owner.run])
     return True
+
+
+async def _write_tombstone(bucket: Bucket, tombstone: Claim) -> bool:
+    try:
+        return await write_claim(bucket, tombstone)
+    except Full:  # only a heartbeat may go before the tombstone is there
+        await bucket.delete([format.heartbeat_name(tombstone.run - 1)])
+        return await write_claim(bucket, tombstone)

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, NamedTuple
 
 from raycons.archive.core import format
@@ -44,6 +44,7 @@ URGENT_S = 0.02  # between two segments while one does
 HOUSEKEEPING_S = 10.0  # between two segments of an idle cluster
 RETRY_S = 1.0
 SLOW_S = 5.0  # a longer lag is reported, even if no request has failed
+UNANSWERED_S = 3.0  # a bucket that is silent for this time is the cause of such a lag
 
 
 class Sizes(NamedTuple):
@@ -82,6 +83,8 @@ class Writer:
         self._is_closing = self._is_flushed = False
         self._is_doubtful = False  # the last check has failed
         self._written_at = runtime.now()
+        self._asked_at = math.inf  # of the first request since the bucket last carried one out
+        self._failure = ""  # of the latest such request
         self._snapshot_bytes = self._log_bytes = 0  # of the present chain
         self._store_bytes = 0  # of a member, at present
         self._store_bytes_then = 0  # at the last snapshot, or when this writer began
@@ -96,9 +99,15 @@ class Writer:
         if self.superseded or self._is_closing:
             state = ArchiveState.SUPERSEDED if self.superseded else ArchiveState.STOPPING
         lag_s = self._runtime.now() - self.complete_at
-        slow = "the archive is slower than the cluster" if SLOW_S < lag_s < math.inf else ""
+        slow = self._cause_of_lag() if SLOW_S < lag_s < math.inf else ""
         blocked_reason = self.superseded or next(filter(None, self._blocked_reasons.values()), slow)
         return ArchiveReport(self.claim.token, state, self.archived.index, lag_s, blocked_reason)
+
+    def _cause_of_lag(self) -> str:
+        """The cause while requests are still on their way, or are being repeated."""
+        if self._runtime.now() - self._asked_at < UNANSWERED_S:
+            return "the archive is slower than the cluster"
+        return self._failure or f"the archive {self._bucket.url} does not answer"
 
     async def begin(
         self,
@@ -349,7 +358,8 @@ class Writer:
             if self._is_doubtful:  # leave nothing at an address that is no longer this run's
                 await self._check()
             try:
-                await self._bucket.put(name, content)
+                with self._asking():
+                    await self._bucket.put(name, content)
             except ArchiveError:
                 if not left:
                     raise
@@ -359,11 +369,22 @@ class Writer:
 
     async def _check(self) -> None:
         try:
-            await check_claim(self._bucket, self.claim)
+            with self._asking():
+                await check_claim(self._bucket, self.claim)
         except ArchiveError:
             self._is_doubtful = True
             raise
         self._is_doubtful = False
+
+    @contextlib.contextmanager
+    def _asking(self) -> Iterator[None]:
+        self._asked_at = min(self._asked_at, self._runtime.now())
+        try:
+            yield
+        except ArchiveError as error:
+            self._failure = str(error)
+            raise
+        self._asked_at, self._failure = math.inf, ""
 
     def _dated(self, name: str, last: Position) -> dict[str, Any]:
         return {

@@ -28,6 +28,10 @@ class Archiver:
         """Make the cluster serve, as the archive's owner; returns what it did, in words."""
         return await self._process.start(request)
 
+    async def offer(self, credentials: dict[str, str]) -> None:
+        """Keep these variables, for the case that the bucket refuses the present credentials."""
+        self._process.offer(credentials)
+
     async def progress(self) -> Progress:
         """What the present start does."""
         return self._process.progress

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import platform
+from collections.abc import Mapping
 
 from raycons.archive.core.claims import read_claims, wait_for_turn
 from raycons.archive.core.takeover import destroy
@@ -12,14 +13,20 @@ from raycons.archive.stores import reach_bucket
 from raycons.errors import ArchiveError
 
 
-async def destroy_archive(name: str, url: str, token: str | None, timeout_s: float) -> bool:
+async def destroy_archive(
+    name: str,
+    url: str,
+    token: str | None,
+    timeout_s: float,
+    offered: Mapping[str, str] | None = None,
+) -> bool:
     """Leave a tombstone, and delete the data; returns False if nothing there is to be destroyed.
 
     With the `token` of disks that were destroyed: only if their run is the latest. In any case only
     once that run has ended, because the disks may have been a copy of its volumes. Raises
     ArchiveError.
     """
-    bucket, tasks = await reach_bucket(url), Tasks()
+    bucket, tasks = await reach_bucket(url, offered), Tasks()
     owner = (await read_claims(bucket)).latest
     if owner is None or (token not in (None, owner.token) and not owner.destroyed):
         return False

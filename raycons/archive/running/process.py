@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from raycons.archive.core.claims import Superseded
 from raycons.archive.core.format import Claim
+from raycons.archive.core.retrying import Retrying
 from raycons.archive.core.takeover import (
     Fallback,
     Members,
@@ -85,6 +86,8 @@ class ArchiverProcess:
         self._turn = asyncio.Lock()  # starts, ends and the rejoining happen one at a time
         self._run: Run | None = None
         self._hosts: RayHosts | None = None  # of the start in progress
+        self._bucket: Retrying | None = None  # likewise
+        self._offered: dict[str, str] = {}  # credentials, of the latest start that had some
         self._blocked_reason = ""  # why it has not rejoined its run
         self._tasks = Tasks()
         with warnings.catch_warnings(action="ignore"):  # Ray calls its own deprecated property
@@ -94,6 +97,8 @@ class ArchiverProcess:
     @property
     def progress(self) -> Progress:
         """What the present start does."""
+        if self._bucket is not None and self._bucket.blocked_reason:
+            return Progress(f"waits, because {self._bucket.blocked_reason}")
         return self._hosts.progress if self._hosts is not None else Progress()
 
     @property
@@ -108,6 +113,11 @@ class ArchiverProcess:
         return await self._hosts.next_piece()
 
     # --- start ------------------------------------------------------------------------------------
+
+    def offer(self, credentials: dict[str, str]) -> None:
+        """Keep these variables, for the case that the bucket refuses the present credentials."""
+        self._offered.clear()
+        self._offered.update(credentials)
 
     async def start(self, request: StartRequest) -> str:
         """Make the cluster serve, as the archive's owner; returns what it did, or ""."""
@@ -132,13 +142,15 @@ class ArchiverProcess:
             try:
                 started = await self._start(request, hosts, run)
             finally:
-                self._hosts, run.source = None, hosts.source
+                self._hosts, self._bucket, run.source = None, None, hosts.source
                 await hosts.close()
                 for each in (before, run):
                     if each is not None and each is not self._run:
                         await each.close()
         log.info("event=run-began cluster=%s origin=%s", self._name, started.origin)
-        remarks = [await _close_former(url, started, run.tasks) for url in hosts.former_urls]
+        remarks = [
+            await _close_former(url, started, run.tasks, self._offered) for url in hosts.former_urls
+        ]
         return _in_words(started, request.archive.url) + "".join(remarks)
 
     async def _keeps_running(self, request: StartRequest) -> bool:
@@ -158,9 +170,11 @@ class ArchiverProcess:
 
     async def _start(self, request: StartRequest, hosts: RayHosts, run: Run) -> Started:
         archive, deadline = request.archive, boottime() + request.timeout_s
-        bucket = await reach_bucket(archive.url)
+        reached = await reach_bucket(archive.url, self._offered)
+        self._bucket = bucket = Retrying(reached, run.tasks, request.timeout_s)
         wanted = Request(self._name, platform.node(), new_uuid(), deadline, archive.moved)
-        started = await start_run(bucket, wanted, hosts, run.tasks)
+        started = await start_run(bucket, wanted._replace(server=bucket.server), hosts, run.tasks)
+        bucket.stop()
         assert hosts.source is not None
         run.writer, hosts.source.link = started.writer, hosts.link
         await hosts.source.report_once(started.writer.report)
@@ -221,7 +235,7 @@ class ArchiverProcess:
 
     async def _rejoin_writer(self, run: Run) -> None:
         assert run.source is not None and run.source.link is not None
-        bucket = await reach_bucket(run.source.link.url)
+        bucket = await reach_bucket(run.source.link.url, self._offered)
         members = Members(
             run.source, encode_settings(run.source.actors.cluster_spec.settings).decode()
         )
@@ -291,7 +305,7 @@ class ArchiverProcess:
     async def destroy(self, url: str, token: str | None, timeout_s: float) -> bool:
         """See `destroy_archive`."""
         async with self._turn:
-            return await destroy_archive(self._name, url, token, timeout_s)
+            return await destroy_archive(self._name, url, token, timeout_s, self._offered)
 
 
 class BlockedGauge:
@@ -316,10 +330,10 @@ class BlockedGauge:
         self._cause = cause
 
 
-async def _close_former(url: str, started: Started, tasks: Tasks) -> str:
+async def _close_former(url: str, started: Started, tasks: Tasks, offered: dict[str, str]) -> str:
     """Keep the cluster from continuing at its former address; returns a remark if that fails."""
     try:
-        await mark_moved(await reach_bucket(url), started.writer.claim, tasks)
+        await mark_moved(await reach_bucket(url, offered), started.writer.claim, tasks)
     except RayconsError as error:
         return f"; start nothing at its former address, which could not be closed: {error}"
     return ""

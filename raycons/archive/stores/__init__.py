@@ -2,12 +2,14 @@
 
 folder      a folder, usually on a file system that several hosts share
 cloud       S3, GCS and Azure, through obstore
+clouds      the settings and the credentials of each
 prefetch    reads the next objects while one is in use
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 
 from raycons.archive.core.contract import Bucket
 from raycons.archive.settings import is_in_cloud
@@ -15,17 +17,20 @@ from raycons.archive.stores.folder import REQUEST_S, Folder
 from raycons.errors import ArchiveError
 
 
-async def reach_bucket(url: str) -> Bucket:
+async def reach_bucket(url: str, offered: Mapping[str, str] | None = None) -> Bucket:
     """As `open_bucket`, in a thread, which a dead mount may hold for ever."""
     try:
-        return await asyncio.wait_for(asyncio.to_thread(open_bucket, url), REQUEST_S)
+        return await asyncio.wait_for(asyncio.to_thread(open_bucket, url, offered), REQUEST_S)
     except TimeoutError:
         late = f"the archive {url} cannot be opened: nothing has answered for {REQUEST_S:.0f} s"
         raise ArchiveError.timed_out(late) from None
 
 
-def open_bucket(url: str) -> Bucket:
-    """The bucket at a `settings.address`. May block; raises ArchiveError."""
+def open_bucket(url: str, offered: Mapping[str, str] | None = None) -> Bucket:
+    """The bucket at a `settings.address`. May block; raises ArchiveError.
+
+    `offered` are variables with credentials, for the case that this process's own are refused.
+    """
     if not is_in_cloud(url):
         return Folder(url)
     try:
@@ -35,4 +40,4 @@ def open_bucket(url: str) -> Bucket:
             f"the archive {url} needs {error.name}: pip install 'raycons[archive]', also on Ray's "
             "head"
         ) from error
-    return Cloud(url)
+    return Cloud(url, offered)

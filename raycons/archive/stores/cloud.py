@@ -1,137 +1,222 @@
-"""An archive in S3, GCS or Azure, through obstore.
-
-obstore takes credentials from the environment and from the host's role. Only AWS's profiles need
-boto3, which is slow to import, and so is used only where there is a profile.
-"""
+"""An archive in S3, GCS or Azure, through obstore."""
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import math
 import os
-import re
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from datetime import timedelta
-from typing import Any
+from pathlib import Path
+from typing import Any, TypeVar
 
 import obstore
 from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
 from obstore.store import from_url
 
-from raycons.archive.core.contract import Listed
+from raycons.archive.core.contract import Listed, Unreachable
+from raycons.archive.credentials import prefix_of, with_secrets
+from raycons.archive.stores.clouds import Environment, Options
+from raycons.archive.stores.clouds.aws import add_for_s3 as _add_for_s3
+from raycons.archive.stores.clouds.azure import add_for_azure as _add_for_azure
+from raycons.archive.stores.clouds.errors import cause_of, is_transient
+from raycons.archive.stores.clouds.google import add_for_gcs as _add_for_gcs
 from raycons.archive.stores.prefetch import Prefetching
+from raycons.config import KIB
 from raycons.errors import ArchiveError
+
+__all__ = ["Cloud", "cause_of", "open_store"]
+
+T = TypeVar("T")
 
 # The callers repeat what fails, and report the cause meanwhile. obstore alone would try for
 # minutes.
 RETRIES = {"max_retries": 3, "retry_timeout": timedelta(seconds=10)}
 TIMEOUTS = {"connect_timeout": timedelta(seconds=5), "timeout": timedelta(seconds=30)}
-ENDPOINTS = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
+STALL_S = 10.0  # a connection that is silent for this time counts as dead
+LOOK_S = 2.0  # after a vain search for other credentials, before the next
+SMALL_BYTES = 64 * KIB  # a larger upload is silent while it lasts, and has only obstore's limit
+# obstore reads these from the environment, as AWS_PROXY_URL and the like; but it forgets them all
+# if it is given any.
+CLIENT_OPTIONS = (
+    "allow_http", "allow_invalid_certificates", "connect_timeout", "default_content_type",
+    "http1_only", "http2_keep_alive_interval", "http2_keep_alive_timeout",
+    "http2_keep_alive_while_idle", "http2_max_frame_size", "http2_only", "pool_idle_timeout",
+    "pool_max_idle_per_host", "proxy_ca_certificate", "proxy_excludes", "proxy_url",
+    "randomize_addresses", "read_timeout", "timeout", "user_agent",
+)  # fmt: skip
 
-_CODE = re.compile(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", re.DOTALL)
+_FAILURES = (BaseError, OSError, ValueError, NotImplementedError)
 
 
 class Cloud(Prefetching):
-    """A `Bucket` at an address with s3, gs or az."""
+    """A `Bucket` at an address with s3, gs or az.
 
-    def __init__(self, url: str) -> None:
+    If the bucket refuses a request, this looks for credentials again: among those that are
+    `offered`, which the caller may change at any time, and in the environment and its files.
+    """
+
+    def __init__(self, url: str, offered: Environment | None = None) -> None:
         """May block. Raises ArchiveError if there are no credentials, or other settings lack."""
         super().__init__()
         self.url = url
-        try:
-            self._store = open_store(url)
-        except Exception as error:  # boto3 and obstore have no common class for them
-            raise self._error("opened", error) from error
+        self._offered = {} if offered is None else offered
+        self._refused_at = -math.inf
+        failures = []
+        for environment in self._environments():
+            try:
+                self._store, self.server = _open(url, environment)
+                return
+            except Exception as error:  # noqa: BLE001  the libraries have no common class for them
+                failures.append(self._error("opened", error))
+        raise failures[-1]
 
     async def _get(self, name: str) -> bytes | None:
-        # A missing bucket answers the same. The callers know: they list, or find their own claim.
-        with self._errors("read"), contextlib.suppress(FileNotFoundError):
-            found = await obstore.get_async(self._store, name)
-            return bytes(await found.bytes_async())
-        return None
+        return await self._do("read", lambda store: _download(store, name))
 
     async def put(self, name: str, content: bytes) -> None:
         """See Bucket."""
-        with self._errors("written"):
-            await obstore.put_async(self._store, name, content, use_multipart=False)
+        await self._do("written", lambda store: _upload(store, name, content, "overwrite"))
 
     async def create(self, name: str, content: bytes) -> bool:
         """See Bucket."""
-        with self._errors("written"), contextlib.suppress(AlreadyExistsError, PreconditionError):
-            await obstore.put_async(self._store, name, content, mode="create")
-            return True
-        return False
+
+        async def create(store: Any) -> bool:
+            with contextlib.suppress(AlreadyExistsError, PreconditionError):
+                await _upload(store, name, content, "create")
+                return True
+            return False
+
+        return await self._do("written", create)
 
     async def list(self, folder: str = "") -> Sequence[Listed]:
         """See Bucket."""
-        with self._errors("listed"):
-            found = await obstore.list(self._store, folder or None).collect_async()
-        return [Listed(each["path"], each["size"]) for each in found]
+
+        async def collect(store: Any) -> Sequence[Listed]:
+            pages = _unless_stalled(obstore.list(store, folder or None))
+            return [Listed(each["path"], each["size"]) async for page in pages for each in page]
+
+        return await self._do("listed", collect)
 
     async def delete(self, names: Sequence[str]) -> None:
-        """See Bucket. If one is gone, GCS and Azure may keep the rest until the next snapshot."""
-        if names:
-            with self._errors("cleaned up"), contextlib.suppress(FileNotFoundError):
-                await obstore.delete_async(self._store, [*names])
+        """See Bucket."""
 
-    @contextlib.contextmanager
-    def _errors(self, what: str) -> Iterator[None]:
+        async def delete(store: Any) -> None:
+            try:
+                await obstore.delete_async(store, [*names])
+            except FileNotFoundError:  # GCS and Azure stop at the first one that is gone
+                for name in names:
+                    with contextlib.suppress(FileNotFoundError):
+                        await obstore.delete_async(store, name)
+
+        if names:
+            await self._do("cleaned up", delete)
+
+    async def _do(self, what: str, request: Callable[[Any], Awaitable[T]]) -> T:
         try:
-            yield
-        except (BaseError, OSError, ValueError, NotImplementedError) as error:
-            raise self._error(what, error) from error
+            return await request(self._store)
+        except _FAILURES as error:
+            failure = self._error(what, error)
+        if isinstance(failure, Unreachable) or time.monotonic() < self._refused_at + LOOK_S:
+            raise failure
+        for environment in self._environments():
+            try:
+                store, server = await asyncio.to_thread(_open, self.url, environment)
+                if server == self.server:  # a run never changes its place
+                    answer = await request(store)
+                    self._store = store
+                    return answer
+            except Exception as error:  # noqa: BLE001  as in `__init__`
+                if is_transient(error):  # so these credentials may be good
+                    raise self._error(what, error) from None
+        self._refused_at = time.monotonic()
+        raise failure
+
+    def _environments(self) -> Sequence[Environment]:
+        """This process's own come first, so that a visitor's keys do not replace a host's role."""
+        offered = [with_secrets(self.url, os.environ, self._offered)] if self._offered else []
+        return [os.environ, *offered]
 
     def _error(self, what: str, error: Exception) -> ArchiveError:
-        return ArchiveError(f"the archive {self.url} cannot be {what}: {cause_of(error)}")
+        kind = Unreachable if is_transient(error) else ArchiveError
+        return kind(f"the archive {self.url} cannot be {what}: {cause_of(error)}")
 
 
-def open_store(url: str, timeout: timedelta = TIMEOUTS["timeout"], **config: Any) -> Any:
+async def _download(store: Any, name: str) -> bytes | None:
+    """An object. A download that breaks off goes on where it was, as long as it makes progress."""
+    content, tag = bytearray(), None
+    while True:
+        before = len(content)
+        rest: Any = {"range": {"offset": before}, "if_match": tag} if before else {}
+        try:
+            answer = await _answer(obstore.get_async(store, name, options=rest))
+            tag, size_bytes = answer.meta["e_tag"], answer.meta["size"]
+            async for chunk in _unless_stalled(answer.stream(min_chunk_size=0)):
+                content += chunk
+            return bytes(content)
+        except FileNotFoundError:
+            return None  # also for a missing bucket. The callers list, or find their own claim.
+        except PreconditionError:
+            if not before:
+                raise
+            content.clear()  # it was replaced meanwhile
+        except _FAILURES:
+            if len(content) == before or not tag:
+                raise
+            if len(content) == size_bytes:
+                return bytes(content)
+
+
+async def _upload(store: Any, name: str, content: bytes, mode: Any) -> None:
+    writing = obstore.put_async(store, name, content, mode=mode, use_multipart=False)
+    await (_answer(writing) if len(content) <= SMALL_BYTES else writing)
+
+
+async def _answer(request: Awaitable[T]) -> T:
+    try:
+        return await asyncio.wait_for(request, STALL_S)
+    except TimeoutError:
+        raise TimeoutError(f"its server has not answered for {STALL_S:.0f} s") from None
+
+
+async def _unless_stalled(stream: Any) -> AsyncIterator[Any]:
+    with contextlib.suppress(StopAsyncIteration):
+        while True:
+            yield await _answer(anext(stream))
+
+
+def open_store(url: str, timeout: timedelta | None = None, **config: Any) -> Any:
     """The store of obstore for an address, with the settings of the environment. May block.
 
     `timeout` limits each request, and `config` has further settings of obstore.
     """
-    options = {
-        "client_options": {**TIMEOUTS, "timeout": timeout},
-        "retry_config": RETRIES,
-        **config,
-    }
-    if url.startswith("s3:"):
-        _add_for_s3(options)
-    return from_url(url, **options)
+    return _open(url, os.environ, timeout, **config)[0]
 
 
-def cause_of(error: Exception) -> str:
-    """An error of obstore or boto3 in one line, and whose settings were used."""
-    text = str(error)
-    said = _CODE.search(text)
-    cause = f"{said[1]}: {said[2]}" if said else text.partition("\n\nDebug source")[0]
-    host = os.uname().nodename
-    return f"{cause} (with the credentials and the settings of the environment on {host})"
+def _open(
+    url: str, environment: Environment, timeout: timedelta | None = None, **config: Any
+) -> tuple[Any, str]:
+    """As `open_store`; also returns the name of the server."""
+    scheme, _, bucket, *path = url.split("/")
+    client = _client_options(prefix_of(url), environment)
+    if timeout is not None:
+        client["timeout"] = timeout
+    options: Options = {"client_options": client, "retry_config": RETRIES, **config}
+    add = {"s3:": _add_for_s3, "az:": _add_for_azure, "gs:": _add_for_gcs}[scheme]
+    server = add(options, environment, bucket)
+    if str(options.get("endpoint") or options.get("base_url")).startswith("http:"):
+        client["allow_http"] = True
+    return from_url("/".join([scheme, "", bucket.partition("@")[0], *path]), **options), server
 
 
-def _add_for_s3(options: dict[str, Any]) -> None:
-    """Add what AWS's own tools would find, and obstore does not."""
-    endpoint = next(filter(None, map(os.environ.get, ENDPOINTS)), None)
-    region = None
-    if "AWS_ACCESS_KEY_ID" not in os.environ and _has_profile():
-        import boto3
-        from obstore.auth.boto3 import Boto3CredentialProvider
-
-        session = boto3.Session()
-        # boto3 renews temporary credentials 10 minutes before their end at the latest.
-        options["credential_provider"] = Boto3CredentialProvider(session, ttl=timedelta(minutes=9))
-        endpoint = endpoint or session._session.get_scoped_config().get("endpoint_url")
-        region = os.environ.get("AWS_REGION") or session.region_name
-    if region:
-        options["region"] = region
-    if endpoint:
-        options["endpoint"] = endpoint
-        options["client_options"]["allow_http"] = endpoint.startswith("http:")
-
-
-def _has_profile() -> bool:
-    files = {
-        "AWS_SHARED_CREDENTIALS_FILE": "~/.aws/credentials",
-        "AWS_CONFIG_FILE": "~/.aws/config",
-    }
-    paths = (os.path.expanduser(os.environ.get(name, usual)) for name, usual in files.items())
-    return "AWS_PROFILE" in os.environ or any(map(os.path.exists, paths))
+def _client_options(prefix: str, environment: Environment) -> Options:
+    options: Options = {**TIMEOUTS}
+    for name in CLIENT_OPTIONS:
+        if value := environment.get(prefix + name.upper()):
+            options[name] = value
+    # The tools of all three clouds trust these certificates.
+    if os.path.isfile(bundle := environment.get("REQUESTS_CA_BUNDLE", "")):
+        options["root_certificate"] = Path(bundle).read_bytes()
+    return options

@@ -22,7 +22,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
 
-from raycons.archive.core.contract import Listed
+from raycons.archive.core.contract import Full, Listed, Unreachable
 from raycons.archive.stores.prefetch import Prefetching
 from raycons.errors import ArchiveError
 from raycons.store.host import replace_file, sync_directory, write_synced
@@ -33,6 +33,7 @@ T = TypeVar("T")
 
 REQUEST_S = 30.0  # a mount whose server is away blocks for ever
 THREADS = 8
+NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
 FSTAB = Path("/etc/fstab")
 # Their renames are not atomic, and they cache. Mountpoint for S3 and blobfuse2 are plain "fuse".
 MOUNTED_BUCKETS = frozenset(
@@ -43,6 +44,8 @@ MOUNTED_BUCKETS = frozenset(
 
 class Folder(Prefetching):
     """A `Bucket` in the folder with the absolute path `url`."""
+
+    server = ""
 
     def __init__(self, url: str) -> None:
         """May block. Raises ArchiveError for a volume that is not mounted, or is a bucket."""
@@ -76,9 +79,12 @@ class Folder(Prefetching):
         done = asyncio.get_running_loop().run_in_executor(self._threads, work, *arguments)
         try:
             return await asyncio.wait_for(done, REQUEST_S)
-        except OSError as error:  # also a TimeoutError
+        except TimeoutError as error:
             cause = str(error) or f"its file system has not answered for {REQUEST_S:.0f} s"
-            raise ArchiveError(f"{failure}: {cause}") from error
+            raise Unreachable(f"{failure}: {cause}") from error
+        except OSError as error:
+            kind = Full if error.errno in NO_ROOM else ArchiveError
+            raise kind(f"{failure}: {error}") from error
 
     def _read(self, file: Path) -> bytes | None:
         _refresh(file.parent)
@@ -100,6 +106,10 @@ class Folder(Prefetching):
             os.link(aside, file)
         except FileExistsError:
             return False
+        except OSError as error:
+            if error.errno in NO_ROOM and file.exists():
+                return False
+            raise
         finally:
             aside.unlink(missing_ok=True)
             sync_directory(file.parent)
@@ -153,8 +163,10 @@ def _refresh(folder: Path) -> None:
         file.touch()
         file.unlink()
     except OSError as error:
+        if error.errno in NO_ROOM:
+            os.utime(folder)  # also a change, and one that needs no room
         # Who may not write only makes a copy, for which an older listing does no harm.
-        if error.errno not in (errno.ENOENT, errno.EROFS, errno.EACCES):
+        elif error.errno not in (errno.ENOENT, errno.EROFS, errno.EACCES):
             raise
 
 

@@ -20,7 +20,8 @@ from typing import IO, Any
 import obstore
 from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
 
-from raycons.archive.stores.cloud import cause_of, open_store
+from raycons.archive.stores.cloud import open_store
+from raycons.archive.stores.clouds.errors import cause_of
 from raycons.errors import FileChanged, FileUnreachable, OutputUnreachable
 from raycons.shards.core.contract import Overtaken
 from raycons.shards.core.format import STAGED_SUFFIX
@@ -44,8 +45,8 @@ class BucketStore:
             copying = {"copy_if_not_exists": "multipart"} if url.startswith("s3:") else {}
             self._store = open_store(url)
             self._uploads = open_store(url, REQUEST, **copying)
-        except Exception as error:  # boto3 and obstore have no common class for them
-            raise self._error("opened", error) from error
+        except Exception as error:  # noqa: BLE001  the libraries have no common class for them
+            raise self._error("opened", error) from None
 
     def make(self) -> None:
         """See Store."""
@@ -101,7 +102,7 @@ class BucketStore:
         except passed:
             raise
         except (BaseError, OSError, NotImplementedError) as error:
-            raise self._error(what, error) from error
+            raise self._error(what, error) from None
 
     def _error(self, what: str, error: Exception) -> OutputUnreachable:
         return OutputUnreachable(f"the output {self.url} cannot be {what}: {cause_of(error)}")

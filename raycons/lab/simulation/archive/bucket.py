@@ -57,6 +57,7 @@ class SimulatedBucket:
     """A `Bucket`: one site's way to the objects."""
 
     url = URL
+    server = ""
 
     def __init__(self, objects: Objects, world: World, site: int, events: Counter[str]) -> None:
         self.loss = 0.0  # the share of requests that get no answer
