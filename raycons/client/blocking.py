@@ -2,7 +2,7 @@
 
 A call waits for a coroutine on a background loop. The whole process shares this loop, so that
 concurrent operations of many threads leave in one frame. In a busy process, a thread sends a single
-operation by itself (`direct`). A forked child opens its own connections.
+operation, claim or release by itself (`direct`). A forked child opens its own connections.
 Inside a coroutine these calls would block the coroutine's loop: use `raycons.aio` there.
 """
 
@@ -19,6 +19,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from raycons.client.background import AwaitedCall, BackgroundLoop, background
+from raycons.client.claims.direct_claims import DirectClaims
 from raycons.client.interrupts import Acquisition, PreparedRelease, ReleaseCallback
 from raycons.client.not_picklable import HandleOrigin, NotPicklable
 from raycons.client.requests.follower_reads import StalenessBound
@@ -142,6 +143,17 @@ class BlockingClient(NotPicklable):
         """The timeout, if it is longer than an attempt; else 0.0, and the loop checks it."""
         seconds = self.settings.timeout_s if timeout_s is None else real_number(timeout_s) or 0.0
         return seconds if self.settings.attempt_timeout_s < seconds < MAX_TIMEOUT_S else 0.0
+
+    def direct_claims(self, timeout_s: float | None = None) -> DirectClaims | None:
+        """For a thread that claims or releases by itself; None: the call must take the loop.
+
+        `timeout_s`: how long the caller waits for a grant; None or 0: as long as for an answer.
+        """
+        client, loop = self._client, self._background
+        if client is None or loop is None or (timeout_s and not self._direct_timeout_s(timeout_s)):
+            return None
+        loop.check_wait()
+        return client.direct_claims
 
     def acquisition(
         self,

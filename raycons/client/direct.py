@@ -5,7 +5,7 @@ a process that makes many blocking calls gets one more connection, until it paus
 it at a time. The calls of the others go to the loop, which sends them together.
 
 Rules of this file
-- Only `submit` and `read` run on calling threads; everything else runs on the client's loop.
+- The methods of the first section run on calling threads, and the others on the client's loop.
 - A thread can be interrupted after any call. It takes the connection out of `_idle`, and returns
   it only after a plain answer. So an interrupt loses the connection, and nothing else.
 - The connection carries no lease and no question that waits, so members conclude nothing from its
@@ -59,34 +59,53 @@ class DirectConnection:
 
     # --- on calling threads -----------------------------------------------------------------------
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether there is a connection that no thread has."""
+        return bool(self._idle)
+
     def submit(self, operation: Any, adopt: Callable[[DirectCommand], Any]) -> Any:
         """The result, which may be a `Failed`; None: nothing was sent.
 
         If the first attempt has no result, returns that of `adopt`.
         """
-        idle, session, seen = self._idle, self._core.session, self._core.seen
-        if not idle or session is None or operation_bytes(operation) > MAX_BYTES:
+        command = self.new_command((operation,))
+        if command is None:
             return None
-        if type(operation) in COORDINATION_TYPES:
-            check_names(operation, self._settings.max_key_bytes)
         try:
-            connection, member = idle.pop()
-        except IndexError:  # another thread was faster
-            return None
-        command = DirectCommand(operation, session, member, boottime())
-        try:
-            command.reply = connection.request(command.message(self._settings.machine), _REPLIES)
-            result = command.result(seen)
-            if result is None:
-                return adopt(command)
+            if results := self.send(command):
+                return results[0]
+            return adopt(command) if command.number else None
         except BaseException:
-            seen.doubts += 1  # it may have taken effect
+            self._core.seen.doubts += 1  # it may have taken effect
+            command.session.open.pop(command, None)
             raise
-        finally:
-            session.open.pop(command, None)
-        self._calls += 1
-        idle.append((connection, member))
-        return result
+
+    def new_command(self, operations: tuple[Any, ...]) -> DirectCommand | None:
+        """A command for `send`; None: these operations take the loop. Raises BadArgument."""
+        session = self._core.session
+        if not self._idle or session is None:
+            return None
+        for operation in operations:
+            size_bytes = operation_bytes(operation)  # which includes its names
+            if size_bytes > MAX_BYTES:
+                return None
+            if size_bytes > self._settings.max_key_bytes and type(operation) in COORDINATION_TYPES:
+                check_names(operation, self._settings.max_key_bytes)
+        return DirectCommand(operations, session, NO_MEMBER, boottime())
+
+    def send(self, command: DirectCommand) -> tuple[Any, ...]:
+        """Make the command's first attempt, unless another thread was faster; returns `results`."""
+        idle = self._idle
+        try:
+            connection, command.member = idle.pop()
+        except IndexError:
+            return ()
+        command.reply = connection.request(command.message(self._settings.machine), _REPLIES)
+        if command.decode_reply(self._core.seen):
+            self._calls += 1
+            idle.append((connection, command.member))
+        return command.results
 
     def read(self, query: commands.Range) -> Any:
         """The result of a linearizable read, which may be a `Failed`; None: ask the loop."""

@@ -33,6 +33,19 @@ ReleaseCallback = Callable[
 _AT_START, _AFTER_YIELD = 0, 2
 
 
+def starts_uninterrupted(function: F) -> F:
+    """Decorator: CPython handles signals in `function` only after the first call there."""
+    code = function.__code__
+    instructions = bytearray(code.co_code)
+    for place in range(0, len(instructions), 2):
+        if instructions[place] == opmap.get("RESUME"):
+            if instructions[place + 1] == _AT_START:
+                instructions[place + 1] = _AFTER_YIELD
+            break
+    function.__code__ = code.replace(co_code=bytes(instructions))
+    return function
+
+
 class Acquisition(Generic[T]):
     """A call that acquires something for a thread.
 
@@ -80,6 +93,41 @@ class Acquisition(Generic[T]):
                 self._background.spawn(_ignore_errors(giving_back))
 
 
+class DirectAcquisition(Generic[T]):
+    """An `Acquisition` whose first attempt the thread makes by itself; it is used the same way.
+
+    attempt    returns the result, or None if the loop must go on
+    rest       makes the acquisition that goes on
+    withdraw   gives back on the loop what `attempt` has sent, unless the rest has taken that over
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        attempt: Callable[[], T | None],
+        rest: Callable[[], Acquisition[T]],
+        withdraw: Callable[[], object],
+    ) -> None:
+        self._attempt = attempt
+        self._rest = rest
+        self._begun: list[Acquisition[T]] = []
+        self.undo = partial(loop.call_soon_threadsafe, _undo, self._begun, withdraw)
+
+    def run(self) -> T:
+        """See Acquisition."""
+        result = self._attempt()
+        if result is not None:
+            return result
+        self._begun.append(self._rest())
+        return self._begun[0].run()
+
+
+def _undo(begun: list[Acquisition[T]], withdraw: Callable[[], object]) -> None:
+    for acquisition in begun:
+        acquisition._undo()
+    withdraw()
+
+
 async def _ignore_errors(coroutine: Coroutine[Any, Any, object]) -> None:
     with contextlib.suppress(RayconsError):  # it was lost before
         await coroutine
@@ -101,6 +149,21 @@ class PreparedRelease:
         soon = background.loop.call_soon_threadsafe
         self.begin = partial(soon, _begin_release, background, call, self._waiter)
 
+    @starts_uninterrupted
+    def run(self, attempt: Callable[..., bool], *arguments: Any) -> None:
+        """`begin` and `wait`, unless `attempt` does it all on this thread, and returns True.
+
+        Both get the arguments. After an interrupt the call begins, however far `attempt` got.
+        """
+        is_done = False
+        try:
+            is_done = attempt(*arguments)
+        finally:
+            if not is_done:
+                self.begin(*arguments)
+        if not is_done:
+            self.wait()
+
     def wait(self) -> None:
         """Wait until the call has ended; raises its exceptions, and NotHeld in a forked process."""
         if self.background.inherited:
@@ -117,16 +180,3 @@ def _begin_release(
     *arguments: Any,
 ) -> None:
     background.spawn(call(*arguments)).add_done_callback(waiter.finished)
-
-
-def starts_uninterrupted(function: F) -> F:
-    """Decorator: CPython handles signals in `function` only after the first call there."""
-    code = function.__code__
-    instructions = bytearray(code.co_code)
-    for place in range(0, len(instructions), 2):
-        if instructions[place] == opmap.get("RESUME"):
-            if instructions[place + 1] == _AT_START:
-                instructions[place + 1] = _AFTER_YIELD
-            break
-    function.__code__ = code.replace(co_code=bytes(instructions))
-    return function

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 from _thread import get_ident
 from asyncio import Future
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any
 
 import msgspec
 
 from raycons import errors
+from raycons.client.claims.direct_claims import DirectClaims
 from raycons.client.claims.lease_manager import LeaseManager
 from raycons.client.discovery import Rediscover
 from raycons.client.driver import ClientDriver, MakeTransport
@@ -99,14 +100,9 @@ class AsyncClient(ClientDriver):
 
     async def adopt(self, command: DirectCommand, timeout_s: float) -> Any:
         """As `submit`, after a first attempt that a thread has sent."""
-        self.direct.close()
-        deadline = command.sent_at + timeout_s
-        try:
-            self._join_turn()
-            pending = self._core.adopt(command, deadline, self._new_future(), self._now)
-        except errors.NotApplied as error:
-            raise outcome.not_adopted_error(error) from error
-        return await self._outcome(pending)
+        done = self._new_future()
+        [pending] = self.begin_adopted(command, timeout_s, [done])
+        return await self._outcome(pending, done)
 
     def changes(self, question: GetChanges) -> Future[ChangesDone | ChangesPart]:
         """As `ask`, for watches: those that wait for the same changes share a question."""
@@ -150,6 +146,19 @@ class AsyncClient(ClientDriver):
         if self._core.fills_frame(pending):
             self._send_frame(pending)
         return pending
+
+    def begin_adopted(
+        self, command: DirectCommand, timeout_s: float, dones: Sequence[Future[Any]]
+    ) -> list[PendingOperation]:
+        """The first half of `adopt`; the thread's reply may complete `dones` at once."""
+        self.direct.close()
+        try:
+            self._join_turn()
+            return self._core.adopt(command, command.sent_at + timeout_s, dones, self._now)
+        except errors.NotApplied as error:
+            raise outcome.not_adopted_error(error) from error
+        finally:
+            command.session.finish(command)
 
     def begin_read(
         self,
@@ -254,6 +263,12 @@ class AsyncClient(ClientDriver):
         return self._coordinator
 
     @property
+    def direct_claims(self) -> DirectClaims | None:
+        """The same for other threads; None before the first use of `coordinator`."""
+        coordinator = self._coordinator
+        return None if coordinator is None else coordinator.direct
+
+    @property
     def session_position(self) -> SessionPosition:
         """What this client has seen or written, for another one that continues its session."""
         return self._core.seen.position
@@ -302,9 +317,9 @@ class AsyncClient(ClientDriver):
             self._follow_loop()
         return self._new_future()
 
-    async def _outcome(self, pending: PendingOperation) -> Any:
+    async def _outcome(self, pending: PendingOperation, done: Future[Any] | None = None) -> Any:
         try:
-            result = await pending.done
+            result = await (done or pending.done)
         except BaseException as error:
             self.handle_wait_error(pending, error)
             raise

@@ -136,8 +136,9 @@ def _microseconds(ttl: Any) -> int:
 class LoopBound:
     """An object for one event loop, on which it was made; on another, its calls would never end."""
 
-    def __init__(self) -> None:
-        self._loop = asyncio.get_running_loop()
+    def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
+        """`loop`: for an object that another thread makes."""
+        self._loop = loop or asyncio.get_running_loop()
 
     def check_loop(self) -> None:
         """Raise WrongEventLoop on any other loop."""

@@ -1,7 +1,8 @@
 """Locks, elections and leases for ordinary, blocking code; safe from many threads.
 
-Each method waits for the asyncio method of the same name (`raycons.locks.handles`). A forked child
-inherits these objects, but no locks or leases: the parent still holds them.
+Each method waits for the asyncio method of the same name (`raycons.locks.handles`), unless its
+thread can do the work by itself (`raycons.locks.direct`). A forked child inherits these objects,
+but no locks or leases: the parent still holds them.
 """
 
 # ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
@@ -22,17 +23,23 @@ from msgspec.structs import astuple
 from raycons import errors
 from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.claims.acquiring import OnLost
+from raycons.client.claims.claim_handle import ClaimHandle
 from raycons.client.claims.claim_request import ClaimRequest
-from raycons.client.claims.claim_session import ClaimHandle
 from raycons.client.forwarding import forward
-from raycons.client.interrupts import Acquisition, PreparedRelease, starts_uninterrupted
+from raycons.client.interrupts import (
+    Acquisition,
+    DirectAcquisition,
+    PreparedRelease,
+    starts_uninterrupted,
+)
 from raycons.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
 from raycons.client.shell import AsyncClient
 from raycons.green_threads import per_greenlet, start_thread
 from raycons.kv.fencing import HeldClaim
 from raycons.locks.blocked_loops import note_acquired, note_released, warn_if_blocking_loop
 from raycons.locks.claimants import Claimant  # noqa: F401 - see `forward`
-from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock
+from raycons.locks.direct import acquire_directly, only_claim, release_directly, withdraw
+from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock, wait_seconds
 from raycons.locks.lease import AsyncLease
 
 M = TypeVar("M", bound=AsyncLock | AsyncLease)
@@ -48,8 +55,9 @@ class _EnteredBlocks(threading.local):
 
 
 class _WithBlock(NamedTuple):
-    """A `with` block: how to leave it, and the block around it."""
+    """A `with` block: its claim, how to leave it, and the block around it."""
 
+    holder: ClaimHandle
     leaving: PreparedRelease
     outer: _WithBlock | None
 
@@ -97,13 +105,16 @@ class _LeaseBacked(NotPicklable, Generic[M]):
 
     async def _call(self, call: Callable[[M], Coroutine[Any, Any, T]], client: AsyncClient) -> T:
         """Runs on the loop, where it also makes the asyncio object."""
-        if self._local_handle is None:
-            self._inner = self._make(client, self._lose)
-        assert self._inner is not None
-        result = await call(self._inner)
-        if not self._inner.lost.is_set():
+        inner = self._local_handle or self._keep(self._make(client, self._lose))
+        result = await call(inner)
+        if not inner.lost.is_set():
             self.lost.clear()
         return result
+
+    def _keep(self, made: M) -> M:
+        """The asyncio object: `made`, unless another thread was faster."""
+        self._inner = self._inner or made
+        return self._inner
 
     @property
     def _local_handle(self) -> M | None:
@@ -186,7 +197,9 @@ class Lock(_LeaseBacked[AsyncLock]):
         seconds = None if timeout is None or timeout == -1 else timeout  # -1: as in `threading`
         if blocking and seconds != 0:
             warn_if_blocking_loop(self.name, self._wants)
-        acquisition = self._claiming(blocking, seconds)
+        seconds = wait_seconds(seconds)
+        holder = self._wants.new_handle(waits=blocking and seconds != 0)
+        acquisition = self._claiming_directly(holder, seconds)
         try:
             acquired = acquisition.run() is not None
             if acquired:
@@ -198,36 +211,60 @@ class Lock(_LeaseBacked[AsyncLock]):
 
     async def _acquire_awaited(self, blocking: bool, timeout_s: float | None) -> bool:
         """As `acquire`, for a coroutine on any event loop."""
-        acquisition = self._claiming(blocking, timeout_s)
+        timeout_s = wait_seconds(timeout_s)
+        holder = self._wants.new_handle(waits=blocking and timeout_s != 0)
+        acquisition = self._claiming(holder, timeout_s)
         try:
             return await acquisition.run_awaited() is not None
         except BaseException:
             acquisition.undo()
             raise
 
-    def _claiming(self, blocking: bool, timeout_s: float | None) -> Acquisition[ClaimHandle | None]:
+    def _claiming(
+        self, holder: ClaimHandle, timeout_s: float | None
+    ) -> Acquisition[ClaimHandle | None]:
         return self._acquisition(
-            lambda lock: lock.claim_one(blocking, timeout_s),
-            lambda lock, holder: None if holder is None else lock.give_up(holder),
+            lambda lock: lock._claim(holder, timeout_s),
+            lambda lock, granted: None if granted is None else lock.give_up(granted),
+        )
+
+    def _claiming_directly(
+        self, holder: ClaimHandle, timeout_s: float | None
+    ) -> Acquisition[ClaimHandle | None] | DirectAcquisition[ClaimHandle | None]:
+        claims = self._client.direct_claims(timeout_s)
+        if claims is None or self.lost.is_set():
+            return self._claiming(holder, timeout_s)
+        lock = self._local_handle or self._keep(
+            self._kind(claims.claim_session, self.name, self._wants, self._lose, loop=claims.loop)
+        )
+        return DirectAcquisition(
+            claims.loop,
+            partial(acquire_directly, claims, lock, holder),
+            partial(self._claiming, holder, timeout_s),
+            partial(withdraw, lock, holder),
         )
 
     def release(self, *, timeout: float | None = None) -> None:
-        self._async_handle()
+        holder = only_claim(self._async_handle())
+        if holder is not None and timeout is None:
+            self._prepare_release(AsyncLock._leave).run(self._leave_directly, holder, None)
+            return
         self._wait_detachable(lambda lock: lock.release(timeout=timeout))
         note_released(self._wants)
+
+    def _leave_directly(self, holder: ClaimHandle | None, error: BaseException | None) -> bool:
+        note_released(self._wants)
+        lock, claims = self._async_handle(), self._client.direct_claims()
+        return holder is not None and claims is not None and release_directly(claims, lock, holder)
 
     locked = forward(AsyncLock.locked)
     claimants = forward(AsyncLock.claimants)
 
     def __enter__(self) -> Self:
         warn_if_blocking_loop(self.name, self._wants)
-        thread, self._entered = threading.get_ident(), per_greenlet(self._entered)
-        entry = self._acquisition(
-            lambda lock: lock.enter(thread), lambda lock, _: lock.leave(thread)
-        )
-        block = _WithBlock(
-            self._prepare_release(lambda lock, error: lock.leave(thread, error)), self._entered.last
-        )
+        self._entered, holder = per_greenlet(self._entered), self._wants.new_handle()
+        block = _WithBlock(holder, self._prepare_release(AsyncLock._leave), self._entered.last)
+        entry = self._claiming_directly(holder, None)
         try:
             entry.run()
             note_acquired(self._wants)
@@ -249,10 +286,8 @@ class Lock(_LeaseBacked[AsyncLock]):
             self.release()
             return
         self._entered.last = block.outer
-        block.leaving.begin(error)
-        note_released(self._wants)
-        self._async_handle()
-        block.leaving.wait()
+        holder = None if block.holder.given_up else block.holder
+        block.leaving.run(self._leave_directly, holder, error)
 
     async def __aenter__(self) -> Self:
         task = asyncio.current_task()

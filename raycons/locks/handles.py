@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from types import TracebackType
 from typing import Any, Self, cast
 
@@ -24,8 +25,9 @@ from msgspec.structs import astuple
 from raycons import errors
 from raycons.client.claims import acquiring
 from raycons.client.claims.acquiring import REPLY_TIMEOUT_S, OnLost
+from raycons.client.claims.claim_handle import ClaimHandle
 from raycons.client.claims.claim_request import ClaimRequest
-from raycons.client.claims.claim_session import ClaimHandle, ClaimSession
+from raycons.client.claims.claim_session import ClaimSession
 from raycons.client.claims.leases import RETRY_S, is_transient
 from raycons.client.names import name_bytes
 from raycons.client.not_picklable import BY_NAME, HandleOrigin, not_picklable_error
@@ -58,17 +60,17 @@ class AsyncLock(LoopBound):
         name: str,
         wanted: ClaimRequest,
         on_lost: OnLost | None = None,
+        *,
+        loop: asyncio.AbstractEventLoop | None = None,
     ) -> None:
-        super().__init__()
+        super().__init__(loop)
         self.name = name
         self.lost = asyncio.Event()
         self._claim_session = claim_session
         self._wanted = wanted
         self._on_lost = on_lost
         self._held: list[ClaimHandle] = []  # a semaphore can have several
-        self._entered: dict[
-            object, list[ClaimHandle]
-        ] = {}  # by the tasks or threads in `with` blocks
+        self._entered: dict[object, list[ClaimHandle]] = {}  # by the tasks in `with` blocks
         self._reason = ""  # why the last one was lost
         self._last_lost: ClaimHandle | None = None
         self._ending: asyncio.Future[Any] | None = None  # a release whose caller did not wait
@@ -108,10 +110,10 @@ class AsyncLock(LoopBound):
     ) -> ClaimHandle | None:
         """Like `acquire`; returns the claim, which `give_up` releases."""
         self.check_loop()
-        timeout = timeout_seconds(
-            timeout, "the seconds to wait, 0 to try once, or None to wait until it is free"
-        )
-        holder = self._wanted.new_handle(waits=blocking and timeout != 0)
+        timeout = wait_seconds(timeout)
+        return await self._claim(self._wanted.new_handle(waits=blocking and timeout != 0), timeout)
+
+    async def _claim(self, holder: ClaimHandle, timeout: float | None) -> ClaimHandle | None:
         lost: list[str] = []
 
         def lose(reason: str) -> None:
@@ -174,6 +176,9 @@ class AsyncLock(LoopBound):
         """Release what `claim_one` returned; raises LockLost, or OutcomeUnknown."""
         self.check_loop()
         self._held.remove(holder)
+        await self._give_up(holder, timeout)
+
+    async def _give_up(self, holder: ClaimHandle, timeout: float | None) -> None:
         await self._await_release(
             asyncio.ensure_future(acquiring.release(self._claim_session, holder)), timeout
         )
@@ -239,7 +244,7 @@ class AsyncLock(LoopBound):
         return answer
 
     async def enter(self, who: object) -> None:
-        """Acquire the lock for a `with` block of the task or thread `who`."""
+        """Acquire the lock for a `with` block of the task `who`."""
         holder = await self.claim_one()
         assert holder is not None
         self._entered.setdefault(who, []).append(holder)
@@ -254,11 +259,19 @@ class AsyncLock(LoopBound):
         holder = entered.pop() if entered else None
         if not entered:
             self._entered.pop(who, None)
+        await self._leave(None if holder is None or holder.given_up else holder, error)
+
+    async def _leave(self, holder: ClaimHandle | None, error: BaseException | None = None) -> None:
+        """`leave` for the block's claim; None: the block has released that itself."""
+        timeout = None if error is None else REPLY_TIMEOUT_S
         try:
-            if holder is None or holder.given_up:  # the block released the lock itself
+            if holder is not None and holder.sent_release is not None:  # a thread has begun
+                self._forget(holder)
+                await self._give_up(holder, timeout)
+            elif holder is None or holder.given_up:
                 await self.release()
             elif holder in self._held:
-                await self.give_up(holder, timeout=None if error is None else REPLY_TIMEOUT_S)
+                await self.give_up(holder, timeout=timeout)
             elif error is None:
                 await self._resume(holder)
                 await self.give_up(holder)
@@ -287,6 +300,10 @@ class AsyncLock(LoopBound):
             raise errors.LockLost(f"{self.name!r} was lost: {self._reason}")
         raise errors.NotHeld(f"{self.name!r} is not held through this object: acquire it first")
 
+    def _forget(self, holder: ClaimHandle) -> None:
+        with suppress(ValueError):
+            self._held.remove(holder)
+
     def _handle_loss(self, holder: ClaimHandle, reason: str) -> None:
         self._held.remove(holder)
         self._last_lost, self._reason = holder, reason
@@ -300,6 +317,13 @@ class AsyncElection(AsyncLock):
     async def leader(self, *, timeout: float = REPLY_TIMEOUT_S) -> Claimant | None:
         """The program that is the leader now, or None; raises the same as `claimants`."""
         return next((each for each in await self.claimants(timeout=timeout) if each.holds), None)
+
+
+def wait_seconds(timeout: Any) -> float | None:
+    """The argument `timeout` of `acquire`; raises BadArgument."""
+    return timeout_seconds(
+        timeout, "the seconds to wait, 0 to try once, or None to wait until it is free"
+    )
 
 
 def lock_claim_request(

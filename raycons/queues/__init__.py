@@ -10,6 +10,8 @@ with `holding=item` are refused once another program has had the item.
 
     handle     the queue, for asyncio
     blocking   the same for blocking code
+    taking     takes items for blocking code
+    direct     what a thread of blocking code does without the loop
     builder    checks arguments, and builds operations
     items      items, and how they are taken
     finishing  deletes or returns them

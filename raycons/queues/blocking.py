@@ -1,7 +1,8 @@
 """Queues for ordinary, blocking code; safe from many threads.
 
-Each method waits for the asyncio method of the same name (`raycons.queues`). Items and tickets
-have bytes there, and their codec runs here, in the calling thread.
+Each method waits for the asyncio method of the same name (`raycons.queues`), unless its thread
+can do the work by itself (`raycons.queues.direct`). Items and tickets have bytes there, and their
+codec runs here, in the calling thread.
 """
 
 # ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
@@ -14,7 +15,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from datetime import timedelta  # noqa: F401 - see `forward`
 from functools import partial
 from types import TracebackType
-from typing import Any, Generic, NamedTuple, Self, TypeVar, overload
+from typing import Any, Generic, Self, TypeVar, overload
 
 from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.claims.acquiring import OnLost
@@ -36,27 +37,31 @@ from raycons.queues import (
     Queued,  # noqa: F401
     Schedule,  # noqa: F401
 )
-from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of  # noqa: F401
-from raycons.queues.finishing import failure_outcome, is_open, stored_result
-from raycons.queues.items import decode_values, without_unreadable
+from raycons.queues.builder import (
+    HasItemId,  # noqa: F401
+    QueueOperationBuilder,
+    checked_timeout,
+    item_id_of,
+)
+from raycons.queues.claims import DECLINED, DONE, ItemClaim, ItemDisposition
+from raycons.queues.direct import finish_directly
+from raycons.queues.finishing import failure_outcome, finish, is_open, stored_result
+from raycons.queues.items import (
+    ItemSource,
+    finish_and_take,
+    take,
+)
 from raycons.queues.rules import Missed  # noqa: F401
 from raycons.queues.sigterm import Aborted, SigtermStop
 from raycons.queues.stats import QueueConsumer, QueueStats  # noqa: F401
 from raycons.queues.steps import QueueSteps, first_id
+from raycons.queues.taking import BlockingSource, acquire_item, acquire_items
 from raycons.queues.tickets import BaseTicket
 from raycons.queues.worker import QueueWorker
 from raycons.serialization.codecs import ValueCodec, plain
 
-A = TypeVar("A", bound=AsyncItem[Any] | AsyncItems[Any])
 T = TypeVar("T")
 V = TypeVar("V")
-
-
-class _Source(NamedTuple, Generic[V]):
-    """The queue that items are taken from."""
-
-    client: BlockingClient
-    builder: QueueOperationBuilder[V]  # with the codec
 
 
 @inherit_docstrings(AsyncItem)
@@ -68,7 +73,9 @@ class Item(NotPicklable, Generic[V]):
     LockLost.
     """
 
-    def __init__(self, source: _Source[V], item: AsyncItem[V], lost: threading.Event) -> None:
+    def __init__(
+        self, source: BlockingSource[V], item: AsyncItem[V], lost: threading.Event
+    ) -> None:
         self.value = item.value
         self.id = item.id
         self.deliveries = item.deliveries
@@ -101,34 +108,47 @@ class Item(NotPicklable, Generic[V]):
         await self._client.run_awaited(lambda _: self.asynchronous.resume())
 
     def done(self, result: Any = None, *, timeout: float | None = None) -> None:
-        encoded = self._encoded(result)
-        self._wait(lambda item: item.done(encoded, timeout=timeout))
+        self._finish(DONE, self._encoded(result), timeout)
 
     def give_back(
         self, error: BaseException | str | None = None, *, timeout: float | None = None
     ) -> None:
-        outcome: Any = failure_outcome(error)
-        self._wait(lambda item: item.give_back(outcome, timeout=timeout))
+        self._finish(failure_outcome(error), None, timeout)
 
-    decline = forward(AsyncItem[V].decline)
+    def decline(self, *, timeout: float | None = None) -> None:
+        self._finish(DECLINED, None, timeout)
 
     def next(
         self, result: Any = None, *, blocking: bool = True, timeout: float | None = None
     ) -> Item[V]:
         item, encoded = self.asynchronous, self._encoded(result)
-        face: type[Item[V]] = Item
-        return _acquire_items(
-            self._source,
-            lambda _, lost: item.next(encoded, blocking=blocking, timeout=timeout, on_lost=lost),
-            face,
-        )
+        timeout = checked_timeout(timeout)
+        source = item._source
+
+        async def take_next(_: AsyncClient, on_lost: OnLost, first: ItemClaim) -> AsyncItem[V]:
+            given = source, [item], [encoded], 1, blocking, timeout, on_lost, first
+            return (await finish_and_take(*given))[0]
+
+        claim = source.builder.take(1, waits=False)
+        return acquire_item(self._source, claim, timeout, take_next, Item, item, encoded)
 
     def _encoded(self, result: Any) -> bytes | None:
         return stored_result(self.asynchronous, result, self._source.builder)
 
-    def _wait(self, call: Callable[[AsyncItem[V]], Coroutine[Any, Any, T]]) -> T:
+    def _finish(self, end: ItemDisposition, result: bytes | None, timeout: float | None) -> None:
         """The call goes on if the thread is interrupted."""
-        return self._client.run_detachable(lambda _: call(self.asynchronous))
+        item, timeout = self.asynchronous, checked_timeout(timeout)
+        finishing = self._client.prepare_release(lambda _: finish([item], end, [result], timeout))
+        finishing.run(lambda: timeout is None and self._finish_directly(end, result))
+
+    def _finish_directly(self, end: ItemDisposition, result: bytes | None) -> bool:
+        claims = self._client.direct_claims()
+        return claims is not None and finish_directly(claims, self.asynchronous, end, result)
+
+    def _exit_directly(self, kind: object, outcome: ItemDisposition | None, at: object) -> bool:
+        if self.asynchronous.finished and not self._leaving.background.inherited:
+            return True
+        return self._finish_directly(outcome or DONE, None)
 
     @starts_uninterrupted
     def __enter__(self) -> Self:
@@ -145,9 +165,10 @@ class Item(NotPicklable, Generic[V]):
         try:
             if error is not None:
                 outcome = failure_outcome(error)
-        finally:  # also after an interrupt
+        except BaseException:  # an interrupt
             self._leaving.begin(kind, outcome, at)
-        self._leaving.wait()
+            raise
+        self._leaving.run(self._exit_directly, kind, outcome, at)
 
     async def __aenter__(self) -> Self:
         return self
@@ -185,7 +206,9 @@ class Items(NotPicklable, Sequence[Item[V]]):
     LockLost, after the others are finished.
     """
 
-    def __init__(self, source: _Source[V], items: AsyncItems[V], lost: threading.Event) -> None:
+    def __init__(
+        self, source: BlockingSource[V], items: AsyncItems[V], lost: threading.Event
+    ) -> None:
         self._source = source
         self._client = client = source.client
         self._taken = items
@@ -222,7 +245,7 @@ class Items(NotPicklable, Sequence[Item[V]]):
         timeout: float | None = None,
     ) -> Items[V]:
         items, given = self._taken, self._encoded(results)
-        return _acquire_items(
+        return acquire_items(
             self._source,
             lambda _, lost: items.next(given, blocking=blocking, timeout=timeout, on_lost=lost),
             type(self),
@@ -276,28 +299,6 @@ class Items(NotPicklable, Sequence[Item[V]]):
         await self._client.run_awaited(lambda _: self._taken.__aexit__(kind, outcome, at))
 
 
-def _acquire_items(
-    source: _Source[V],
-    take: Callable[[AsyncClient, OnLost], Coroutine[Any, Any, A]],
-    face: Callable[[_Source[V], A, threading.Event], T],
-) -> T:
-    """Wait for items, and return their blocking face; after an interrupt, they return."""
-    client, lost = source.client, threading.Event()
-    taking = client.acquisition(
-        lambda connected: take(connected, lambda _: lost.set()), lambda taken: taken.decline()
-    )
-    try:
-        taken: Any = taking.run()
-        items = taken if isinstance(taken, AsyncItems) else [taken]
-        if unreadable := decode_values(items, source.builder.codec):
-            readable = client.run_detachable(lambda _: without_unreadable(items, unreadable))
-            taken = AsyncItems(readable, taken._most)  # a single item has raised
-        return face(source, taken, lost)
-    except BaseException:
-        taking.undo()
-        raise
-
-
 @inherit_docstrings(AsyncTicket)
 class Ticket(BaseTicket):
     """Stands for an item that was put; made by `Queue.put`.
@@ -336,8 +337,8 @@ class Queue(Generic[V]):
         self.op = QueueSteps(builder)
         self._client = client
         self._builder = builder
-        self._source = _Source(client, builder)
         self._undecoded = builder.without_codec()
+        self._source = BlockingSource(client, builder, self._undecoded)
 
     def __reduce__(self) -> tuple[Any, ...]:
         origin, builder = self._client.origin, self._builder
@@ -366,11 +367,14 @@ class Queue(Generic[V]):
         return Ticket(self._client, self.name, item_id_of(id), self._builder.codec)
 
     def take(self, *, blocking: bool = True, timeout: float | None = None) -> Item[V]:
-        async def take(client: AsyncClient, on_lost: OnLost) -> AsyncItem[V]:
-            queue = AsyncQueue(client, self._undecoded)
-            return await queue.take(blocking=blocking, timeout=timeout, on_lost=on_lost)
+        timeout = checked_timeout(timeout)
 
-        return _acquire_items(self._source, take, Item)
+        async def take_one(client: AsyncClient, on_lost: OnLost, first: ItemClaim) -> AsyncItem[V]:
+            source = ItemSource(client, self._undecoded)
+            return (await take(source, 1, blocking, timeout, on_lost, first))[0]
+
+        claim = self._undecoded.take(1, waits=blocking and timeout != 0)
+        return acquire_item(self._source, claim, timeout, take_one, Item)
 
     def take_many(
         self, most: int, *, blocking: bool = True, timeout: float | None = None
@@ -379,7 +383,7 @@ class Queue(Generic[V]):
             queue = AsyncQueue(client, self._undecoded)
             return await queue.take_many(most, blocking=blocking, timeout=timeout, on_lost=on_lost)
 
-        return _acquire_items(self._source, take, Items)
+        return acquire_items(self._source, take, Items)
 
     def work(
         self,
@@ -398,8 +402,9 @@ class Queue(Generic[V]):
             worker.caller.prepare(on_this_loop=False)
             sigterm.listen()
             if len(worker.slots) == 1:
-                while self._client.run(worker.slots[0].advance):
-                    worker.slots[0].call(sigterm)
+                [slot] = worker.slots
+                while slot.advance_directly(self._client) or self._client.run(slot.advance):
+                    slot.call(sigterm)
             else:
                 self._client.run(partial(worker.run_slots, call=worker.caller.on_another_loop))
             sigterm.close()

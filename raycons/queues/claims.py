@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, Self
 
 from msgspec.structs import replace
 
-from raycons.client.claims.claim_session import ClaimHandle, ClaimRelease
+from raycons.client.claims.claim_handle import ClaimHandle, ClaimRelease
 from raycons.machines.kv.claim_records import Sharing
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.coordination import CancelTake, ClaimState, Item, Release, Take

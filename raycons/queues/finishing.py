@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from raycons import errors
 from raycons.calling.failures import decisive
 from raycons.client.claims.acquiring import REPLY_TIMEOUT_S
-from raycons.client.claims.claim_session import ClaimHandle
+from raycons.client.claims.claim_handle import ClaimHandle
 from raycons.client.claims.leases import Callback
 from raycons.kv.fencing import await_outcome
 from raycons.machines.kv.queues.messages import MAX_US, Disposition

@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, overl
 from raycons import errors
 from raycons.client.claims import acquiring
 from raycons.client.claims.acquiring import OnLost
-from raycons.client.claims.claim_session import ClaimSession, ignore
+from raycons.client.claims.claim_handle import ignore
+from raycons.client.claims.claim_session import ClaimSession
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
@@ -74,8 +75,10 @@ class AsyncItem(NotPicklable, LoopBound, Generic[V]):
         claim_session: ClaimSession,
         claim: ItemClaim,
         on_lost: OnLost | None,
+        *,
+        loop: asyncio.AbstractEventLoop | None = None,
     ) -> None:
-        super().__init__()
+        super().__init__(loop)
         item = claim.item
         self.id = item.item_id  # as in its ticket
         self.deliveries = item.deliveries + 1  # including this one
@@ -172,7 +175,7 @@ class AsyncItem(NotPicklable, LoopBound, Generic[V]):
         After QueueEmpty, this item is done. `timeout` limits only the wait for the next item.
         """
         return (
-            await _finish_and_take(self._source, [self], [result], 1, blocking, timeout, on_lost)
+            await finish_and_take(self._source, [self], [result], 1, blocking, timeout, on_lost)
         )[0]
 
     async def __aenter__(self) -> Self:
@@ -289,7 +292,7 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         """
         (items, chosen), source, most = self._open_items(results), self[0]._source, self._most
         return AsyncItems(
-            await _finish_and_take(source, items, chosen, most, blocking, timeout, on_lost), most
+            await finish_and_take(source, items, chosen, most, blocking, timeout, on_lost), most
         )
 
     def _open_items(self, results: Iterable[Any] | None) -> tuple[list[AsyncItem[V]], list[Any]]:
@@ -339,13 +342,18 @@ def cluster_of(item: AsyncItem[V]) -> str:
 
 
 async def take(
-    source: ItemSource[V], most: int, blocking: bool, timeout: float | None, on_lost: OnLost | None
+    source: ItemSource[V],
+    most: int,
+    blocking: bool,
+    timeout: float | None,
+    on_lost: OnLost | None,
+    first: ItemClaim | None = None,
 ) -> list[AsyncItem[V]]:
-    """Take 1 to `most` items; see `AsyncQueue.take_many`."""
+    """Take 1 to `most` items; see `AsyncQueue.take_many`. A thread may have sent `first`."""
     timeout, most = checked_timeout(timeout), checked_count("most", most)
     claim_session, builder = source.client.coordinator.claim_session, source.builder
     try:
-        claims = await _claim(claim_session, builder, most, blocking, timeout)
+        claims = await _claim(claim_session, builder, most, blocking, timeout, first)
     except errors.Unsupported:  # by a member of an earlier release
         if most == 1 or builder.delays_us:
             raise
@@ -365,8 +373,9 @@ async def _claim(
     most: int,
     blocking: bool,
     timeout: float | None,
+    first: ItemClaim | None = None,
 ) -> list[ItemClaim]:
-    first = builder.take(most, waits=blocking and timeout != 0)
+    first = first or builder.take(most, waits=blocking and timeout != 0)
     if not await acquiring.acquire(claim_session, first, builder.name, timeout):
         raise errors.QueueEmpty(f"queue {builder.name!r} has no free item")
     claims, first.beside = [first, *first.beside], ()
@@ -419,7 +428,7 @@ async def without_unreadable(
     return [item for item in items if item not in unreadable]
 
 
-async def _finish_and_take(
+async def finish_and_take(
     source: ItemSource[V],
     items: Sequence[AsyncItem[V]],
     results: Sequence[Any],
@@ -427,15 +436,16 @@ async def _finish_and_take(
     blocking: bool,
     timeout: float | None,
     on_lost: OnLost | None,
+    first: ItemClaim | None = None,
 ) -> list[AsyncItem[V]]:
     """Report that `items` are done, and `take`.
 
     The first attempt to take does not wait, so that an error of the report is raised at once.
     """
-    begun, timeout = boottime(), checked_timeout(timeout)
+    begun, timeout = boottime() - (first.waited_s() if first else 0.0), checked_timeout(timeout)
     begin_finish(items, DONE, results)
     try:
-        taken = await take(source, most, False, timeout, on_lost)
+        taken = await take(source, most, False, timeout, on_lost, first)
     except Exception as error:
         await await_finish(items, None)
         is_early = isinstance(error, errors.QueueEmpty | errors.Unavailable)

@@ -8,10 +8,12 @@ its item is finished.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import threading
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from types import FrameType
 from typing import Any, TypeVar
 
@@ -68,6 +70,41 @@ class SigtermStop:
         if count > 1:
             self._is_interrupted = self.is_calling
             self._abort()
+
+
+class CancellableWait:
+    """Waits that another thread or a signal handler can end."""
+
+    def __init__(self) -> None:
+        self._is_cancelled = False
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._scope: asyncio.Timeout | None = None
+
+    async def run(self, awaitable: Awaitable[T]) -> T:
+        """The result; raises Aborted after `cancel` or `interrupt`."""
+        self._loop = asyncio.get_running_loop()
+        scope = self._scope = asyncio.timeout(0 if self._is_cancelled else None)
+        try:
+            async with scope:
+                return await awaitable
+        except TimeoutError:
+            if scope.expired():
+                raise Aborted from None
+            raise
+        finally:
+            self._scope = None
+
+    def cancel(self) -> None:
+        """End the present wait and all later ones."""
+        self._is_cancelled = True
+        if self._loop is not None:
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self.interrupt)
+
+    def interrupt(self) -> None:
+        """End only the present wait; call this on the loop."""
+        if self._scope is not None and not self._scope.expired():
+            self._scope.reschedule(0)
 
 
 class _Handler:

@@ -27,6 +27,7 @@ from raycons.calling.deadlines import Deadline
 from raycons.calling.failures import decisive
 from raycons.calling.lists import halves, results_of, singles
 from raycons.calling.results import UNFINISHED
+from raycons.client.blocking import BlockingClient
 from raycons.client.calling_thread import create_subtask, in_calling_thread
 from raycons.client.claims.acquiring import REPLY_TIMEOUT_S
 from raycons.client.shell import AsyncClient
@@ -37,13 +38,13 @@ from raycons.machines.kv.queues.messages import ItemState
 from raycons.numeric import whole_number
 from raycons.queues import listings
 from raycons.queues.builder import QueueOperationBuilder, checked_count, checked_timeout, error_text
-from raycons.queues.claims import DECLINED, DONE, ItemDisposition
+from raycons.queues.claims import DECLINED, DONE, ItemClaim, ItemDisposition
+from raycons.queues.direct import take_directly, withdraw
 from raycons.queues.extending import ClaimExtender
 from raycons.queues.finishing import failure_outcome, finish, stored_result
-from raycons.queues.items import AsyncItem, AsyncItems, ItemSource, is_suspect, take
-from raycons.queues.sigterm import Aborted, SigtermStop
+from raycons.queues.items import AsyncItem, ItemSource, finish_and_take, is_suspect, take
+from raycons.queues.sigterm import Aborted, CancellableWait, SigtermStop
 
-T = TypeVar("T")
 V = TypeVar("V")
 
 # Items pass as bytes, so that errors of the codec are distinct from those of the cluster.
@@ -88,7 +89,7 @@ class QueueWorker(Generic[V]):
         self._timeout = checked_timeout(timeout)
         self._busy: set[WorkerSlot[V]] = set()
         self._turn = asyncio.Lock()  # of the idle slot that waits at the cluster
-        self._waiting = _CancellableWait()
+        self._waiting = CancellableWait()
         self._tasks: list[asyncio.Task[BaseException | None]] = []
 
     async def run(self, client: AsyncClient) -> int:
@@ -197,7 +198,7 @@ class WorkerSlot(Generic[V]):
 
     def __init__(self, worker: QueueWorker[V]) -> None:
         self.batches: list[Items] = []  # all items that it holds; the last are those of the call
-        self.abortable = _CancellableWait()
+        self.abortable = CancellableWait()
         self._worker = worker
         self._argument: Any = None
         self._deadline: Deadline | None = None
@@ -206,6 +207,8 @@ class WorkerSlot(Generic[V]):
         self._outcome: list[bytes | errors.GiveUp | None] | Exception | None = None
         self._unreadable: dict[AsyncItem[bytes], Exception] = {}
         self._is_mismatch = False  # whether the outcome is the error for another number of results
+        self._sent: ItemClaim | None = None  # by `advance_directly`, for `advance` to go on with
+        self._withdraw_sent: Callable[[], None] = lambda: None
 
     async def run(self, client: AsyncClient, call: Call) -> None:
         """The loop, on an event loop."""
@@ -243,6 +246,26 @@ class WorkerSlot(Generic[V]):
         except Exception as error:  # noqa: BLE001 - the queue keeps it
             self._outcome = error
 
+    def advance_directly(self, client: BlockingClient) -> bool:
+        """`advance` on the calling thread, from one item that is done to the next; else False."""
+        worker, outcome, self._sent = self._worker, self._outcome, None
+        if worker.most > 1 or worker.is_stopping or worker.is_serial or type(outcome) is not list:
+            return False
+        [[done]], [result], claims = self.batches, outcome, client.direct_claims()
+        if claims is None or isinstance(result, errors.GiveUp):
+            return False
+        source = done._source
+        claim = source.builder.take(1, waits=False)
+        self._sent, self._withdraw_sent = claim, partial(withdraw, claims, claim)
+        item = take_directly(claims, source, claim, None, done, result)
+        if item is None:
+            return False
+        self.batches[0], self._outcome, self._sent = [item], None, None
+        worker.done += 1
+        if not worker.admits([item], is_alone=False):
+            client.run(lambda _: self.leave(None))
+        return bool(self.batches)
+
     async def advance(self, client: AsyncClient) -> bool:
         """Finish the items of the last call; returns whether there are items for another."""
         self._end_clock()
@@ -264,6 +287,8 @@ class WorkerSlot(Generic[V]):
     async def leave(self, error: BaseException | None) -> None:
         """Return all items; with `error`, this counts as an attempt for those of the call."""
         self._end_clock()
+        if self._sent is not None:
+            self._withdraw_sent()
         while self.batches:
             items = [item for item in self.batches[-1] if not item.finished]
             await _give_back(items, DECLINED if error is None else failure_outcome(error))
@@ -360,11 +385,13 @@ class WorkerSlot(Generic[V]):
                 await finish(items, DONE, encoded, None)
             else:
                 with suppress(errors.QueueEmpty, errors.Unavailable):  # the items are done
-                    following = await AsyncItems(items, worker.most).next(encoded, blocking=False)
+                    following = await finish_and_take(
+                        items[0]._source, items, encoded, worker.most, False, None, None, self._sent
+                    )
             worker.done += len(items)
         except (errors.LockLost, errors.OutcomeUnknown) as error:
             await in_calling_thread(self._report, items[0], error)
-        self.batches[-1:] = [following[:]] if following else []
+        self.batches[-1:] = [following] if following else []
         if following and not worker.admits(following, is_alone=False):
             await self.leave(None)
 
@@ -406,38 +433,3 @@ class WorkerSlot(Generic[V]):
 async def _give_back(items: Items, end: ItemDisposition) -> None:
     with suppress(errors.LockLost, errors.OutcomeUnknown):  # they have returned, or will
         await finish(items, end, (), REPLY_TIMEOUT_S)
-
-
-class _CancellableWait:
-    """Waits that another thread or a signal handler can end."""
-
-    def __init__(self) -> None:
-        self._is_cancelled = False
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._scope: asyncio.Timeout | None = None
-
-    async def run(self, awaitable: Awaitable[T]) -> T:
-        """The result; raises Aborted after `cancel` or `interrupt`."""
-        self._loop = asyncio.get_running_loop()
-        scope = self._scope = asyncio.timeout(0 if self._is_cancelled else None)
-        try:
-            async with scope:
-                return await awaitable
-        except TimeoutError:
-            if scope.expired():
-                raise Aborted from None
-            raise
-        finally:
-            self._scope = None
-
-    def cancel(self) -> None:
-        """End the present wait and all later ones."""
-        self._is_cancelled = True
-        if self._loop is not None:
-            with suppress(RuntimeError):  # the loop is closed
-                self._loop.call_soon_threadsafe(self.interrupt)
-
-    def interrupt(self) -> None:
-        """End only the present wait; call this on the loop."""
-        if self._scope is not None and not self._scope.expired():
-            self._scope.reschedule(0)

@@ -139,7 +139,7 @@ def test_locks_and_queues_have_the_same_methods(blocking: type, asynchronous: ty
 
 @pytest.mark.parametrize(
     "blocking",
-    [Cluster, Batch, Kv, Election, Queue, Item, Items, Synod, Acceptor, Proposer, Learner],
+    [Cluster, Batch, Kv, Election, Queue, Items, Synod, Acceptor, Proposer, Learner],
 )
 def test_the_annotations_of_forwarded_methods_can_be_resolved(blocking: type) -> None:
     """The reference links the types only if the module of the blocking class imports them."""

@@ -13,8 +13,9 @@ import msgspec
 import pytest
 
 from raycons import errors
+from raycons.client.claims.claim_handle import ClaimHandle
 from raycons.client.claims.claim_request import ClaimRequest
-from raycons.client.claims.claim_session import ClaimHandle, ClaimSession
+from raycons.client.claims.claim_session import ClaimSession
 from raycons.client.claims.leases import RETRY_S, ClientLease, LeaseKeeper
 from raycons.machines.kv.commands import Put, PutDone
 from raycons.machines.kv.coordination import FencedWrite, RevokeLease

@@ -1053,7 +1053,7 @@ def test_messages_have_the_expected_types(driver: Driver) -> None:
 
 
 def test_a_thread_that_is_held_up_does_not_fill_the_session_for_good(driver: Driver) -> None:
-    held = DirectCommand(commands.Put(b"held", b""), driver.core.session, 1, driver.now)
+    held = DirectCommand((commands.Put(b"held", b""),), driver.core.session, 1, driver.now)
     held.message(0)
     driver.now += 2
     driver.put("a")

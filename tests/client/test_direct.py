@@ -38,9 +38,9 @@ T = TypeVar("T")
 class Stage:
     """Three members on a loop of their own, and a blocking client."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, **spec: Any) -> None:
         self.loop, self._stack = BackgroundLoop(), AsyncExitStack()
-        self.cluster = self.run(self._stack.enter_async_context(local_cluster(path)))
+        self.cluster = self.run(self._stack.enter_async_context(local_cluster(path, **spec)))
         self.run(self.cluster.bootstrap())
         self.client = BlockingClient(self._connect)
         self.kv = Kv(self.client)

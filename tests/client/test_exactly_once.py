@@ -189,7 +189,7 @@ class Weather:
         if self.core.session is not None:
             put = commands.Put(b"d%d" % len(self.sent_directly), b"v")
             member = self.random.choice(MEMBERS)
-            command = DirectCommand(put, self.core.session, member, self.driver.now)
+            command = DirectCommand((put,), self.core.session, member, self.driver.now)
             self.sent_directly.append(command)
             self.direct.append((command, command.message(0)))
 
@@ -198,7 +198,7 @@ class Weather:
         if not self.direct:
             return
         command, message = self.take(self.direct)
-        name, fate = command.operation.key.decode(), self.random.randrange(4)
+        name, fate = command.operations[0].key.decode(), self.random.randrange(4)
         if fate == 0:
             command.reply = self.group.carry_out(message)
         elif fate == 1:
@@ -210,13 +210,13 @@ class Weather:
 
         def done(result: Any) -> None:
             self.driver.results[name] = result
-            command.session.finish(command)
 
-        if (result := command.result(self.core.seen)) is not None:
-            done(result)
+        if results := command.decode_reply(self.core.seen):
+            done(*results)
         else:
             deadline = self.driver.now + self.random.choice([0.05, 2.0, 1000.0])
-            self.pending[name] = self.core.adopt(command, deadline, done, self.driver.now)
+            [self.pending[name]] = self.core.adopt(command, deadline, [done], self.driver.now)
+            command.session.finish(command)
 
     def give_up(self) -> None:
         if self.pending:
@@ -316,7 +316,7 @@ class Weather:
     def check_outcomes(self) -> None:
         """What was told agrees with what was done."""
         assert len(self.answered) == len(set(self.answered))
-        sent_directly = {each.operation.key.decode() for each in self.sent_directly}
+        sent_directly = {each.operations[0].key.decode() for each in self.sent_directly}
         for name in (self.pending.keys() - self.reads) | sent_directly:
             found = self.group.find(name.encode())
             times = 0 if found is None else found.version

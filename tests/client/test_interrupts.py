@@ -38,8 +38,10 @@ class Strike:
     These are the starts of functions, and the returns of calls into C.
     """
 
-    def __init__(self, at: int) -> None:
+    def __init__(self, at: int, instead: Callable[[], object] | None = None) -> None:
+        """`instead`: what another thread does there, which CPython may switch to."""
         self.left = at
+        self._instead = instead
         self.struck = ""
 
     def __enter__(self) -> None:
@@ -57,7 +59,9 @@ class Strike:
         self.left -= 1
         if self.left < 0 and not self.struck:
             self.struck = f"{event} in {code.co_qualname}, line {frame.f_lineno}"
-            raise KeyboardInterrupt
+            if self._instead is None:
+                raise KeyboardInterrupt
+            self._instead()
 
 
 def handles_signals_at_start(code: CodeType) -> bool:

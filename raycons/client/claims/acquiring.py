@@ -11,7 +11,8 @@ from typing import Any
 
 from raycons import errors
 from raycons.client import long_waits
-from raycons.client.claims.claim_session import ClaimHandle, ClaimSession, ignore
+from raycons.client.claims.claim_handle import ClaimHandle, ignore
+from raycons.client.claims.claim_session import ClaimSession
 from raycons.client.requests import outcome
 
 OnLost = Callable[[str], object]  # called with the reason
@@ -30,9 +31,11 @@ async def acquire(
     """
     granted: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
     holder.granted = partial(_resolve, granted)
+    limit_s = timeout if holder.waits else timeout or REPLY_TIMEOUT_S
+    left_s = None if limit_s is None else limit_s - holder.waited_s()
     claim_session.claim(holder)
     try:
-        async with asyncio.timeout(timeout if holder.waits else timeout or REPLY_TIMEOUT_S):
+        async with asyncio.timeout(left_s):
             with long_waits.awaiting():
                 result = await granted
     except TimeoutError:

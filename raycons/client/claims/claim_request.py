@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from raycons.client.claims.claim_session import ClaimHandle
+from raycons.client.claims.claim_handle import ClaimHandle
 from raycons.machines.kv.coordination import Claim
 
 

@@ -9,17 +9,24 @@ Rules of this file
   blocks the others. If the lease ends first, the client still waits for the answer to the last
   request, which tells what became of the claim.
 - Callbacks may call any method here.
+- A thread may have sent the first attempt of a claim or a release (`direct_claims`). Its result is
+  then used like that of any other attempt.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-import msgspec
-
 from raycons import errors
+from raycons.client.claims.claim_handle import (
+    ClaimHandle,
+    ClaimRelease,
+    LeaseClaims,
+    SentOperation,
+    ignore,
+)
 from raycons.client.claims.leases import (
     RETRY_S,
     Callback,
@@ -28,114 +35,13 @@ from raycons.client.claims.leases import (
     LeaseKeeper,
     is_transient,
 )
-from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import Failed, FailureCode
-from raycons.machines.kv.coordination import ClaimState, GetClaimState, Release, Revoked
+from raycons.machines.kv.coordination import ClaimState, GetClaimState
 from raycons.machines.kv.format3 import ResumeClaim
-from raycons.machines.kv.formats import Coordination, Question
+from raycons.machines.kv.formats import Question
 
 LEARN_S = 30.0  # how long after the end of a lease a release still waits for its answer
-
-
-class ClaimRelease(msgspec.Struct, frozen=True):
-    """The end of claims under one lease: here of one, and of several in a subclass."""
-
-    numbers: tuple[int, ...]
-
-    def operation(self, lease: int, settled: int, late: tuple[int, ...]) -> Coordination:
-        """The operation; `late` are the claims that may still arrive, see `Release`."""
-        return Release(lease, self.numbers[0], settled, bool(late))
-
-    def fallback(self) -> Sequence[ClaimRelease]:
-        """What to send instead if the group's format lacks the operation."""
-        return ()
-
-    def missing(self, result: Any) -> Container[int]:
-        """The numbers of the claims that the operation is not known to have ended."""
-        return () if isinstance(result, Revoked) and result.ended else {*self.numbers}
-
-
-class ClaimHandle:
-    """A claim of this client, from the request to the release.
-
-    request    the operation that makes the claim; its `lease` and `number` are filled in
-    granted    called once: with the token, with an exception, or with 0 if others hold the name and
-               the claim must not wait
-    lost       called once, with the reason, if a granted claim ends without a release
-
-    A subclass can be granted more than a token, and can say more in its release.
-    """
-
-    __slots__ = (
-        "at_most_s",
-        "beside",
-        "count",
-        "given_up",
-        "granted",
-        "lease_claims",
-        "lost",
-        "number",
-        "request",
-        "token",
-        "waits",
-    )
-
-    def __init__(self, request: Coordination, waits: bool, at_most_s: float) -> None:
-        self.request = request
-        self.waits = waits
-        self.at_most_s = at_most_s
-        self.count = 1  # of the claims that the request may make, under consecutive numbers
-        self.granted: Callback = ignore
-        self.lost: Callable[[str], None] = ignore
-        self.lease_claims: _LeaseClaims | None = None
-        self.number = 0
-        self.token = 0
-        self.given_up = False
-        # The other claims of its request; released with this one, while it has them.
-        self.beside: Sequence[Any] = ()
-
-    @property
-    def claim(self) -> ClaimId:
-        """The claim's id in the cluster, after it was sent."""
-        assert self.lease_claims is not None
-        return self.lease_claims.lease.id, self.number
-
-    def operation(self, claim: ClaimId) -> Coordination:
-        """The request under this id."""
-        return msgspec.structs.replace(self.request, lease=claim[0], number=claim[1])
-
-    def note_reply(self, answer: ClaimState) -> None:
-        """An answer has arrived, which may be too old to rely on."""
-
-    def accept(self, answer: ClaimState) -> Sequence[ClaimHandle]:
-        """The claim is granted; returns the other claims that its request has made."""
-        return ()
-
-    def release_group(self) -> Hashable:
-        """Claims for which this is equal end in one operation."""
-        return self.number
-
-    def release_of(self, holders: Sequence[Any]) -> ClaimRelease:
-        """The end of granted claims of its `release_group`."""
-        return ClaimRelease((self.number,))
-
-    def cancellation(self) -> ClaimRelease:
-        """The end of all claims that its request has made, or may still make."""
-        return ClaimRelease((self.number,))
-
-
-class _LeaseClaims:
-    """One lease, and the claims under it."""
-
-    def __init__(self, lease: ClientLease) -> None:
-        self.lease = lease
-        self.holders: dict[int, ClaimHandle] = {}  # by the number of their claim
-        self.unsettled: set[int] = set()  # claims with requests that may still arrive
-        self.last_number = 0
-
-    def settled(self) -> int:
-        """No request for a claim with a lower number can still arrive at the cluster."""
-        return min(self.unsettled, default=self.last_number + 1)
+RELEASE, CLAIM = 0, -1  # their places in the command of a thread
 
 
 class ClaimSession:
@@ -149,7 +55,7 @@ class ClaimSession:
         self._ports = ports
         self._leases = leases
         self._ttl_s = ttl_s
-        self._lease_claims: _LeaseClaims | None = None
+        self.lease_claims: LeaseClaims | None = None
         self._granting = False
         self._waiting: list[ClaimHandle] = []  # for a lease
         self._closed: errors.RayconsError | None = None  # what claims that waited were told
@@ -158,8 +64,15 @@ class ClaimSession:
 
     def claim(self, holder: ClaimHandle) -> None:
         """Make a claim, under a new lease if there is none."""
-        if self._lease_claims is not None:
-            self._send(self._lease_claims, holder)
+        sent, holder.sent_claim = holder.sent_claim, None
+        if sent is not None and (lease_claims := holder.lease_claims) is not None:
+            if not lease_claims.lease.ended:
+                lease_claims.holders[holder.number] = holder
+                self._claim(lease_claims, holder, holder.number, sent=sent)
+                return
+            sent.submit(CLAIM, holder.operation(holder.claim), self._ttl_s, ignore)
+        if self.lease_claims is not None:
+            self._send(self.lease_claims, holder)
             return
         self._waiting.append(holder)
         if not self._granting:
@@ -176,12 +89,18 @@ class ClaimSession:
 
     def release_all(self, releases: Sequence[tuple[ClaimHandle, Callback]]) -> None:
         """As `release` for each of these, in as few operations as possible."""
-        groups: dict[tuple[_LeaseClaims, Hashable], list[tuple[ClaimHandle, Callback]]] = {}
+        groups: dict[tuple[LeaseClaims, Hashable], list[tuple[ClaimHandle, Callback]]] = {}
         for holder, then in releases:
             lease_claims, held = holder.lease_claims, holder.token > 0
             holder.given_up = True
             if holder in self._waiting:
                 self._waiting.remove(holder)
+            sent, holder.sent_release = holder.sent_release, None
+            if sent is not None and lease_claims is not None:  # also if the lease has ended since
+                lease_claims.holders.pop(holder.number, None)
+                release = holder.release_of([holder])
+                self._release(lease_claims, release, {holder.number: then}, sent=sent)
+                continue
             if lease_claims is None or lease_claims.lease.ended:
                 then(held and lease_claims is not None and lease_claims.lease.given_back)
                 continue
@@ -194,6 +113,13 @@ class ClaimSession:
             holders = [holder for holder, _ in group]
             thens = {holder.number: then for holder, then in group}
             self._release(lease_claims, holders[0].release_of(holders), thens)
+
+    def withdraw(self, holder: ClaimHandle) -> None:
+        """End a claim that a thread has sent, unless `claim` or `release` has taken it over."""
+        if holder.sent_claim is not None and not holder.given_up:
+            if not holder.token:
+                self.claim(holder)
+            self.release(holder, ignore)
 
     def forget(self, holder: ClaimHandle) -> None:
         """Another operation of this client has ended a granted claim."""
@@ -222,7 +148,7 @@ class ClaimSession:
         holder.request = ResumeClaim(0, 0, holder.claim[0], holder.token)
         holder.waits, holder.at_most_s, holder.count = False, 0.0, 1
         holder.granted = lambda result: then(isinstance(result, int) and result > 0)
-        holder.token = 0
+        holder.token, holder.sent_claim, holder.sent_release = 0, None, None
         self.claim(holder)
 
     def ask(self, question: Question, then: Callback) -> None:
@@ -250,7 +176,7 @@ class ClaimSession:
             self._granting = False
             waiting, self._waiting = self._waiting, []
             if isinstance(result, ClientLease):
-                self._lease_claims = lease_claims = _LeaseClaims(result)
+                self.lease_claims = lease_claims = LeaseClaims(result)
             for holder in waiting:
                 if isinstance(result, ClientLease):
                     self._send(lease_claims, holder)
@@ -260,11 +186,13 @@ class ClaimSession:
         self._leases.grant(self._ttl_s, granted, self._lease_lost)
 
     def _lease_lost(self, reason: str) -> None:
-        lease_claims, self._lease_claims = self._lease_claims, None
+        lease_claims, self.lease_claims = self.lease_claims, None
         if lease_claims is None:
             return
         holders, lease_claims.holders = [*lease_claims.holders.values()], {}
         for holder in holders:
+            if holder.sent_release is not None:
+                continue  # the answer to its release tells what became of it
             if holder.token:
                 holder.lost(reason)
             elif self._closed is not None:
@@ -274,19 +202,19 @@ class ClaimSession:
 
     # --- claims -----------------------------------------------------------------------------------
 
-    def _send(self, lease_claims: _LeaseClaims, holder: ClaimHandle) -> None:
+    def _send(self, lease_claims: LeaseClaims, holder: ClaimHandle) -> None:
         """Send a claim under a lease, with a new number."""
-        holder.lease_claims, holder.number = lease_claims, lease_claims.last_number + 1
-        lease_claims.last_number += holder.count
+        lease_claims.assign_number(holder)
         lease_claims.holders[holder.number] = holder
         self._claim(lease_claims, holder, holder.number)
 
     def _claim(
         self,
-        lease_claims: _LeaseClaims,
+        lease_claims: LeaseClaims,
         holder: ClaimHandle,
         number: int,
         may_be_late: bool = False,
+        sent: SentOperation | None = None,
     ) -> None:
         """Send a claim until the cluster answers.
 
@@ -306,9 +234,10 @@ class ClaimSession:
             else:
                 self._claim_answered(lease_claims, holder, result)
 
-        self._ports.submit(holder.operation((lease_claims.lease.id, number)), self._ttl_s, claimed)
+        submit = self._ports.submit if sent is None else partial(sent.submit, CLAIM)
+        submit(holder.operation((lease_claims.lease.id, number)), self._ttl_s, claimed)
 
-    def _claim_answered(self, lease_claims: _LeaseClaims, holder: ClaimHandle, result: Any) -> None:
+    def _claim_answered(self, lease_claims: LeaseClaims, holder: ClaimHandle, result: Any) -> None:
         """Handle an answer about a claim, unless its lease has expired, as after a long pause."""
         if self._leases.has_run_out(lease_claims.lease) or holder.given_up:
             return
@@ -338,7 +267,7 @@ class ClaimSession:
             else:
                 holder.granted(0 if isinstance(result, ClaimState) else result)
 
-    def _remove(self, lease_claims: _LeaseClaims, holder: ClaimHandle) -> None:
+    def _remove(self, lease_claims: LeaseClaims, holder: ClaimHandle) -> None:
         """Remove an ended claim.
 
         If a request for it may still arrive, release it in the cluster, too: that request would
@@ -349,7 +278,7 @@ class ClaimSession:
             self._release(lease_claims, holder.cancellation(), {})
 
     def _mark_granted(
-        self, lease_claims: _LeaseClaims, first: ClaimHandle, answer: ClaimState
+        self, lease_claims: LeaseClaims, first: ClaimHandle, answer: ClaimState
     ) -> None:
         """Hold a granted claim, and those beside it, which have the next numbers and tokens."""
         first.beside = first.accept(answer)
@@ -360,7 +289,7 @@ class ClaimSession:
             if holder.at_most_s:
                 self._wait(lease_claims, holder)
 
-    def _wait(self, lease_claims: _LeaseClaims, holder: ClaimHandle) -> None:
+    def _wait(self, lease_claims: LeaseClaims, holder: ClaimHandle) -> None:
         """Wait for the cluster to grant or end the claim."""
         if not (lease_claims.lease.ended or holder.given_up):
             standing = GetClaimState(lease_claims.lease.id, holder.number, holder.token)
@@ -368,9 +297,7 @@ class ClaimSession:
                 standing, lambda result: self._claim_answered(lease_claims, holder, result)
             )
 
-    def _cancel_claim(
-        self, lease_claims: _LeaseClaims, holder: ClaimHandle, then: Callback
-    ) -> None:
+    def _cancel_claim(self, lease_claims: LeaseClaims, holder: ClaimHandle, then: Callback) -> None:
         """End a claim that waits, as far as this client knows, and any that were made beside it."""
         self._release(
             lease_claims, holder.cancellation(), {holder.number: lambda ended: then(False)}
@@ -378,10 +305,11 @@ class ClaimSession:
 
     def _release(
         self,
-        lease_claims: _LeaseClaims,
+        lease_claims: LeaseClaims,
         release: ClaimRelease,
         thens: Mapping[int, Callback],
         may_be_done: bool = False,
+        sent: SentOperation | None = None,
     ) -> None:
         """End claims; calls `thens` by their numbers as `release` does.
 
@@ -410,11 +338,8 @@ class ClaimSession:
                     else:
                         then(in_doubt)  # while the lease lasts, only its owner ends the claim
 
-        self._ports.submit(operation, self._ttl_s + LEARN_S, released)
-
-
-def ignore(result: Any) -> None:
-    """A callback that does nothing."""
+        submit = self._ports.submit if sent is None else partial(sent.submit, RELEASE)
+        submit(operation, self._ttl_s + LEARN_S, released)
 
 
 def _may_be_granted_later(result: Any) -> bool:

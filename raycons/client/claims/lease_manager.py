@@ -17,7 +17,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from raycons.client.claims.claim_session import ClaimSession
+from raycons.client.claims.direct_claims import DirectClaims
 from raycons.client.claims.leases import Callback, LeaseKeeper
+from raycons.client.requests.direct_calls import DirectCommand
 from raycons.client.timers import call_later
 from raycons.errors import ClusterLost, RayconsError
 from raycons.exit_hooks import before_ray_ends, others_run
@@ -62,10 +64,11 @@ class LeaseManager:
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
-        self._loop = asyncio.get_running_loop()
-        self._under_way: set[Future[Any]] = set()  # operations only, without questions
+        self.loop = asyncio.get_running_loop()
+        self.under_way: set[Future[Any]] = set()  # operations only, without questions
         self.leases = LeaseKeeper(self, msgspec.msgpack.encode(LeaseOwner.this_process()))
         self.claim_session = ClaimSession(self, self.leases, cluster=client.cluster)
+        self.direct = DirectClaims(self, client)
         _coordinators.add(self)
         before_ray_ends(_release_at_exit)
 
@@ -76,18 +79,40 @@ class LeaseManager:
         """
         self.claim_session.close(lost)
         self.leases.close()
-        if self._under_way:
-            await asyncio.wait(self._under_way, timeout=END_LEASES_S)
+        if self.under_way:
+            await asyncio.wait(self.under_way, timeout=END_LEASES_S)
 
     def release_at_exit(self) -> concurrent.futures.Future[None] | None:
         """As `close`, at the end of the program, and from another thread than the loop's."""
-        if not self._loop.is_running():
+        if not self.loop.is_running():
             return None
-        return asyncio.run_coroutine_threadsafe(self._release_at_exit(), self._loop)
+        return asyncio.run_coroutine_threadsafe(self._release_at_exit(), self.loop)
 
     async def _release_at_exit(self) -> None:
         self.leases.release_at_exit()
         await self._client.end_claims()  # a later step of the program can begin new ones
+
+    def adopt(self, command: DirectCommand, timeout_s: float) -> list[Future[Any]]:
+        """The outcomes of the operations that a thread has sent."""
+        futures = [self.loop.create_future() for _ in command.operations]
+        outcomes = command.results
+        if not outcomes:
+            try:
+                self._client.begin_adopted(command, timeout_s, futures)
+            except RayconsError as error:
+                outcomes = (error,) * len(futures)
+        for future, outcome in zip(futures, outcomes, strict=False):
+            future.set_result(outcome)
+        return futures
+
+    def follow(self, done: Future[Any], then: Callback) -> None:
+        """Call `then` with the result of an operation, or with its exception."""
+        self.under_way.add(done)
+        done.add_done_callback(partial(self._answered, then))
+
+    def _answered(self, then: Callback, done: Future[Any]) -> None:
+        self.under_way.discard(done)
+        then(_outcome(done))
 
     # --- Ports ------------------------------------------------------------------------------------
 
@@ -97,28 +122,26 @@ class LeaseManager:
 
     def call_later(self, seconds: float, call: Callable[[], None]) -> None:
         """See LeaseEnvironment."""
-        call_later(self._loop, seconds, call)
+        call_later(self.loop, seconds, call)
 
     def submit(self, operation: Coordination, timeout_s: float, then: Callback) -> None:
         """See LeaseEnvironment."""
+        if self.direct.has_missed_call:
+            self.direct.has_missed_call = False
+            self._client.direct.note_missed_call()
         try:
             done = self._client.begin(operation, timeout_s).done
         except RayconsError as error:
-            self._loop.call_soon(then, error)
+            self.loop.call_soon(then, error)
             return
-        self._under_way.add(done)
-        done.add_done_callback(partial(self._answered, then))
-
-    def _answered(self, then: Callback, done: Future[Any]) -> None:
-        self._under_way.discard(done)
-        then(_outcome(done))
+        self.follow(done, then)
 
     def ask(self, question: Question, then: Callback) -> None:
         """See LeaseEnvironment."""
         try:
             done = self._client.begin_question(question).done
         except RayconsError as error:
-            self._loop.call_soon(then, error)
+            self.loop.call_soon(then, error)
             return
         done.add_done_callback(lambda done: then(_outcome(done)))
 

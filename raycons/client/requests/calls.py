@@ -27,6 +27,7 @@ from raycons.machines.kv.coordination import (
     ListDeadLetters,
     Push,
     PutAttached,
+    Release,
     RenewLeases,
     RetryOrDiscardAll,
     Take,
@@ -149,7 +150,16 @@ def operation_bytes(operation: Any) -> int:
         return len(operation.key) + len(operation.value) + _OVERHEAD_BYTES
     if type(operation) in (Range, EtcdRange) and operation.end is None:
         return len(operation.key) + 2 * _OVERHEAD_BYTES
-    match operation:
+    match operation:  # the frequent ones first
+        case Release():
+            return 2 * _OVERHEAD_BYTES
+        case TakeMany():
+            return len(operation.name) + (4 + len(operation.delays_us)) * _OVERHEAD_BYTES
+        case Enqueue(name, values, keys):
+            size_bytes = len(name) + sum(map(len, values)) + sum(map(len, keys))
+            return size_bytes + (4 + len(values)) * _OVERHEAD_BYTES
+        case Claim(_, _, name) | Take(_, _, name) | TakeAnother(_, _, name):
+            return len(name) + 3 * _OVERHEAD_BYTES
         case Range(key, end) | Delete(key, end) | EtcdDelete(key, end):
             return len(key) + len(end or b"") + 2 * _OVERHEAD_BYTES
         case Append(key, value):
@@ -177,11 +187,6 @@ def operation_bytes(operation: Any) -> int:
         case FinishItems(_, _, _, results, error):
             size_bytes = sum(map(len, filter(None, results))) + 4 * len(error)
             return size_bytes + (2 + 2 * len(operation.numbers)) * _OVERHEAD_BYTES
-        case TakeMany():
-            return len(operation.name) + (4 + len(operation.delays_us)) * _OVERHEAD_BYTES
-        case Enqueue(name, values, keys):
-            size_bytes = len(name) + sum(map(len, values)) + sum(map(len, keys))
-            return size_bytes + (4 + len(values)) * _OVERHEAD_BYTES
         case QueueTransaction(inner, then, otherwise):
             return sum(map(operation_bytes, (inner, *then, *otherwise, None)))
         case (
@@ -190,8 +195,6 @@ def operation_bytes(operation: Any) -> int:
             return len(_encode(operation))
         case ResumeSchedule() | StartSchedule() | SetPaused() | ExtendClaims():
             return len(_encode(operation))
-        case Claim(_, _, name) | Take(_, _, name) | TakeAnother(_, _, name):
-            return len(name) + 3 * _OVERHEAD_BYTES
         case Push(name, value):
             return len(name) + len(value) + 2 * _OVERHEAD_BYTES
         case PushDeduplicated(name, value, key):

@@ -42,7 +42,7 @@ session, so its outcome is unknown if the connection ends.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any
 
@@ -159,13 +159,20 @@ class ClientCore:
         return self._admit(question, deadline, done, self._pending_ops.questions)
 
     def adopt(
-        self, command: DirectCommand, deadline: float, done: Done, now: float
-    ) -> PendingOperation:
+        self, command: DirectCommand, deadline: float, dones: Sequence[Done], now: float
+    ) -> list[PendingOperation]:
         """Go on with a command whose first attempt a thread has sent; raises as `submit`."""
-        operation, member = command.operation, command.member
-        pending = self._admit(operation, deadline, done, None)
-        pending.queue = self._pending_ops.queue_of[type(operation)]
-        call = CommandBatch([pending], command.session, self._settings, command.number)
+        member = command.member
+        adopted: list[PendingOperation] = []
+        try:
+            for operation, done in zip(command.operations, dones, strict=True):
+                adopted.append(self._admit(operation, deadline, done, None))
+                adopted[-1].queue = self._pending_ops.queue_of[type(operation)]
+        except errors.Overloaded:
+            for pending in adopted:
+                self._pending_ops.remove(pending)
+            raise
+        call = CommandBatch([*adopted], command.session, self._settings, command.number)
         self._attempts.begin(call, member, now, call.wait_s)
         self.routing.sent(member, command.sent_at)
         if command.reply is None:
@@ -174,7 +181,7 @@ class ClientCore:
             self._replies.retry(call, now)
         else:
             self.received(member, msgspec.structs.replace(command.reply, request=call.latest), now)
-        return pending
+        return adopted
 
     def report_held_leases(self, data: bytes) -> None:
         """Report what this client holds to all members, now and when they connect."""

@@ -30,41 +30,45 @@ _decode_results = msgspec.msgpack.Decoder(formats.AnyResults).decode
 
 
 class DirectCommand(msgspec.Struct, eq=False):
-    """One operation as a command of the client's session.
+    """Operations as one command of the client's session.
 
-    After `message`, the thread must remove it from `session.open`, once it has its outcome or
-    stops waiting for one.
+    After `message`, it stays in `session.open` until it has results, or until the core has adopted
+    it. A thread that stops waiting before must remove it.
     """
 
-    operation: Any
+    operations: tuple[Any, ...]
     session: Session
     member: PeerId
     sent_at: float
-    number: int = 0
+    number: int = 0  # 0: nothing was sent
     reply: Answer | Refused | None = None  # None: the attempt may have had an effect
+    results: tuple[Any, ...] = ()  # of a plain answer; they may be `Failed`
 
     def message(self, machine: int) -> Submit:
         """The first attempt, under a new number."""
-        operation, session = self.operation, self.session
+        operations, session = self.operations, self.session
         self.number = session.take_number(self)
-        body = msgspec.Raw(_encode((operation,)))
+        body = msgspec.Raw(_encode(operations))
         payload = _encode(Execute(session.id, self.number, session.acknowledged, body))
-        is_freeing = type(operation) is not commands.Put and frees_space(operation)
+        first = operations[0]  # claims, which alone come in pairs, free no space
+        is_freeing = type(first) is not commands.Put and frees_space(first)
         return Submit(REQUEST, machine, payload, (0,) if is_freeing else ())
 
-    def result(self, seen: ReadWatermark) -> Any:
-        """The operation's result, which may be a `Failed`; None: the core must adopt it."""
+    def decode_reply(self, seen: ReadWatermark) -> tuple[Any, ...]:
+        """Set `results`, and return them; without any, the core must adopt the command."""
         if type(self.reply) is not Answer:
-            return None
+            return ()
         try:
             answer = _decode_answer(self.reply.body)
             if type(answer) is not Executed:
-                return None
-            result = _only_result(answer.body, seen, self.sent_at)
+                return ()
+            self.results = _results(answer.body, len(self.operations), seen, self.sent_at)
         except msgspec.DecodeError:
-            return None
-        self.session.refreshed(self.sent_at)
-        return result
+            return ()
+        if self.results:
+            self.session.open.pop(self, None)
+            self.session.refreshed(self.sent_at)
+        return self.results
 
 
 def finish_overdue(session: Session, sent_before: float) -> None:
@@ -85,14 +89,17 @@ def read_message(query: commands.Range, machine: int) -> Read:
 def read_result(reply: Answer | Refused | None, seen: ReadWatermark, now: float) -> Any:
     """The result of a read, which may be a `Failed`; None: read again through the core."""
     try:
-        return _only_result(reply.body, seen, now) if type(reply) is Answer else None
+        results = _results(reply.body, 1, seen, now) if type(reply) is Answer else ()
     except msgspec.DecodeError:
         return None
+    return results[0] if results else None
 
 
-def _only_result(body: bytes | msgspec.Raw, seen: ReadWatermark, now: float) -> Any:
+def _results(
+    body: bytes | msgspec.Raw, count: int, seen: ReadWatermark, now: float
+) -> tuple[Any, ...]:
     results = _decode_results(body)
-    if len(results) != 1:
-        return None
+    if len(results) != count:
+        return ()
     seen.observe_results(results, now)
-    return results[0]
+    return (*results,)

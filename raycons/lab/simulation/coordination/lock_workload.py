@@ -10,8 +10,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from raycons.client.claims.claim_handle import ClaimHandle, ignore
 from raycons.client.claims.claim_request import ClaimRequest
-from raycons.client.claims.claim_session import ClaimHandle, ignore
 from raycons.client.claims.leases import ClientLease
 from raycons.errors import OutcomeUnknown
 from raycons.lab.simulation.coordination.model import without_error_text
