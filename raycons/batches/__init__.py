@@ -18,7 +18,7 @@ exit_notice  the line of a program that leaves a batch unfinished
 liveness     whether the missing results can still come
 pauses       stops a batch that cannot go on as it is
 failures     lists failed units, and runs them again
-errors       the first of them as text, for monitoring
+errors       their errors as text and in groups, for monitoring
 provenance   which version of the function computed which results
 progress     how far a batch is
 bar          shows that
