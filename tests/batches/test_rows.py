@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
 
-from raycons.batches.core.planner import RunPlanner
+from raycons.batches.core.planner import Run, RunPlanner
 from raycons.batches.running.row_unit import RowUnit, Superseded
 from raycons.batches.running.rows import FIRST_FAILURES_S, RowSums
 from raycons.batches.running.worker import BatchWorker
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.plans import StoredPlans
 from raycons.batches.storage.records import BatchRecords
-from raycons.batches.storage.row_records import UnitRows
+from raycons.batches.storage.row_records import RowRecords, UnitRows
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, RowCounts
 from tests.batches.in_memory import create_batch, in_memory_client, results
@@ -80,3 +81,19 @@ def test_only_the_latest_run_of_a_selected_unit_passes_the_fence(change: str) ->
         assert runs[0] is not None
         BatchWorker(client, id).execute(runs[0])
         assert results(client, id) == [not change]
+
+
+def counts_its_rows(number: int) -> None:
+    unit = RowUnit.current()
+    assert unit.last_death() is None
+    unit.count(number, 0, is_last=True)
+
+
+def test_the_last_counts_of_small_units_are_stored_with_their_results() -> None:
+    with in_memory_client() as client:
+        id = create_batch(client, "a", counts_its_rows, [5, 6, 7], output="/out")
+        with mock.patch.object(RowRecords, "put") as put:
+            BatchWorker(client, id).execute(Run(1, 0, 0b111, {}))
+        _, counted = client.run(lambda it: BatchRecords(it, id).rows.all())
+    assert {unit: rows.done for unit, rows in counted.items()} == {0: 5, 1: 6, 2: 7}
+    assert not put.called

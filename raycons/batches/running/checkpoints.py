@@ -17,10 +17,12 @@ from typing import Any
 import msgspec
 
 from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.blame import AttemptHistory
 from raycons.batches.core.checkpoint import after_save
 from raycons.batches.core.planner import Run
 from raycons.batches.provenance import CodeVersion, CodeVersionFence
 from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.row_records import UnitRows
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
 from raycons.client.not_picklable import NotPicklable
@@ -57,6 +59,9 @@ class Checkpoints:
         self.records, self.run, self.spec = records, run, spec
         self.present = present
         self.check = check
+        # For `RowUnit`, so that a small unit needs few requests:
+        self.history: AttemptHistory | None = None  # of the page; read once in the run
+        self.last_rows: dict[int, UnitRows] = {}  # by unit; stored together with its result
         self._fence = fence
 
     @property

@@ -173,6 +173,9 @@ class Monitor:
         steps += self._records.origins.addition(
             self._run.page, self._page.revision, self._origin(change)
         )
+        if rows := self.checkpoints.last_rows:
+            units = (at for first, each in change.records for at in range(first, first + len(each)))
+            steps += [self._records.rows.addition(at, rows[at]) for at in units if at in rows]
         if errors:
             steps.append(await self._records.errors.addition(self._run.page, errors))
         try:

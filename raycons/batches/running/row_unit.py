@@ -68,8 +68,10 @@ class RowUnit(Unit):
 
     def last_death(self) -> tuple[int, DeathCause, str] | None:
         """The run, the cause and the reason of the last death that was certainly this unit's."""
-        records, page = self._checkpoints.records, self._checkpoints.run.page
-        return self._wait(partial(read_plan, records, page)).history.last_deaths.get(self._offset)
+        shared = self._checkpoints
+        if shared.history is None:  # each such death was stored before the run began
+            shared.history = self._wait(partial(read_plan, shared.records, shared.run.page)).history
+        return shared.history.last_deaths.get(self._offset)
 
     def count(
         self,
@@ -84,7 +86,10 @@ class RowUnit(Unit):
         """Report its rows so far; see `UnitRows`."""
         tries, error = self._checkpoints.spec.tries, error[-ERROR_CHARS:]
         rows = UnitRows(done, failed, is_last, tries, error, self.run, retried or {}, busy_s)
-        self._wait(partial(self._checkpoints.records.rows.put, self._unit, rows))
+        if is_last and not failed:  # no pause depends on it
+            self._checkpoints.last_rows[self._unit] = rows
+        else:
+            self._wait(partial(self._checkpoints.records.rows.put, self._unit, rows))
 
     def fence(self, *, has_failures: bool) -> None:
         """Raise Superseded unless the unit is selected, has no result, and this is its last run.
@@ -92,11 +97,11 @@ class RowUnit(Unit):
         `save` is no such fence: it returns in silence when it is late. Raises CannotRun if the
         function has lost an object or an actor, which may have caused its failures.
         """
-        self._wait(partial(self._checkpoints.check, has_failures))
-        if not self._wait(self._is_wanted):
+        if not self._wait(partial(self._is_wanted, has_failures)):
             raise Superseded(f"unit {self._unit} has another run, or needs none")
 
-    async def _is_wanted(self) -> bool:
+    async def _is_wanted(self, has_failures: bool) -> bool:
+        await self._checkpoints.check(has_failures)
         records, run = self._checkpoints.records, self._checkpoints.run
         plan, page, spec = await asyncio.gather(
             read_plan(records, run.page), records.results.page(run.page), records.read_full_spec()

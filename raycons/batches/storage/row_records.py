@@ -13,6 +13,7 @@ from raycons.batches.storage.encoding import unit_of_key
 from raycons.batches.storage.keys import BatchKeys
 from raycons.batches.storage.spec import BatchSpec, RowCounts
 from raycons.errors import Compacted
+from raycons.kv.transactions import Step
 
 
 class UnitRows(msgspec.Struct, frozen=True, array_like=True):
@@ -58,8 +59,11 @@ class RowRecords:
 
     async def put(self, unit: int, rows: UnitRows) -> None:
         """Store the counts of a unit."""
-        key = self._keys.unit_key("rows", unit)
-        await self._keys.write([self._kv.op.put(key, msgspec.msgpack.encode(rows))])
+        await self._keys.write([self.addition(unit, rows)])
+
+    def addition(self, unit: int, rows: UnitRows) -> Step:
+        """The step of a transaction that stores the counts of a unit."""
+        return self._kv.op.put(self._keys.unit_key("rows", unit), msgspec.msgpack.encode(rows))
 
     async def all(self) -> tuple[int, dict[int, UnitRows]]:
         """The counts of all units, after the revision at which they were read."""
