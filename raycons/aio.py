@@ -37,6 +37,7 @@ from raycons.cluster.listing import ClusterSummary, list_with_timeout, try_join_
 from raycons.cluster.naming import check_name
 from raycons.cluster.runtime.connecting import check_not_in_worker, join_or_start_ray, join_ray
 from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
+from raycons.cluster.start_notice import StartNotice
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.databases.interface import TIMEOUT_S, backoff_delays, check_psycopg
@@ -163,17 +164,18 @@ async def start(
     machines = check_machines(machines)
     check_name(name)
     loop = asyncio.get_running_loop()
-    await loop.run_in_executor(None, join_or_start_ray, name, settings.path)
-    return await start_cluster(
-        name,
-        settings,
-        timeout_s=timeout,
-        asked=asked,
-        client=client,
-        machines=machines,
-        etcd=wish,
-        archive=kept_in,
-    )
+    with StartNotice(name):
+        await loop.run_in_executor(None, join_or_start_ray, name, settings.path)
+        return await start_cluster(
+            name,
+            settings,
+            timeout_s=timeout,
+            asked=asked,
+            client=client,
+            machines=machines,
+            etcd=wish,
+            archive=kept_in,
+        )
 
 
 async def restore(

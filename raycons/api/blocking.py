@@ -41,6 +41,7 @@ from raycons.cluster.listing import ClusterSummary, list_with_timeout, try_join_
 from raycons.cluster.naming import check_name
 from raycons.cluster.runtime.connecting import check_not_in_worker, join_or_start_ray, join_ray
 from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
+from raycons.cluster.start_notice import StartNotice
 from raycons.cluster.status import ClusterStatus  # noqa: F401 - see `forward`
 from raycons.cluster.task_clients import task_connections
 from raycons.config import MemberSettings, RaftSettings, Roles
@@ -293,18 +294,19 @@ def start(
     timeout, client = check_start(timeout, client)
     machines = check_machines(machines)
     check_name(name)
-    join_or_start_ray(name, settings.path)
-    opening = start_cluster(
-        name,
-        settings,
-        timeout_s=timeout,
-        asked=asked,
-        client=client,
-        machines=machines,
-        etcd=wish,
-        archive=kept_in,
-    )
-    return Cluster(background().run(opening))
+    with StartNotice(name):
+        join_or_start_ray(name, settings.path)
+        opening = start_cluster(
+            name,
+            settings,
+            timeout_s=timeout,
+            asked=asked,
+            client=client,
+            machines=machines,
+            etcd=wish,
+            archive=kept_in,
+        )
+        return Cluster(background().run(opening))
 
 
 def restore(

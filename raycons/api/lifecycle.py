@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import os
 import warnings
-from collections.abc import Collection
+from collections.abc import AsyncIterator, Collection
 from functools import partial
 from typing import Any
 
@@ -23,10 +25,14 @@ from raycons.cluster import lifecycle
 from raycons.cluster.joining import Connection, open_connection
 from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.cluster.settings import COMPARED, ClusterSettings
-from raycons.errors import ArchiveError, ClusterError, ClusterNotFound, Unsupported
+from raycons.cluster.start_notice import is_watched, waits_for
+from raycons.errors import ArchiveError, ClusterError, ClusterNotFound, RayconsError, Unsupported
 from raycons.etcd.hosting.actor import stop_gateways
 from raycons.etcd.hosting.service import GatewayRequest, old_release_error
-from raycons.member.runtime.lookup import call_in_thread
+from raycons.member.runtime.lookup import actor_named, call_in_thread
+from raycons.member.runtime.naming import supervisor_name
+
+LOOK_S = 0.3  # between two questions to the supervisor, for a terminal
 
 
 async def start_cluster(
@@ -46,28 +52,62 @@ async def start_cluster(
         await archives.start(name, StartRequest(archive, settings, asked, timeout_s, supervisor))
 
     configure = partial(_serve_etcd, name, etcd)
-    connection = await lifecycle.start(
-        name,
-        settings,
-        Supervisor,
-        configure,
-        timeout_s=timeout_s,
-        asked=asked,
-        client=client,
-        machines=machines,
-        prepare=None if archive is None else partial(own, archive),
-    )
-    try:
-        # A cluster keeps its archive, and its members serve only once it owns that again.
-        if archive is None and (link := await archives.link_of(connection.client)) is not None:
-            found = await lifecycle.supervisor_with_hosts(name, settings, Supervisor, 1, timeout_s)
-            await own(ArchiveSettings(link.url), found, timeout_s)
-            await connection.client.close()  # the archive may have replaced these members
-            connection = await open_connection(name, client, timeout_s=timeout_s)
-    except BaseException:
-        connection.client.drop()
-        raise
+    async with _following_supervisor(name):
+        connection = await lifecycle.start(
+            name,
+            settings,
+            Supervisor,
+            configure,
+            timeout_s=timeout_s,
+            asked=asked,
+            client=client,
+            machines=machines,
+            prepare=None if archive is None else partial(own, archive),
+        )
+        try:
+            # A cluster keeps its archive, and its members serve only once it owns that again.
+            if archive is None and (link := await archives.link_of(connection.client)) is not None:
+                found = await lifecycle.supervisor_with_hosts(
+                    name, settings, Supervisor, 1, timeout_s
+                )
+                await own(ArchiveSettings(link.url), found, timeout_s)
+                await connection.client.close()  # the archive may have replaced these members
+                connection = await open_connection(name, client, timeout_s=timeout_s)
+        except BaseException:
+            connection.client.drop()
+            raise
     return AsyncCluster._of(connection)
+
+
+@contextlib.asynccontextmanager
+async def _following_supervisor(name: str) -> AsyncIterator[None]:
+    """If a terminal shows the start, pass on what the supervisor waits for."""
+    waits_for(name, "Ray to start its supervisor")
+    following = asyncio.create_task(_follow_supervisor(name)) if is_watched(name) else None
+    try:
+        yield
+    finally:
+        if following is not None:
+            following.cancel()
+
+
+async def _follow_supervisor(name: str) -> None:
+    import ray
+
+    supervisor, before = None, ""
+    while True:
+        await asyncio.sleep(LOOK_S)
+        try:
+            if supervisor is None:
+                supervisor = await call_in_thread(actor_named, supervisor_name(name))
+                if supervisor is None:
+                    continue
+                if not await lifecycle.has_method(supervisor, "waits_for"):
+                    return waits_for(name, "its members")  # an earlier release says no more
+            if (now := await supervisor.waits_for.remote()) != before:
+                waits_for(name, before := now)
+        except (RayconsError, ray.exceptions.RayError):
+            supervisor = None  # the start itself will say why
 
 
 async def restore_backup(
@@ -157,6 +197,7 @@ async def _serve_etcd(name: str, wish: GatewayRequest, supervisor: Any, timeout_
     """Wait until the gateways for etcd's protocol are as wished; see `GatewayService.serve`."""
     import ray
 
+    waits_for(name, "its gateways for etcd's protocol" if wish else "a connection to its members")
     try:
         if await lifecycle.has_method(supervisor, "serve_etcd"):
             await supervisor.serve_etcd.remote(wish, timeout_s)

@@ -74,6 +74,10 @@ class Supervisor:
         """The repairs that are in progress or wait."""
         return self._supervising.notes()
 
+    async def waits_for(self) -> str:
+        """What a start waits for; "": there is none."""
+        return self._supervising.waits_for
+
     async def default_root(self) -> str:
         """The default data root of this Ray's members."""
         return str(default_root())

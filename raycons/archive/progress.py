@@ -7,9 +7,13 @@ import sys
 from typing import TYPE_CHECKING, Self
 
 from raycons.archive.running.messages import Progress
+from raycons.cluster.start_notice import waits_for
 
 if TYPE_CHECKING:
     import rich.progress
+
+
+ARCHIVE = "its archive to be opened"
 
 
 class ProgressDisplay:
@@ -21,15 +25,19 @@ class ProgressDisplay:
         self._bar: rich.progress.Progress | None = None
 
     def __enter__(self) -> Self:
+        waits_for(self._cluster, ARCHIVE)
         return self
 
     def __exit__(self, *_: object) -> None:
+        waits_for(self._cluster, "")
         if self._bar is not None:
             self._bar.stop()
 
     def show(self, progress: Progress) -> None:
         """Show the present step."""
         is_new, self._doing = progress.doing != self._doing, progress.doing
+        if is_new:
+            waits_for(self._cluster, "" if progress.doing else ARCHIVE)
         if progress.total_bytes is None:
             if is_new and progress.doing:
                 self.say(progress.doing)

@@ -1,6 +1,7 @@
 """Clusters on Ray: start, connect, stop, repair, status. It knows no feature.
 
 lifecycle        starts and stops a cluster
+start_notice     says in a terminal what a slow start waits for
 joining          connects to a running one
 connection       makes a client, over the transport that reaches the members
 task_clients     the clients of raycons's own Ray tasks

@@ -22,6 +22,7 @@ from raycons.cluster.naming import running_members
 from raycons.cluster.runtime.nodes import excluded_nodes, ray_nodes
 from raycons.cluster.runtime.ray_record import read_ray_record
 from raycons.cluster.settings import ClusterSettings
+from raycons.cluster.start_notice import waits_for
 from raycons.cluster.status import configuration_of, machine_count, shared_host_warning
 from raycons.errors import BadArgument, MembersMissing, RayconsError
 from raycons.member.runtime.lookup import call_in_thread
@@ -68,6 +69,7 @@ async def wait_for_machines(
                 f"can hold a member{_unusable_hosts_note(hosts)}: add hosts, or give them more "
                 "time with timeout=; nothing was created"
             )
+        waits_for(name, f"{machines} hosts that can hold a member; Ray has {len(there)}")
         await asyncio.sleep(POLL_S)
 
 

@@ -30,6 +30,7 @@ from raycons.cluster.runtime import shipping
 from raycons.cluster.runtime.connecting import in_worker, unwrap_ray_error
 from raycons.cluster.runtime.nodes import excluded_nodes, ray_nodes
 from raycons.cluster.settings import ClusterSettings
+from raycons.cluster.start_notice import waits_for
 from raycons.cluster.store_holders import (
     LockHolder,
     kill_orphan,
@@ -227,6 +228,7 @@ async def install_raycons() -> None:
     """
     bare = await _on_every_node(shipping.missing_packages_task(), ())
     log.info("event=raycons-sent nodes=%d bare=%d", len(bare), sum(map(bool, bare.values())))
+    waits_for(None, "Ray to install raycons on its nodes")
     await asyncio.to_thread(shipping.upload_raycons, with_packages=any(bare.values()))
     await _on_every_node(shipping.noop_task(), (), timeout_s=INSTALL_S)
 

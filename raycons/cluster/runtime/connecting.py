@@ -26,6 +26,7 @@ from raycons.cluster.runtime.tokens import (
     reload_ray_settings,
     unwritable_token_error,
 )
+from raycons.cluster.start_notice import waits_for
 from raycons.errors import ClusterError, ClusterNotFound, InsideRayWorker, Unavailable
 from raycons.exit_hooks import before_ray_ends, keep_excepthook_from_waiting, skip_ray_shutdown
 from raycons.forks import without_ray
@@ -123,7 +124,9 @@ def join_or_start_ray(name: str = "", path: str | None = None) -> None:
     """
     global _started, _uses
     with _connecting:
+        waits_for(name, "Ray's head to answer")
         if not _is_connected() and not _join(name, path):
+            waits_for(name, "a local Ray to start")
             start_local_ray()
             _started, _uses = ray_connection_id(), 0
         _uses += 1

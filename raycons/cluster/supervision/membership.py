@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import re
 from collections.abc import Awaitable, Callable, Collection
 from typing import Any
 
@@ -64,6 +65,7 @@ class MemberManager:
         self._surveyed_at = float("-inf")
         self._nodes: frozenset[str] = frozenset()  # that Ray had before the last check of the hosts
         self._stopping = False
+        self.waits_for = ""  # during a start; see `start_notice`
 
     # --- the members ------------------------------------------------------------------------------
 
@@ -75,15 +77,18 @@ class MemberManager:
         may_create: bool = True,
     ) -> MemberActors:
         """Find or start the members; retries, because their hosts may still join Ray."""
+        self.waits_for = "its members to start"
         while True:
             try:
                 async with self._changing:
                     return await self._find_or_create(settings, asked, may_create)
             except ClusterHeld:
                 raise
-            except MembersMissing:
+            except MembersMissing as error:
                 if boottime() + POLL_S >= deadline:
                     raise
+                # The rest of the error is advice for a start that has given up.
+                self.waits_for = f"hosts: {re.split(r'; |[.] ', str(error))[0]}"
             await asyncio.sleep(POLL_S)
 
     async def _find_or_create(

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from statistics import mode
 from typing import Any, NoReturn
 
@@ -245,11 +245,11 @@ def _stopped_cluster(
 
 
 async def wait_for_leader(
-    actors: MemberActors, deadline: float
+    actors: MemberActors, deadline: float, waits: Callable[[str], None] = lambda what: None
 ) -> Mapping[PeerId, Mapping[str, Any]]:
     """Wait until a member leads; return the status of each member then.
 
-    Raises MembersMissing at the deadline, with the missing members.
+    `waits` hears what is missing meanwhile. Raises MembersMissing at the deadline.
     """
     while True:
         statuses = await actors.statuses()
@@ -261,7 +261,17 @@ async def wait_for_leader(
             )
             who = _describe_missing_members(actors.cluster_spec, statuses)
             raise MembersMissing.timed_out("; ".join(slow) or who)
+        waits(_awaited(statuses))
         await asyncio.sleep(SETTLE_S)
+
+
+def _awaited(statuses: Mapping[PeerId, Mapping[str, Any]]) -> str:
+    newest = newest_configuration(statuses)
+    ids = {*statuses, *(newest.ids if newest is not None else ())}
+    serving = {id for id, status in statuses.items() if status["state"] == "serving"}
+    if ids == serving:
+        return "its members to elect a leader"
+    return f"a quorum: replicas {sorted(serving)} are up, and {sorted(ids - serving)} are not"
 
 
 def _describe_missing_members(

@@ -98,13 +98,19 @@ class SupervisorLoop(MemberManager):
         ClusterError if the cluster cannot be created; ClusterNotFound unless it `may_create` it.
         """
         deadline = boottime() + timeout_s
-        actors = await self._open_cluster(settings, deadline, asked, may_create)
-        statuses = await wait_for_leader(actors, deadline)
+        try:
+            actors = await self._open_cluster(settings, deadline, asked, may_create)
+            statuses = await wait_for_leader(actors, deadline, self._waits)
+        finally:
+            self._waits("")
         for service in self._services.values():
             service.learn(actors, statuses)
         slow = slow_disk_warning(self._name, actors.cluster_spec.settings, statuses)
         self._notes = slow + await head_warnings()
         return actors.cluster_spec
+
+    def _waits(self, what: str) -> None:
+        self.waits_for = what
 
     async def restore(
         self, settings: ClusterSettings, timeout_s: float, seed: InitialState
