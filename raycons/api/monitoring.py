@@ -118,7 +118,8 @@ class AsyncMonitoring(AsyncHandleBase):
         """Up to 200 queues from the name `start` on, with their ages, and the totals of all queues.
 
         `only`: "failed" selects the queues with failed items; "idle" those with free items, of
-        which none is taken. Unlike `queues`, this takes the same work however many there are.
+        which none is taken; "retrying" those with `retries`. Unlike `queues`, this does not look at
+        each queue.
         """
         self.check_open()
         return await queue_page(self.client, start, limit, only, timeout)

@@ -24,4 +24,5 @@ progress     how far a batch is
 bar          shows that
 summing      counts its results without reading all pages
 running_units   which units run now
+units        one unit, and the latest results, for monitoring
 """

@@ -15,7 +15,9 @@ The files in reading order; those up to `pages` are pure.
     connection  the handle on the cluster, which is replaced after a stop; the cluster's health
     sampling    reads the progress of batches, within a budget
     listings    reads the views that are one page of rows
-    failed_rows reads the failures of a job over files from its output
+    units       a unit as text
+    failures    reads the failures of a batch, or those of a job over files from its output
+    batch_views reads the views of one batch
     views       reads the other views, and chooses how long a page waits
     actions     what the buttons do
     server      the routes, and the headers of each answer

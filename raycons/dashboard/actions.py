@@ -19,14 +19,20 @@ Action = Callable[[AsyncCluster, Query], Awaitable[str]]
 
 
 async def batch_retry(cluster: AsyncCluster, query: Query) -> str:
-    """Run the failed units again, and go on after a cancellation."""
+    """Run one failed unit again, or a group, or all; and go on after a cancellation."""
+    units = [query.number("number")] if "number" in query else None
+    group = query.get("group")
     # The handle that retries also waits for the batch, which with `detached=False` would keep it
     # running after its own program has ended.
     async with await aio.connect(cluster.name) as own:
         batch = await _batch(own, query)
-        count = await batch.retry()
+        count = await batch.retry(units=units, group=group)
     noun = "row" if isinstance(batch, AsyncFileBatch) else "unit"
-    return f"Retrying {counted(count, noun)}." if count else "The batch goes on."
+    if count:
+        return f"Retrying {counted(count, noun)}."
+    return (
+        "The batch goes on." if units is None and group is None else f"No such {noun} has failed."
+    )
 
 
 async def batch_cancel(cluster: AsyncCluster, query: Query) -> str:
@@ -43,15 +49,15 @@ async def batch_delete(cluster: AsyncCluster, query: Query) -> str:
 
 
 async def queue_retry(cluster: AsyncCluster, query: Query) -> str:
-    """Free one failed item, or all."""
-    count = await cluster.queue(query.text("name")).retry(_items(query))
+    """Free one failed item, or a group, or all."""
+    count = await cluster.queue(query.text("name")).retry(_items(query), group=query.get("group"))
     return f"Retrying {counted(count, 'item')}."
 
 
 async def queue_discard(cluster: AsyncCluster, query: Query) -> str:
-    """Delete one item, or all that have failed."""
+    """Delete one item, or a group of failed ones, or all that have failed."""
     _check_confirmed(query)
-    count = await cluster.queue(query.text("name")).discard(_items(query))
+    count = await cluster.queue(query.text("name")).discard(_items(query), group=query.get("group"))
     return f"Discarded {counted(count, 'item')}."
 
 

@@ -1,14 +1,11 @@
-"""Decides what needs attention, and groups failures by their error."""
+"""Decides what needs attention."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 
 from raycons.dashboard.documents import (
     BatchRow,
-    FailedInput,
-    FailureGroup,
     Level,
     Member,
     Problem,
@@ -17,11 +14,8 @@ from raycons.dashboard.documents import (
 from raycons.dashboard.formatting import counted, duration, url
 
 MAX_OF_A_KIND = 5
-MAX_EXAMPLES = 5  # of a group of failures
 ARCHIVE_LAG_S = 10.0  # it is usually below 2
 IDLE_S = 10.0  # a queue whose free items nobody has taken for so long has no workers
-
-_VARIABLE = re.compile(r"'[^']*'|\"[^\"]*\"|\d+")
 
 
 def of_members(members: Iterable[Member], notes: Iterable[str]) -> Iterator[Problem]:
@@ -62,7 +56,7 @@ def of_archive(state: str, lag_s: float, max_lag_s: float, cause: str) -> list[P
 
 
 def of_batches(batches: Iterable[BatchRow]) -> list[Problem]:
-    """Failed units, batches that cannot run, and stragglers."""
+    """Failed units, batches that cannot run, attempts that are repeated, and stragglers."""
     found = []
     for each in batches:
         name, link = each.name, url("batch", name=each.name)
@@ -72,6 +66,9 @@ def of_batches(batches: Iterable[BatchRow]) -> list[Problem]:
         if each.blocked_reason:
             text = f"is blocked: {each.blocked_reason}"
             found.append(Problem(level="error", kind="batch", subject=name, text=text, url=link))
+        elif each.retries:
+            text = _of_retries(each)
+            found.append(Problem(level="warning", kind="batch", subject=name, text=text, url=link))
         if each.straggler:
             text = f"has a straggler: {each.straggler}"
             found.append(Problem(level="warning", kind="batch", subject=name, text=text, url=link))
@@ -109,6 +106,29 @@ def of_idle_queues(queues: Iterable[QueueRow]) -> list[Problem]:
     return _first(found, "more queues have no worker", url("queues", only="idle"))
 
 
+def of_retrying_queues(queues: Iterable[QueueRow]) -> list[Problem]:
+    """Queues whose attempts fail, and will be tried again."""
+    found = [
+        Problem(
+            level="warning",
+            kind="queue",
+            subject=each.name,
+            text=_of_retries(each),
+            url=url("queue", name=each.name),
+        )
+        for each in queues
+        if each.retries
+    ]
+    return _first(found, "more queues retry items", url("queues", only="retrying"))
+
+
+def _of_retries(row: BatchRow | QueueRow) -> str:
+    text = f"has had {counted(row.retries, 'retry', 'retries')} in the last minute"
+    if not row.retry_errors:
+        return text
+    return f"{text}{', most often' if row.retry_errors[1:] else ''}: {row.retry_errors[0].error}"
+
+
 def lacks_workers(queue: QueueRow) -> bool:
     """Whether a queue has free items that nobody takes."""
     return not queue.paused and (queue.idle_s or 0.0) >= IDLE_S
@@ -125,19 +145,3 @@ def _first(found: list[Problem], more: str, link: str) -> list[Problem]:
 def errors_first(problems: Iterable[Problem]) -> list[Problem]:
     """The errors and then the warnings, each in their order."""
     return sorted(problems, key=lambda each: each.level != "error")
-
-
-def grouped(failures: Sequence[tuple[FailedInput, str]]) -> list[FailureGroup]:
-    """Failed units, each with its traceback, by error; the largest group first."""
-    groups: dict[str, list[tuple[FailedInput, str]]] = {}
-    for unit, traceback in failures:
-        groups.setdefault(_VARIABLE.sub("", unit.error), []).append((unit, traceback))
-    return [
-        FailureGroup(
-            error=group[0][0].error,
-            traceback=group[0][1],
-            count=len(group),
-            units=[unit for unit, _ in group[:MAX_EXAMPLES]],
-        )
-        for group in sorted(groups.values(), key=len, reverse=True)
-    ]

@@ -19,6 +19,10 @@ T = TypeVar("T")
 
 FRESH_S = 0.8  # a page asks every second, so that it shows a change within two
 MAX_READINGS = 200
+# Of a costly reading:
+REST_FACTOR = 10  # it rests so many times as long as it took
+MAX_AGE_S = 30.0  # then it is read again, although nothing shows a change
+LATER_S = 0.05  # a page that has an earlier value waits no longer for the next one
 
 
 class Reading(Generic[T]):
@@ -63,6 +67,40 @@ class Reading(Generic[T]):
                 log.exception("event=reading-failed")
         finally:
             self._task = None
+
+
+class CostlyReading(Reading[T]):
+    """A reading that may take long. It is repeated after a change, and rests in between."""
+
+    def __init__(self, read: Callable[[], Awaitable[T]], rest_s: float = 0.0) -> None:
+        super().__init__(read)
+        self._rest_s = rest_s  # at least
+        self._rests_until = -math.inf
+        self._is_due = True
+
+    async def follow(self, first_s: float, *, has_changed: bool) -> None:
+        """Read again if that is due. Without a value, or after `expire`, wait for `first_s`."""
+        may_differ = has_changed or self.age_s > MAX_AGE_S
+        if self._is_due:
+            await self.refresh(first_s)
+        elif may_differ and time.monotonic() >= self._rests_until:
+            await self.refresh(LATER_S)
+
+    def expire(self) -> None:
+        """Let the next `follow` read again."""
+        super().expire()
+        self._is_due = True
+
+    def forget(self) -> None:
+        """The value is known to be wrong."""
+        self.expire()
+        self.value = self.error = None
+
+    async def _attempt(self) -> None:
+        began_at, self._is_due = time.monotonic(), False
+        await super()._attempt()
+        now = time.monotonic()
+        self._rests_until = now + max(self._rest_s, REST_FACTOR * (now - began_at))
 
 
 class Cache:

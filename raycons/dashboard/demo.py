@@ -43,14 +43,16 @@ async def working(root: Path) -> AsyncIterator[AsyncCluster]:
             await aio.stop(NAME, destroy=True, path=root, timeout=20)
 
 
-def embed(path: str) -> int:
+def embed(path: str) -> dict[str, int]:
     """A unit of the batch. Its failures are random, so that a retry mends most of them."""
     time.sleep(3600 if path == ENDLESS else random.lognormvariate(-1.2, 0.5))
-    if random.random() < 0.01:
+    if random.random() < 0.03:
+        raise raycons.RetryAfter(2)  # the model's server is busy
+    if random.random() < 0.09:
         raise ValueError(f"page {random.randint(1, 40)} of {path!r} has no text")
-    if random.random() < 0.004:
+    if random.random() < 0.03:
         raise ConnectionError("the model's server closed the connection")
-    return len(path)
+    return {"pages": random.randint(1, 40), "vectors": random.randint(40, 900)}
 
 
 class Budget:
@@ -64,7 +66,7 @@ async def _begin(cluster: AsyncCluster) -> None:
     async for _ in await cluster.map("squares", lambda n: n * n, range(5000), bar=False):
         pass  # so that its burst is over before the charts begin
     paths = [f"reports/{number:05}.pdf" for number in range(DOCUMENTS)]
-    await cluster.map("embed", embed, paths, parallel=1, concurrency=12)
+    await cluster.map("embed", embed, paths, key=str, attempts=2, parallel=1, concurrency=12)
     await cluster.queue("thumbnails").put_all(f"photos/{number}.jpg" for number in range(240))
     await cluster.queue("mail").every(30, {"to": "team@example.org"}, name="digest")
     await cluster.queue("reports").every("0 3 * * *", "sales", name="nightly", zone="Europe/Berlin")

@@ -61,6 +61,13 @@ class Counts(Document, frozen=True, kw_only=True):
     failed: int = 0
 
 
+class RetryError(Document, frozen=True, kw_only=True):
+    """Attempts of the last minute that will be tried again, and whose errors are alike."""
+
+    error: str  # of one of them
+    count: int
+
+
 class BatchRow(Document, frozen=True, kw_only=True):
     """The progress of a batch."""
 
@@ -75,6 +82,8 @@ class BatchRow(Document, frozen=True, kw_only=True):
     straggler: str = ""
     output: str = ""  # of a job over files, whose counts and rate are of input rows
     estimated: bool = False  # whether `total` is a guess
+    retries: int = 0  # attempts of the last minute that will be tried again
+    retry_errors: list[RetryError] = []
 
     @property
     def noun(self) -> str:
@@ -92,8 +101,10 @@ class Overview(Document, frozen=True, kw_only=True):
     running: list[BatchRow]  # the first ones
     batches: int
     unread_batches: int = 0  # whose problems are not known yet
+    failed_units: int = 0  # and rows, of all batches
     items: Counts
-    units_per_second: Series
+    units_per_second: Series  # that are done
+    failures_per_second: Series = []
     items_per_second: Series
     writes_per_second: Series
 
@@ -129,24 +140,62 @@ class FailedInput(Document, frozen=True, kw_only=True):
 
 
 class FailureGroup(Document, frozen=True, kw_only=True):
-    """Units whose errors are the same, apart from numbers and quoted text."""
+    """Units, rows or items whose errors are alike; see `raycons.ErrorGroup`."""
 
+    id: str = ""
     error: str  # of the first, as is the traceback
     traceback: str
     count: int
-    units: list[FailedInput]  # the first ones
+    units: list[FailedInput]  # the first ones; none of a queue
+
+
+class Failures(Document, frozen=True, kw_only=True):
+    """A page of the failures of one group."""
+
+    progress: BatchRow
+    group: FailureGroup
+    units: list[FailedInput]
+    next: int | None = None
+
+
+class UnitDetails(Document, frozen=True, kw_only=True):
+    """A unit; the fields are those of `batches.units.StoredUnit`."""
+
+    batch: str
+    number: int
+    is_shard: bool = False  # of a job over files
+    key: str | None = None
+    state: Literal["waiting", "running", "done", "failed"]
+    input: str
+    result: str | None = None
+    error: str = ""
+    traceback: str = ""
+    attempts: int | None = None
+    host: str = ""
+    pid: int = 0
+    age_s: float | None = None  # of its result, or of the attempt that runs
+    code_version: str = ""
+    is_other_code: bool = False
+
+    def older_by(self, seconds: float) -> UnitDetails:
+        """The same after some time."""
+        age_s = None if self.age_s is None else round(self.age_s + seconds, 3)
+        return msgspec.structs.replace(self, age_s=age_s)
 
 
 class Batch(Document, frozen=True, kw_only=True):
     """One batch."""
 
     progress: BatchRow
-    units_per_second: Series
+    units_per_second: Series  # that are done, over the time in which the batch has run
+    failures_per_second: Series = []
     running: list[Unit]  # the oldest ones
-    failures: list[FailureGroup]  # of the first failed units
+    failures: list[FailureGroup]
+    latest: list[UnitDetails] = []  # results, the latest first
+    has_keys: bool = False
     durations: list[tuple[float, int]]  # an upper bound in seconds, and the units up to it
     median_s: float | None
-    failures_error: str = ""  # why the failed rows could not be read from the output
+    failures_error: str = ""  # why the failures could not be read
 
 
 # --- queues, schedules and limits -----------------------------------------------------------------
@@ -163,6 +212,8 @@ class QueueRow(Document, frozen=True, kw_only=True):
     oldest_s: float | None = None
     idle_s: float | None = None
     paused: bool = False
+    retries: int = 0
+    retry_errors: list[RetryError] = []
 
 
 class Queues(Document, frozen=True, kw_only=True):
@@ -205,6 +256,7 @@ class Queue(Document, frozen=True, kw_only=True):
     lengths: QueueRow
     free: Series
     workers: list[Worker]
+    failures: list[FailureGroup] = []
     failed_items: list[Item]
     next_failed: int | None = None
     items: list[Item]  # the others, from the oldest free one on
@@ -364,7 +416,8 @@ class Consensus(Document, frozen=True, kw_only=True):
     protocol: str
     leader: int
     term: int
-    tolerates: int
+    tolerates: int  # members
+    tolerates_hosts: int = 0
     fault_injection: bool
     members: list[Member]
     notes: list[str]

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from raycons.dashboard.documents import Election, Series
 
 SPAN_S = 300.0
+RATE_STEPS = 5  # readings for one rate: workers store their results in bursts
 MAX_POINTS = 400  # of a series
 MAX_SERIES = 500
 MAX_ELECTIONS = 12

@@ -18,20 +18,31 @@ from raycons.cluster.deadline import with_deadline
 from raycons.dashboard import documents as doc
 from raycons.dashboard.connection import Connection
 from raycons.dashboard.parameters import Missing, Query
-from raycons.dashboard.values import HIDDEN, as_text, is_secret, shard_of, without_passwords
+from raycons.dashboard.values import (
+    HIDDEN,
+    as_text,
+    is_secret,
+    plain_text,
+    shard_of,
+    without_passwords,
+)
 from raycons.databases.listing import decided
+from raycons.error_groups import ErrorGroup
 from raycons.errors import Unsupported
 from raycons.formatting import shortened
 from raycons.kv.entries import Entry
+from raycons.queues.stats import QueueStats
 from raycons.sources.tables.shards import describe_shard
 
 D = TypeVar("D")
 Read = Callable[[Connection, Query], Awaitable[Any]]
 
 TIMEOUT_S = 2.5
+SLOW_S = 60.0  # for a reading whose work grows, and which goes on while pages are shown
 ROWS = 50  # of a page
 ITEMS = 20  # of a page, since they come with their values
 IN_A_ROW, ALONE = 200, 20_000  # characters of a value
+ERROR_CHARS = 500
 LOCK_KINDS = ("election", "lock", "rwlock", "semaphore")
 
 _AFTER_INTERNAL = INTERNAL[:-1] + b"0"  # "0" comes after "/"
@@ -60,11 +71,36 @@ def traceback_text(traceback: str) -> str:
     return without_passwords(shortened(traceback, ALONE))
 
 
+def failure_group(group: ErrorGroup, units: list[doc.FailedInput]) -> doc.FailureGroup:
+    """A group of failures, with the first of them."""
+    return doc.FailureGroup(
+        id=group.id,
+        error=plain_text(group.error, ERROR_CHARS),
+        traceback=traceback_text(group.traceback),
+        count=group.count,
+        units=units,
+    )
+
+
+def retry_errors(groups: Iterable[ErrorGroup]) -> list[doc.RetryError]:
+    """The errors of attempts that will be tried again."""
+    return [doc.RetryError(error=without_passwords(it.error), count=it.count) for it in groups]
+
+
+def queue_rows(queues: Iterable[QueueStats]) -> list[doc.QueueRow]:
+    """The lengths of some queues."""
+    return [
+        msgspec.structs.replace(row, retry_errors=retry_errors(each.retry_errors))
+        for each in queues
+        for row in converted([each], doc.QueueRow)
+    ]
+
+
 # --- queues, schedules and limits -----------------------------------------------------------------
 
 
 async def queue(connection: Connection, query: Query) -> doc.Queue:
-    """One queue, without its series."""
+    """One queue, without its series and its groups of failures."""
     name = query.text("name")
     handle = connection.cluster.queue(name, "bytes")
     stats, holders = await asyncio.gather(
@@ -73,13 +109,15 @@ async def queue(connection: Connection, query: Query) -> doc.Queue:
     failed, items = [], []
     if stats.failed:
         after = query.number("failed_after", 0)
-        failed = await handle.failed(ITEMS + 1, after=after, timeout=TIMEOUT_S)
+        group = query.get("group")  # the search for a rare error passes all other failed items
+        timeout = TIMEOUT_S if group is None else SLOW_S
+        failed = await handle.failed(ITEMS + 1, after=after, group=group, timeout=timeout)
     if stats.free or stats.delayed:
         # A search from the beginning would pass all items that were done lately.
         after = query.number("after", (stats.oldest_id or 1) - 1)
         items = await handle.items(ITEMS + 1, after=after, timeout=TIMEOUT_S)
     return doc.Queue(
-        lengths=converted([stats], doc.QueueRow)[0],
+        lengths=queue_rows([stats])[0],
         free=[],
         workers=converted(holders, doc.Worker),
         failed_items=[_item(name, each, "failed", IN_A_ROW) for each in failed[:ITEMS]],

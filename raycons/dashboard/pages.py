@@ -13,6 +13,7 @@ import msgspec
 from markupsafe import Markup
 
 from raycons.charts.style import COLOURS, PLOTS
+from raycons.cluster.status import format_machines
 from raycons.dashboard import charts
 from raycons.dashboard.attention import lacks_workers
 from raycons.dashboard.documents import Page
@@ -60,6 +61,7 @@ def _templates() -> jinja2.Environment:
     templates.filters.update(
         duration=duration,
         counted=counted,
+        hosts=format_machines,
         number=format_number,
         size=format_bytes,
         whole="{:,}".format,

@@ -13,6 +13,7 @@ from typing import Any
 
 from raycons.aio import AsyncBatch
 from raycons.dashboard.documents import BatchRow
+from raycons.dashboard.listings import retry_errors
 from raycons.dashboard.values import without_passwords
 from raycons.errors import BatchDeleted
 
@@ -27,7 +28,7 @@ class BatchSampler:
 
     def __init__(self) -> None:
         self.rows: dict[str, BatchRow] = {}  # by name
-        self.units = 0  # or rows, that have ended between two readings of their batch
+        self.done = self.failed = 0  # units or rows, between two readings of their batch
         # The last handle that was read holds the batch's selection, which the next one then shares.
         self._last: dict[str, tuple[float, AsyncBatch[Any]]] = {}
 
@@ -64,7 +65,8 @@ class BatchSampler:
             return None
         if batch.name in self._last:
             before = self.rows[batch.name]
-            self.units += max(0, progress.done + progress.failed - before.done - before.failed)
+            self.done += max(0, progress.done - before.done)
+            self.failed += max(0, progress.failed - before.failed)
         self._last[batch.name] = now, batch
         row = self.rows[batch.name] = BatchRow(
             name=batch.name,
@@ -83,5 +85,7 @@ class BatchSampler:
             straggler=progress.straggler,
             output=without_passwords(progress.output),
             estimated=progress.estimated,
+            retries=progress.retries,
+            retry_errors=retry_errors(progress.retry_errors),
         )  # fmt: skip
         return row

@@ -72,6 +72,11 @@ def as_text(data: bytes, max_length: int) -> str:
         text += part
         if len(text) > max_length:
             break
+    return plain_text(text, max_length)
+
+
+def plain_text(text: str, max_length: int) -> str:
+    """A text without its passwords, cut off after `max_length` characters."""
     # First hide, then cut: the end of a URL is what shows that it has a password.
     text = without_passwords(text[: max_length + 1000])
     return text if len(text) <= max_length else f"{text[:max_length]}…"

@@ -15,42 +15,36 @@ from typing import Any, NamedTuple
 import msgspec
 
 from raycons.aio import AsyncBatch
+from raycons.batches.units import UnitReader
 from raycons.cluster.status import ClusterStatus
 from raycons.dashboard import attention, listings
 from raycons.dashboard import documents as doc
-from raycons.dashboard.cache import Cache, Reading
+from raycons.dashboard.batch_views import BatchViews
+from raycons.dashboard.cache import Cache, CostlyReading, Reading
 from raycons.dashboard.connection import Connection
-from raycons.dashboard.failed_rows import FailedRows
-from raycons.dashboard.history import History
-from raycons.dashboard.listings import ROWS, TIMEOUT_S, converted
+from raycons.dashboard.history import RATE_STEPS, History
+from raycons.dashboard.listings import ROWS, SLOW_S, TIMEOUT_S, converted, queue_rows
 from raycons.dashboard.parameters import Missing, Query
 from raycons.dashboard.sampling import BatchSampler
-from raycons.dashboard.values import as_text, without_passwords
+from raycons.dashboard.values import without_passwords
 from raycons.queues.stats import QueuePage
-from raycons.shards.handle import AsyncFileBatch
 
 PROMPT_S = 0.2  # a view that was read before waits no longer for a new reading
 FIRST_S = 3.0  # and this long for its first
-RATE_STEPS = 5  # readings for one rate: workers store their results in bursts
-MAX_RUNNING = 20  # units that are shown
-MAX_ERRORS = 100  # failed units that are grouped
-ERRORS_S = 30.0  # between two readings of these, unless their number changes
+MAX_KEPT = 20  # batches, and queues, whose failures stay in memory
+
+_ReadOfBatch = Callable[[BatchViews, Query], Awaitable[Any]]
 
 
 class _Totals(NamedTuple):
     failed: QueuePage
     idle: QueuePage
+    retrying: QueuePage
 
 
 class _Batches(NamedTuple):
     handles: Mapping[str, AsyncBatch[Any]]
     read_at: float
-
-
-class _Failures(NamedTuple):
-    batch: tuple[str, int]  # its name, and how many units had failed, up to MAX_ERRORS
-    read_at: float
-    groups: list[doc.FailureGroup]
 
 
 class Views:
@@ -61,8 +55,9 @@ class Views:
         self._history = History()
         self._sampler = BatchSampler()
         self._cache = Cache()
-        self._failures: dict[str, _Failures] = {}
-        self._failed_rows: dict[str, FailedRows] = {}
+        # By name; the one that was shown last is at the end.
+        self._of_batches: dict[str, BatchViews] = {}
+        self._failed_items: dict[str, CostlyReading[list[doc.FailureGroup]]] = {}
         self._status = Reading(connection.look)
         self._totals = Reading(self._read_totals)
         self._batches = Reading(self._read_batches)
@@ -74,7 +69,9 @@ class Views:
             "consensus": (self._status, self._consensus),
         }
         self._read: dict[str, Callable[[Query], Awaitable[Any]]] = {
-            "batch": self._batch,
+            "batch": partial(self._of_batch, BatchViews.batch),
+            "failures": partial(self._of_batch, BatchViews.failures),
+            "unit": partial(self._of_batch, BatchViews.unit),
             "queues": self._queues,
             "queue": self._queue,
             **{name: partial(self._list, read) for name, read in listings.VIEWS.items()},
@@ -117,15 +114,20 @@ class Views:
     def changed(self, query: Query) -> None:
         """Read everything again, because a button with these parameters has changed something."""
         self._cache.expire()
-        self._sampler.expire(query.get("name", ""))
-        self._failures.clear()
+        self._sampler.expire(name := query.get("name", ""))
+        for kept in (self._of_batches, self._failed_items):
+            if name in kept:
+                kept[name].expire()
         for reading in (self._status, self._totals, self._batches):
             reading.expire()
 
     def close(self) -> None:
         """End the readings that are in progress."""
         self._cache.clear()
-        for reading in (self._status, self._totals, self._batches, self._writes):
+        for views in self._of_batches.values():
+            views.close()
+        shared: list[Reading[Any]] = [self._status, self._totals, self._batches, self._writes]
+        for reading in (*shared, *self._failed_items.values()):
             reading.cancel()
 
     # --- the shared readings ----------------------------------------------------------------------
@@ -133,21 +135,24 @@ class Views:
     async def _read_totals(self) -> _Totals:
         stats = partial(self._connection.cluster.queue_stats, timeout=TIMEOUT_S)
         status = self._connection.status
-        failed, idle = await asyncio.gather(
-            stats(limit=attention.MAX_OF_A_KIND + 1, only="failed"), stats(limit=ROWS, only="idle")
+        failed, idle, retrying = await asyncio.gather(
+            stats(limit=attention.MAX_OF_A_KIND + 1, only="failed"),
+            stats(limit=ROWS, only="idle"),
+            stats(limit=attention.MAX_OF_A_KIND + 1, only="retrying"),
         )
         now = time.monotonic()
         self._history.add("free", now, failed.free)
         self._history.add("failed", now, failed.failed)
         leader = status and (status.uuid, status.term)
         self._history.count("items", now, failed.done, leader, steps=RATE_STEPS)
-        return _Totals(failed, idle)
+        return _Totals(failed, idle, retrying)
 
     async def _read_batches(self) -> _Batches:
         handles = await self._connection.cluster.batches(timeout=TIMEOUT_S)
         now = time.monotonic()
         await self._sampler.round(handles, now, TIMEOUT_S)
-        self._history.count("units", now, self._sampler.units, steps=RATE_STEPS)
+        self._history.count("units", now, self._sampler.done, steps=RATE_STEPS)
+        self._history.count("failures", now, self._sampler.failed, steps=RATE_STEPS)
         return _Batches({each.name: each for each in handles}, now)
 
     async def _count_writes(self) -> int:
@@ -172,8 +177,9 @@ class Views:
             cause = without_passwords(archive.trouble)
             problems += attention.of_archive(archive.state, archive.lag_s, archive.max_lag_s, cause)
         if totals is not None:
-            problems += attention.of_failed_queues(converted(totals.failed.queues, doc.QueueRow))
-            problems += attention.of_idle_queues(converted(totals.idle.queues, doc.QueueRow))
+            problems += attention.of_failed_queues(queue_rows(totals.failed.queues))
+            problems += attention.of_idle_queues(queue_rows(totals.idle.queues))
+            problems += attention.of_retrying_queues(queue_rows(totals.retrying.queues))
         serving = sum(each.state == "serving" and not each.isolated for each in members)
         return doc.Overview(
             problems=attention.errors_first(problems),
@@ -183,8 +189,10 @@ class Views:
             running=[each for each in batches if each.state in ("running", "blocked")][:10],
             batches=len(batches),
             unread_batches=sum(each.state == "unknown" for each in batches),
+            failed_units=sum(each.failed for each in batches),
             items=doc.Counts() if totals is None else _counts(totals.failed),
             units_per_second=self._series("units"),
+            failures_per_second=self._series("failures"),
             items_per_second=self._series("items"),
             writes_per_second=self._series("writes"),
         )
@@ -197,11 +205,13 @@ class Views:
             for each in member.elections
         )
         now = time.monotonic()
+        tolerates = status.tolerates - sum(each.isolated for each in status.members)
         return doc.Consensus(
             protocol=status.protocol,
             leader=status.leader,
             term=status.term,
-            tolerates=status.tolerates - sum(each.isolated for each in status.members),
+            tolerates=tolerates,
+            tolerates_hosts=min(status.tolerates_machines, tolerates),
             fault_injection=status.fault_injection,
             members=converted(status.replicas, doc.Member),
             notes=[*status.notes],
@@ -224,71 +234,24 @@ class Views:
     async def _list(self, read: listings.Read, query: Query) -> Any:
         return await read(self._connection, query)
 
-    async def _batch(self, query: Query) -> doc.Batch:
+    async def _of_batch(self, read: _ReadOfBatch, query: Query) -> Any:
         name = query.text("name")
         await self._batches.refresh(TIMEOUT_S)
         batches = self._batches.value
         if batches is None or self._batches.error is not None:
             raise self._batches.error or Missing("the batches have not been read yet")
         batch = batches.handles.get(name)
-        read = partial(self._sampler.read, now=batches.read_at, timeout_s=TIMEOUT_S)
-        if batch is None or (progress := await read(batch)) is None:
+        sample = partial(self._sampler.read, now=batches.read_at, timeout_s=TIMEOUT_S)
+        if batch is None or (progress := await sample(batch)) is None:
             raise Missing(f"There is no batch {name!r}.")
-        ended = progress.done + progress.failed
-        self._history.count(("batch", name), batches.read_at, ended, steps=RATE_STEPS)
-        load = listings.shard_text if progress.output else listings.input_text
-        running, durations, (failures, failures_error) = await asyncio.gather(
-            batch.running(MAX_RUNNING, load=load, timeout=TIMEOUT_S),
-            batch.durations(timeout=TIMEOUT_S),
-            self._failures_of(batch, progress.failed),
-        )
-        return doc.Batch(
-            progress=progress,
-            units_per_second=self._series(("batch", name)),
-            running=converted(running, doc.Unit),
-            failures=failures,
-            durations=durations.buckets(),
-            median_s=durations.quantile(0.5),
-            failures_error=failures_error,
-        )
-
-    async def _failures_of(
-        self, batch: AsyncBatch[Any], failed: int
-    ) -> tuple[list[doc.FailureGroup], str]:
-        """The failed units or rows; and why these rows cannot be read."""
-        if not isinstance(batch, AsyncFileBatch):
-            return await self._failure_groups(batch, failed), ""
-        if not failed:
-            self._failed_rows.pop(batch.name, None)
-            return [], ""
-        if len(self._failed_rows) > ROWS:
-            self._failed_rows.clear()
-        rows = self._failed_rows.get(batch.name)
-        if rows is None or rows.output != batch.output:
-            rows = self._failed_rows[batch.name] = FailedRows(batch, batch.output)
-        return await rows.groups(batch, failed), rows.error
-
-    async def _failure_groups(self, batch: AsyncBatch[Any], failed: int) -> list[doc.FailureGroup]:
-        if not failed:
-            return []
-        now, known = time.monotonic(), self._failures.get(batch.name)
-        shown = batch.name, min(failed, MAX_ERRORS)
-        if known is None or known.batch != shown or now - known.read_at > ERRORS_S:
-            failures = [
-                (
-                    doc.FailedInput(
-                        number=each.number,
-                        input=listings.input_text(each.pickled_input),
-                        error=as_text(each.error.encode(errors="replace"), 500),
-                    ),
-                    listings.traceback_text(each.traceback),
-                )
-                for each in await batch.errors(MAX_ERRORS, timeout=TIMEOUT_S)
-            ]
-            if len(self._failures) > ROWS:
-                self._failures.clear()
-            known = self._failures[batch.name] = _Failures(shown, now, attention.grouped(failures))
-        return known.groups
+        views = self._of_batches.pop(name, None)
+        if views is None or views.inputs_id != UnitReader(batch).inputs_id:
+            views = BatchViews(batch, progress)
+        views.update(batch, progress)
+        self._of_batches[name] = views
+        if len(self._of_batches) > MAX_KEPT:
+            self._of_batches.pop(next(iter(self._of_batches))).close()
+        return await read(views, query)
 
     async def _queues(self, query: Query) -> doc.Queues:
         only: Any = query.get("only", "all")
@@ -299,7 +262,7 @@ class Views:
         for each in page.queues:
             self._history.add(("queue", each.name), now, each.free)
         return doc.Queues(
-            queues=converted(page.queues, doc.QueueRow),
+            queues=queue_rows(page.queues),
             next=page.next,
             total=_counts(page),
             free=self._series("free"),
@@ -311,7 +274,26 @@ class Views:
         found = await listings.queue(self._connection, query)
         name = "queue", found.lengths.name
         self._history.add(name, time.monotonic(), found.lengths.free)
-        return msgspec.structs.replace(found, free=self._series(name))
+        failures = await self._groups_of_items(found.lengths)
+        return msgspec.structs.replace(found, free=self._series(name), failures=failures)
+
+    async def _groups_of_items(self, queue: doc.QueueRow) -> list[doc.FailureGroup]:
+        async def read() -> list[doc.FailureGroup]:
+            handle = self._connection.cluster.queue(queue.name, "bytes")
+            return [
+                listings.failure_group(it, []) for it in await handle.error_groups(timeout=SLOW_S)
+            ]
+
+        reading = self._failed_items.pop(queue.name, None) or CostlyReading(read)
+        if not queue.failed:
+            reading.cancel()
+            return []
+        self._failed_items[queue.name] = reading
+        if len(self._failed_items) > MAX_KEPT:
+            self._failed_items.pop(next(iter(self._failed_items))).cancel()
+        counted = sum(each.count for each in reading.value or ())
+        await reading.follow(PROMPT_S / 2, has_changed=counted != queue.failed)
+        return reading.value or []
 
 
 def _counts(page: QueuePage) -> doc.Counts:

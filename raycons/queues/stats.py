@@ -25,7 +25,7 @@ from raycons.machines.kv.stats.messages import (
 )
 from raycons.queues.listings import queue_name
 
-Which = Literal["all", "failed", "idle"]
+Which = Literal["all", "failed", "idle", "retrying"]
 
 
 class QueueStats(msgspec.Struct, frozen=True, kw_only=True):
@@ -71,13 +71,16 @@ async def queue_page(
     client: AsyncClient, start: str, limit: int, only: Which, timeout: float | None
 ) -> QueuePage:
     """See `AsyncCluster.queue_stats`."""
-    if only not in ("all", "failed", "idle"):
-        raise BadArgument(f'only is {brief(only)}; give "all", "failed" or "idle"')
+    if only not in ("all", "failed", "idle", "retrying"):
+        raise BadArgument(f'only is {brief(only)}; give "all", "failed", "idle" or "retrying"')
     first = b"queue/" + text_bytes("start", start)
-    asked = ListQueues(first, page_limit(limit), QueueFilter[only.upper()])
+    if only == "retrying":
+        asked = ListQueues(first, page_limit(limit), is_retrying=True)
+    else:
+        asked = ListQueues(first, page_limit(limit), QueueFilter[only.upper()])
     listed: QueuesListed = await client.ask(asked, timeout)
     return QueuePage(
-        queues=tuple(map(_stats, listed.rows)),
+        queues=tuple(_stats(row) for row in listed.rows if row.retries or not asked.is_retrying),
         next=None if listed.next is None else queue_name(listed.next),
         count=listed.queues,
         done=listed.done,

@@ -5,6 +5,8 @@ from __future__ import annotations
 import math
 from typing import Any
 
+import msgspec
+
 from raycons.dashboard import attention
 from raycons.dashboard import documents as doc
 
@@ -24,9 +26,16 @@ def page(data: Any, state: doc.State = "serving", **fields: Any) -> doc.Page[Any
 def full(text: str = "") -> dict[str, Any]:
     """By view. `text` is added to everything that a user's program can choose."""
     process = {"host": f"gpu-node-2{text}", "pid": 41872}
+    retries = {
+        "retries": 412,
+        "retry_errors": [
+            doc.RetryError(error=f"RetryAfter: in 2 s{text}", count=400),
+            doc.RetryError(error="ConnectionError: the server closed the connection", count=12),
+        ],
+    }
     embed = doc.BatchRow(
         name=f"embed{text}", state="running", total=1_000_000, done=612_480, failed=37,
-        per_second=1840.2, left_s=211.0, straggler=f"unit 20 has run for 1:02{text}",
+        per_second=1840.2, left_s=211.0, straggler=f"unit 20 has run for 1:02{text}", **retries,
     )  # fmt: skip
     batches = [
         embed,
@@ -35,7 +44,7 @@ def full(text: str = "") -> dict[str, Any]:
             name="sweep", state="blocked", total=12, done=3, blocked_reason=f"no GPU{text}"
         ),
     ]
-    mail = doc.QueueRow(name=f"mail{text}", free=1200, taken=1, failed=3, oldest_s=42.0)
+    mail = doc.QueueRow(name=f"mail{text}", free=1200, taken=1, failed=3, oldest_s=42.0, **retries)
     idle = doc.QueueRow(name="thumbnails", free=500_000, oldest_s=4000.0, idle_s=310.0)
     item = doc.Item(
         queue=mail.name, id=48_136_192, state="failed", attempts=5, key=f"order 7{text}",
@@ -44,10 +53,22 @@ def full(text: str = "") -> dict[str, Any]:
     )  # fmt: skip
     free = doc.Item(queue=mail.name, id=48_140_288, state="free", attempts=0, value="x" * 200)
     traceback = f'Traceback (most recent call last):\n  File "embed.py", line 12{text}\nValueError'
-    failures = [
-        (doc.FailedInput(number=n, input=f"'{n}.pdf'{text}", error=f"{error}{text}"), traceback)
-        for n, error in enumerate(["OSError: closed", *(f"ValueError: page {n}" for n in range(8))])
+    failed = [
+        doc.FailedInput(number=n, input=f"'{n}.pdf'{text}", error=f"{error}{text}")
+        for n, error in enumerate(["OSError: closed", *(f"ValueError: page {n}" for n in range(5))])
     ]
+    failures = [
+        doc.FailureGroup(id=id, error=units[0].error, traceback=traceback, count=count, units=units)
+        for id, count, units in (("0badc0de", 36, failed[1:]), ("deadbeef", 1, failed[:1]))
+    ]
+    unit = doc.UnitDetails(
+        batch=embed.name, number=7, key=f"7.pdf{text}", state="failed", input=f"'7.pdf'{text}",
+        error=failed[1].error, traceback=traceback, attempts=3, age_s=95.0,
+        code_version="1f3a9c07", **process,
+    )  # fmt: skip
+    result = msgspec.structs.replace(
+        unit, state="done", result=f"{{'pages': 12}}{text}", error="", traceback=""
+    )
     members = [
         doc.Member(
             id=id, state="serving", role=role, term=7, commit=1_204_332, log_entries=52_110,
@@ -66,16 +87,19 @@ def full(text: str = "") -> dict[str, Any]:
         *attention.of_batches(batches),
         *attention.of_failed_queues([mail]),
         *attention.of_idle_queues([idle]),
+        *attention.of_retrying_queues([mail]),
     ]
     return {
         "overview": doc.Overview(
             problems=attention.errors_first(problems), members=3, serving=2, leader=2,
             running=[embed], batches=3, items=counts, units_per_second=series(1800),
-            items_per_second=series(12), writes_per_second=series(4200),
+            items_per_second=series(12), writes_per_second=series(4200), failed_units=37,
+            failures_per_second=series(90),
         ),
         "batches": doc.Batches(batches=batches, next=f"z{text}"),
         "batch": doc.Batch(
-            progress=embed, units_per_second=series(1800), failures=attention.grouped(failures),
+            progress=embed, units_per_second=series(1800), failures=failures,
+            failures_per_second=series(90), latest=[result], has_keys=True,
             running=[
                 doc.Unit(
                     number=n, input=f"'{n}.pdf'{text}", attempt=1, age_s=age_s,
@@ -85,12 +109,15 @@ def full(text: str = "") -> dict[str, Any]:
             ],
             durations=[(0.1 * 2**n, 40_000 // (1 + (n - 2) ** 2)) for n in range(8)], median_s=0.4,
         ),
+        "failures": doc.Failures(progress=embed, group=failures[0], units=failed[1:], next=5),
+        "unit": unit,
         "queues": doc.Queues(
             queues=[mail, idle], next=f"z{text}", total=counts, free=series(500_000),
             failed=series(3), items_per_second=series(12),
         ),
         "queue": doc.Queue(
             lengths=mail, free=series(1200), failed_items=[item], items=[free], next=free.id,
+            failures=[msgspec.structs.replace(each, units=[]) for each in failures],
             workers=[
                 doc.Worker(item=id, seconds=2.4, program=f"mailer.py{text}", **process)
                 for id in (48_140_200, None)

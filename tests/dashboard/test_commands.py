@@ -43,3 +43,4 @@ def test_the_bench_runs_at_its_smallest(sandbox: Sandbox) -> None:
         "bench", "dashboard", "--units", "10", "--seconds", "0.2", "--rounds", "1"
     )
     assert (report["items"], report["queues"], report["standard_error"]) == (5, 1, None)
+    assert report["failed"] == 1 and "failed unit" in report["views_ms"]

@@ -146,9 +146,39 @@ def test_all_is_well_only_if_all_was_read() -> None:
     ]
 
 
-def test_errors_that_differ_in_numbers_are_one_group() -> None:
-    groups = full()["batch"].failures
-    assert [(each.error, each.count) for each in groups] == [
-        ("ValueError: page 0", 8),
-        ("OSError: closed", 1),
-    ]
+def test_the_overview_names_the_error_of_attempts_that_are_tried_again() -> None:
+    text = Parsed("overview", page(full()["overview"])).text
+    assert text.count("has had 412 retries in the last minute, most often: RetryAfter") == 2
+
+
+@pytest.mark.parametrize(
+    ("members", "hosts", "words"),
+    [
+        (1, 0, "no host but 1 member"),
+        (2, 1, "1 host or 2 members"),
+        (0, 0, "no host"),
+        (-1, -1, "\N{EN DASH}"),
+    ],
+)
+def test_what_a_cluster_may_lose_begins_with_hosts_as_on_the_command_line(
+    members: int, hosts: int, words: str
+) -> None:
+    data = msgspec.structs.replace(full()["consensus"], tolerates=members, tolerates_hosts=hosts)
+    text = " ".join(Parsed("consensus", page(data)).text.split())
+    assert f"May lose{words} replica 3" in text  # the note that follows
+
+
+def test_failures_have_a_line_of_their_own() -> None:
+    def described(done: doc.Series, failed: doc.Series) -> str:
+        data = msgspec.structs.replace(
+            full()["batch"], units_per_second=done, failures_per_second=failed
+        )
+        return next(
+            it["aria-label"] for _, it in Parsed("batch", page(data)).tags if "viewbox" in it
+        )
+
+    none, some = [(-600.0, 0.0), (0.0, 0.0)], [(-600.0, 5.0), (0.0, 5.0)]
+    assert "minutes from now. done: from 0 at -10 to 0 at 0; failed: from 5" in described(
+        none, some
+    )
+    assert "failed:" not in described(some, none)

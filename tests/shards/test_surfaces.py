@@ -11,14 +11,16 @@ from unittest import mock
 
 import pytest
 
-from raycons.cli.batch import _run_action
+from raycons.cli.batch import _Choice, _run_action
 from raycons.cli.output import Format
-from raycons.dashboard import failed_rows
+from raycons.dashboard import failures
 from raycons.dashboard.documents import FailureGroup
 from raycons.errors import OutputUnreachable
 from raycons.shards.blocking import FileBatch
 from tests.shards.files import write_ids
 from tests.shards.in_memory import memory_cluster
+
+ALL = _Choice(group=None, unit=(), limit=None, after=None)
 
 
 def score(batch: dict[str, Any]) -> dict[str, Any]:
@@ -42,9 +44,9 @@ def job(tmp_path: Path) -> Iterator[FileBatch]:
 
 def in_dashboard(job: FileBatch) -> tuple[list[FailureGroup], str]:
     async def read(client: Any) -> tuple[list[FailureGroup], str]:
-        rows = failed_rows.FailedRows(handle := job._with(client), job.output)
-        with mock.patch.object(failed_rows, "WAIT_S", 60.0):
-            return await asyncio.wait_for(rows.groups(handle, 3), 90), rows.error
+        rows = failures.FailedRows(job._with(client), job.output)
+        rows.wait_s = 60.0
+        return await asyncio.wait_for(rows.groups(3), 90), str(rows.reading.error or "")
 
     return job._client.run(read)
 
@@ -53,7 +55,7 @@ def test_the_command_shows_rows_and_the_output(
     job: FileBatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def said(action: str, form: Format = "table", code: int = 0) -> str:
-        assert _run_action(job, action, form) == code
+        assert _run_action(job, action, ALL, form) == code
         return capsys.readouterr().out
 
     shown = json.loads(said("watch", "json", code=1))
@@ -86,4 +88,4 @@ def test_an_output_that_this_host_lacks_is_not_taken_for_success(
     (tmp_path / "out").rename(tmp_path / "elsewhere")
     assert "does not see the output" in in_dashboard(job)[1]
     with pytest.raises(OutputUnreachable, match="where that output is visible"):
-        _run_action(job, "failed", "json")
+        _run_action(job, "failed", ALL, "json")

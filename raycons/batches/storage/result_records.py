@@ -48,6 +48,14 @@ class ResultRecords:
         found = await self._kv.range(start=self._page_key(first), end=stop)
         return {unit_of_key(entry.key): _state(entry).bitmap for entry in found}
 
+    async def last_pages(self, limit: int, end: int | None = None) -> dict[int, DoneBitmap]:
+        """The done bitmaps of the last pages with a result, or those before `end`; descending."""
+        stop = self._keys.data + b"pages0" if end is None else self._page_key(end)
+        found = await self._kv.range(
+            start=self._page_key(0), end=stop, limit=limit, descending=True, counted=False
+        )
+        return {unit_of_key(entry.key): _state(entry).bitmap for entry in found}
+
     async def summary(self) -> PageSummary:
         """The last stored summary, which may no longer hold."""
         found = await self._kv.get(self._keys.data + b"summary")

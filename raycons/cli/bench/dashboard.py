@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     type=click.IntRange(min=10),
     default=1_000_000,
     show_default=True,
-    help="Of a batch. There are as many keys, half as many items, and a queue for each 500.",
+    help="Of a batch; a tenth fail. There are as many keys, half as many items, and a queue for "
+    "each 500.",
 )
 @click.option(
     "--seconds", type=click.FloatRange(min=0.1), default=1, show_default=True, help="Of each load."

@@ -21,6 +21,7 @@ import psutil
 
 from raycons.aio import AsyncCluster
 from raycons.cluster.runtime.heads import joined_head
+from raycons.error_groups import group_id
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.workload import summarize
 from raycons.lab.bench.runs import write_load
@@ -30,6 +31,7 @@ VIEWS = (
     "", "consensus", "batches", f"batch?name={NAME}", "queues", f"queue?name={NAME}-0",
     f"keys?prefix={NAME}", "locks", "limits", "schedules", "actors", "transactions",
 )  # fmt: skip
+COMMON, RARE = "ValueError: unit 7 fails", "TimeoutError: unit 7 gets no answer"
 PAGES = 10
 CLIENTS = 64
 LOOKS = 5  # at each view
@@ -41,12 +43,15 @@ class DashboardReport(msgspec.Struct, frozen=True, kw_only=True):
     """The dashboard of a large cluster."""
 
     units: int
+    failed: int  # of them
     items: int
     queues: int
     keys: int
     slowest_view: str
     slowest_ms: float  # of all requests for views
     median_ms: float
+    views_ms: dict[str, float]  # the slowest request for each view
+    key_search_ms: float  # until the page of the last unit has come, when asked for by its key
     writes_per_second: int  # the median of the rounds without a page
     with_pages: float  # the geometric mean of the rounds' shares of that rate with ten pages
     standard_error: float | None  # of that mean; None after a single round
@@ -55,16 +60,34 @@ class DashboardReport(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def _unit(number: int) -> None:
-    if number % 5000 == 7:
+    if number % 50_000 == 7:
+        raise TimeoutError(f"unit {number} gets no answer")
+    if number % 10 == 7:
         raise ValueError(f"unit {number} fails")
+
+
+def _views_of_units(units: int) -> dict[str, str]:
+    """The views that are timed besides `VIEWS`, by the names in the report."""
+    failures = f"failures?name={NAME}&group="
+    views = {
+        "unit": f"unit?name={NAME}&number={units // 2}",
+        "failed unit": f"unit?name={NAME}&number={units // 10 * 10 - 3}",
+        "rare failures": failures + group_id(RARE),
+    }
+    if units >= 20:  # else no unit has the common error
+        views["common failures"] = f"{failures}{group_id(COMMON)}&after={units // 2}"
+    return views
 
 
 async def dashboard_report(
     cluster: AsyncCluster, *, units: int, seconds: float, rounds: int, step: Callable[[int], None]
 ) -> DashboardReport:
-    """Fill the cluster with as many units and keys, half as many items, and their queues."""
+    """Fill the cluster with as many units and keys, half as many items, and their queues.
+
+    A tenth of the units fail.
+    """
     items, queues = units // 2, max(1, units // 500)
-    await _fill(cluster, units, items, queues)
+    failed = await _fill(cluster, units, items, queues)
     cores: dict[int, list[float]] = {0: [], PAGES: []}
     async with (
         _locks_held(cluster),
@@ -99,10 +122,12 @@ async def dashboard_report(
 
         await get("")  # connects to the cluster
         times = []
+        views = {view.partition("?")[0] or "overview": view for view in VIEWS}
         for _ in range(LOOKS):
-            for view in VIEWS:
-                times.append((await get(view), view.partition("?")[0] or "overview"))
+            for name, view in (views | _views_of_units(units)).items():
+                times.append((await get(view), name))
                 await asyncio.sleep(0.1)  # so that no look finds the reading of the last one
+        key_search_s = await _until_found(session, f"{url}unit?name={NAME}&key={units - 1}")
         rates = []
         for number in range(rounds):
             order = (0, PAGES) if number % 2 else (PAGES, 0)
@@ -111,12 +136,15 @@ async def dashboard_report(
     logs = [math.log(each[PAGES] / each[0]) for each in rates]
     return DashboardReport(
         units=units,
+        failed=failed,
         items=items,
         queues=queues,
         keys=units,
         slowest_view=max(times)[1],
         slowest_ms=round(1e3 * max(times)[0], 1),
         median_ms=round(1e3 * statistics.median(each for each, _ in times), 1),
+        views_ms={name: round(1e3 * took_s, 1) for took_s, name in sorted(times)},
+        key_search_ms=round(1e3 * key_search_s, 1),
         writes_per_second=round(statistics.median(each[0] for each in rates)),
         with_pages=round(math.exp(statistics.mean(logs)), 3),
         standard_error=round(statistics.stdev(logs) / rounds**0.5, 3) if rounds > 1 else None,
@@ -125,8 +153,20 @@ async def dashboard_report(
     )
 
 
-async def _fill(cluster: AsyncCluster, units: int, items: int, queues: int) -> None:
-    batch = await cluster.map(NAME, _unit, range(units))
+async def _until_found(session: aiohttp.ClientSession, url: str) -> float:
+    """The seconds until a view has its data. The dashboard answers 503 while it searches."""
+    began = time.perf_counter()
+    for _ in range(LOOKS):
+        async with session.get(url) as answer:
+            await answer.read()
+        if answer.ok:
+            return time.perf_counter() - began
+    raise ClusterError(f"the dashboard answered the search for a key with status {answer.status}")
+
+
+async def _fill(cluster: AsyncCluster, units: int, items: int, queues: int) -> int:
+    """Returns how many units have failed."""
+    batch = await cluster.map(NAME, _unit, range(units), key=int)
     await cluster.queue(f"{NAME}-0").put_all(range(items - queues + 1))
     for number in range(1, queues):
         await cluster.queue(f"{NAME}-{number}").put(number)
@@ -137,7 +177,7 @@ async def _fill(cluster: AsyncCluster, units: int, items: int, queues: int) -> N
     for first in range(0, units, AT_ONCE):
         numbers = range(first, min(first + AT_ONCE, units))
         await asyncio.gather(*(kv.put(f"{NAME}/{number:07}", b"v") for number in numbers))
-    await batch.watch()
+    return (await batch.watch()).failed
 
 
 @contextlib.asynccontextmanager

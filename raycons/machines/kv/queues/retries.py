@@ -28,6 +28,11 @@ class QueueRetries:
         while next(iter(queues.values()))[0] < now - RECENT_S:
             queues.popitem(last=False)
 
+    def names(self, start: bytes, time_us: int) -> list[bytes]:
+        """The queues that have some, in order, from `start` on."""
+        since = time_us / 1e6 - RECENT_S
+        return sorted(it for it, (at, _) in self._queues.items() if at > since and it >= start)
+
     def groups(self, name: bytes, time_us: int) -> tuple[ErrorGroup, ...]:
         """Their errors, the most frequent first."""
         return self._queues[name][1].groups(time_us / 1e6) if name in self._queues else ()

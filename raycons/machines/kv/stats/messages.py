@@ -33,6 +33,8 @@ class ListQueues(_Wire, tag=110, frozen=True):
     start: bytes
     limit: int
     only: QueueFilter = QueueFilter.ALL
+    # Instead of `only`: those with retries. Earlier releases would refuse another filter.
+    is_retrying: bool = False
 
 
 class ListHolders(_Wire, tag=111, frozen=True):

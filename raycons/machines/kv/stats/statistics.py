@@ -67,7 +67,10 @@ class Statistics:
     def _list_queues(self, asked: ListQueues) -> QueuesListed:
         index, limit = self._index, _bounded(asked.limit)
         index.update()
-        names = [*islice(index.names(asked.start, asked.only), limit + 1)]
+        if asked.is_retrying:
+            names = self._queues.retries.names(asked.start, self._now_us)[: limit + 1]
+        else:
+            names = [*islice(index.names(asked.start, asked.only), limit + 1)]
         rows = tuple(map(self._queue_row, names[:limit]))
         following, done = names[limit] if names[limit:] else None, self._queues.items_done
         return QueuesListed(rows, following, len(index.counts), index.total, done)

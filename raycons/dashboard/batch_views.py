@@ -1,0 +1,143 @@
+"""The views of one batch: its page, a group of its failures, and a unit."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any
+
+from raycons.aio import AsyncBatch
+from raycons.batches.handle import retry_until_timeout
+from raycons.batches.units import UnitReader
+from raycons.dashboard import documents as doc
+from raycons.dashboard import listings, units
+from raycons.dashboard.cache import CostlyReading
+from raycons.dashboard.failures import FailedRows, FailedUnits
+from raycons.dashboard.history import RATE_STEPS, History
+from raycons.dashboard.listings import ROWS, SLOW_S, TIMEOUT_S, converted
+from raycons.dashboard.parameters import Missing, Query
+from raycons.dashboard.values import without_passwords
+from raycons.errors import Unavailable
+from raycons.formatting import brief
+from raycons.shards.handle import AsyncFileBatch
+
+MAX_RUNNING = 20  # units that are shown
+MAX_LATEST = 10  # results
+
+
+class BatchViews:
+    """Keeps what is costly to read of a batch, for as long as that has the same inputs."""
+
+    def __init__(self, batch: AsyncBatch[Any], progress: doc.BatchRow) -> None:
+        self.reader, self._progress = UnitReader(batch), progress
+        self.inputs_id = self.reader.inputs_id
+        self._failures = (
+            FailedRows(batch, batch.output)
+            if isinstance(batch, AsyncFileBatch)
+            else FailedUnits(batch)
+        )
+        self._latest = CostlyReading(self._read_latest)
+        self._numbers: dict[tuple[str, int], int | None] = {}  # by a key's text, and the total
+        self._history = History()
+
+    def update(self, batch: AsyncBatch[Any], progress: doc.BatchRow) -> None:
+        """The batch has this handle and this progress now."""
+        self.reader, self._failures.batch, self._progress = UnitReader(batch), batch, progress
+
+    def expire(self) -> None:
+        """Read the failures again, because a button may have changed them."""
+        self._failures.reading.expire()
+
+    def close(self) -> None:
+        """End the readings that are in progress."""
+        self._failures.reading.cancel()
+        self._latest.cancel()
+
+    async def batch(self, query: Query) -> doc.Batch:
+        """The batch's page."""
+        batch, progress = self.reader.batch, self._progress
+        load = listings.shard_text if progress.output else listings.input_text
+        running, durations, failures, latest, (done, failed) = await asyncio.gather(
+            batch.running(MAX_RUNNING, load=load, timeout=TIMEOUT_S),
+            batch.durations(timeout=TIMEOUT_S),
+            self._failures.groups(progress.failed),
+            self._latest_results(),
+            self._rates(),
+        )
+        return doc.Batch(
+            progress=progress,
+            units_per_second=done,
+            failures_per_second=failed,
+            running=converted(running, doc.Unit),
+            failures=failures,
+            latest=latest,
+            has_keys=self.reader.has_keys,
+            durations=durations.buckets(),
+            median_s=durations.quantile(0.5),
+            failures_error=self._failures_error,
+        )
+
+    async def failures(self, query: Query) -> doc.Failures:
+        """A page of the failures of one group."""
+        id, progress = query.text("group"), self._progress
+        after = query.number("after") if "after" in query else None
+        groups = await self._failures.groups(progress.failed)
+        group = next((each for each in groups if each.id == id), None)
+        if group is None:
+            if progress.failed and self._failures.reading.value is None:
+                raise Unavailable(self._failures_error or "Still reading the failures…")
+            raise Missing(f"No failed {progress.noun} has an error of this group now.")
+        found, following = await self._failures.page(id, after)
+        return doc.Failures(progress=progress, group=group, units=found, next=following)
+
+    async def unit(self, query: Query) -> doc.UnitDetails:
+        """The page of a unit."""
+        reader = self.reader
+        number = await self._number_of(query["key"]) if "key" in query else query.number("number")
+        found = await retry_until_timeout(lambda: reader.unit(number), TIMEOUT_S)
+        if found is None:
+            raise Missing(f"There is no unit {number}: the batch has {reader.batch.total:,}.")
+        return units.details(reader, found)
+
+    @property
+    def _failures_error(self) -> str:
+        return without_passwords(str(self._failures.reading.error or ""))
+
+    async def _number_of(self, key: str) -> int:
+        if not self.reader.has_keys:
+            raise Missing("This batch has no keys: its units are found by their numbers.")
+        if (asked := (key, self.reader.batch.total)) not in self._numbers:
+            if len(self._numbers) > ROWS:
+                self._numbers.clear()
+            self._numbers[asked] = await retry_until_timeout(
+                lambda: self.reader.number_of(*units.keys_of(key)), SLOW_S
+            )
+        if (number := self._numbers[asked]) is None:
+            raise Missing(f"No input has the key {brief(key)}.")
+        return number
+
+    async def _latest_results(self) -> list[doc.UnitDetails]:
+        done, _, _ = self._latest.value or (0, 0.0, [])
+        await self._latest.follow(TIMEOUT_S, has_changed=done != self._progress.done)
+        _, read_at, latest = self._latest.value or (0, 0.0, [])
+        return [each.older_by(time.monotonic() - read_at) for each in latest]
+
+    async def _read_latest(self) -> tuple[int, float, list[doc.UnitDetails]]:
+        done, reader = self._progress.done, self.reader
+        found = await retry_until_timeout(lambda: reader.latest(MAX_LATEST), SLOW_S)
+        return done, time.monotonic(), [units.row(reader, each) for each in found]
+
+    async def _rates(self) -> tuple[doc.Series, doc.Series]:
+        """Of the units that are done, and of those that fail."""
+        if rates := (await retry_until_timeout(self.reader.timeline, TIMEOUT_S)).rates():
+            end_s = rates[-1][0]
+            return (
+                [(round(at - end_s, 1), round(done, 3)) for at, done, _ in rates],
+                [(round(at - end_s, 1), round(failed, 3)) for at, _, failed in rates],
+            )
+        # The coordinator of an earlier release stores no timeline.
+        progress, history, now = self._progress, self._history, time.monotonic()
+        if progress.state in ("running", "blocked"):
+            history.count("done", now, progress.done, steps=RATE_STEPS)
+            history.count("failed", now, progress.failed, steps=RATE_STEPS)
+        return history.series("done", now), history.series("failed", now)
