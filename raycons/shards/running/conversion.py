@@ -209,7 +209,7 @@ def _as_numpy(values: Any) -> np.ndarray[Any, Any]:
 
 def _from_numpy(values: np.ndarray[Any, Any]) -> pa.Array:
     # Arrow would share the memory, and a function may fill one buffer again in each call.
-    values = values.copy(order="C")
+    values = _copied(values)
     if values.ndim == 1:
         return pa.array(values)
     if not values.size:
@@ -219,6 +219,16 @@ def _from_numpy(values: np.ndarray[Any, Any]) -> pa.Array:
         return rows
     kind = pa.fixed_shape_tensor(rows.type.value_type, values.shape[1:])
     return pa.ExtensionArray.from_storage(kind, rows)
+
+
+def _copied(values: np.ndarray[Any, Any]) -> np.ndarray[Any, Any]:
+    """A copy in C's order."""
+    if type(values) is not np.ndarray or values.dtype.kind not in "fiu" or values.ndim < 2:
+        return values.copy(order="C")
+    # Results wait for their file. In numpy's heap, they would leave each call only new pages.
+    copy = np.frombuffer(pa.allocate_buffer(values.nbytes), values.dtype).reshape(values.shape)
+    copy[...] = values
+    return copy
 
 
 def _nested(cell: Any) -> Any:
