@@ -35,6 +35,7 @@ from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.cluster.settings import settings_for_restore
 from raycons.cluster.status import leader_status, newest_configuration, tolerated_in
 from raycons.cluster.supervision.initial_state import InitialState
+from raycons.config import MIB
 from raycons.errors import (
     ClusterError,
     ClusterHeld,
@@ -52,6 +53,7 @@ from raycons.store.host import default_root
 SLOW_HOSTS_S = 30.0  # the longest wait for hosts with disks, and at most half of the timeout
 LOOK_S = 1.0  # between two looks at members that have no leader
 WITHOUT_DATA = ("vacant", "made", "retired", "gone")  # states of members
+LOADED_PIECE_BYTES = 4 * MIB  # Ray's calls for one piece cost as much as storing a megabyte
 
 Statuses = Mapping[int, Mapping[str, Any]]
 
@@ -234,7 +236,7 @@ class RayHosts:
                 chosen["raft"] = settings.raft  # each transport has its own timing
             settings = settings_for_restore(self._scratch.settings, chosen)
             base, records = self._scratch.replay.continued()
-            self._pieces = in_pieces(records)
+            self._pieces = in_pieces(records, LOADED_PIECE_BYTES)
             self.progress = Progress("loads the members", total_bytes=self.progress.total_bytes)
             seed = seed._replace(source=ray.get_runtime_context().current_actor, base=base)
         check_protocol(settings.protocol)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import deque
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -32,6 +33,7 @@ REPORT_S = 1.5  # the longest time between two reports; a writer has news once a
 ANSWER_S = 2.0  # for a member to confirm a report
 READ_S = 10.0  # for entries, or a piece of a copy
 PAUSE_S = 0.2  # after a member has not answered
+PIECES_AHEAD = 16  # of a copy, which a member sends while the writer waits for the bucket
 
 
 class ClusterSource:
@@ -48,6 +50,7 @@ class ClusterSource:
         self._is_wanted = asyncio.Event()
         self._news: dict[PeerId, asyncio.Event] = {}
         self._copied_from: PeerId = 0
+        self._ahead: deque[asyncio.Task[BackupChunk]] = deque()  # the next pieces, in order
 
     async def tail(self, after: Index, max_bytes: int) -> LogTail:
         """See Source."""
@@ -55,12 +58,33 @@ class ClusterSource:
         return _converted(said, LogTail)
 
     async def piece(self, copy: int, number: int) -> BackupChunk:
-        """See Source: from a follower if there is one, because the leader has more to do."""
+        """See Source: from a follower if there is one, because the leader has more to do.
+
+        Ask for the pieces of a copy in order: the following ones are read meanwhile.
+        """
+        ahead = self._ahead
         if not number:
+            while ahead:  # of a copy that has failed
+                ahead.pop().cancel()
             leader = await self.client.inspect(timeout_s=READ_S)
             followers = leader.get("followers", {}).items()
             near = (int(id) for id, each in followers if each["silent_s"] < 1)
             self._copied_from = next(near, int(leader["id"]))
+        while len(ahead) <= PIECES_AHEAD:
+            reading = self._read_piece(copy, number + len(ahead), ahead[-1] if ahead else None)
+            ahead.append(asyncio.create_task(reading))
+            ahead[-1].add_done_callback(lambda done: done.cancelled() or done.exception())  # unused
+        piece = await ahead.popleft()
+        if piece.final:
+            ahead.clear()
+        return piece
+
+    async def _read_piece(
+        self, copy: int, number: int, previous: asyncio.Task[BackupChunk] | None
+    ) -> BackupChunk:
+        """Ask for a piece when the previous one has arrived: a member sends them only in order."""
+        if previous is not None and (await previous).final:
+            return previous.result()
         member = self._copied_from
         said = await self.client.inspect(
             member, copy=(copy, number), history=True, timeout_s=READ_S
