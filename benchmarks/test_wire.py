@@ -63,7 +63,7 @@ def test_decode(benchmark: BenchmarkFixture, message: Any) -> None:
     codec = MemberCodec()
     arrived: list[Any] = []
 
-    def sink(version: int, kind: int, group: int, incarnation: int, body: bytes) -> None:
+    def sink(version: int, kind: int, group: int, incarnation: int, body: Any) -> None:
         arrived[:] = [codec.decode(kind, body)]
 
     benchmark(FrameParser(sink, MAX_BODY_BYTES).feed, framed(codec, message))

@@ -15,7 +15,7 @@ from raycons.batches.core.execution import UnitResult
 from raycons.batches.progress import Progress
 from raycons.batches.reading import ResultReader
 from raycons.batches.storage.outcomes import decode_failure, decode_result, unreadable_result
-from raycons.batches.storage.records import BatchRecords, inline_value, inlined_value
+from raycons.batches.storage.records import BatchRecords, inline_value, inlined_value, is_inlined
 from raycons.batches.waiting import Waiter
 from raycons.client import long_waits
 from raycons.errors import BatchDeleted, Overloaded, Unavailable, Unreachable
@@ -67,7 +67,7 @@ class Results(AsyncIterator[R]):
     @property
     def is_ready(self) -> bool:
         """Whether `take` has the next result."""
-        return bool(self._results) and inlined_value(self._results[0][1].data) is not None
+        return bool(self._results) and is_inlined(self._results[0][1].data)
 
     async def wait(self, since: float) -> Progress | None:
         """Wait for the next result, or the end. Returns the progress if the bar is due before.
@@ -128,7 +128,7 @@ class Results(AsyncIterator[R]):
             if self._waiter is not None and self._reading.is_finished:
                 self._waiter.end()
                 self._waiter = None
-        while self._results and inlined_value(self._results[0][1].data) is None:
+        while self._results and not is_inlined(self._results[0][1].data):
             unit, result = self._results[0]
             try:
                 data = await retry_until_leader(partial(self._records.get_large, result.data))

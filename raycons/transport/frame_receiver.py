@@ -89,7 +89,9 @@ class FrameReceiver:
         finally:  # the messages before a malformed frame were delivered nonetheless
             self._read_over()
 
-    def _frame(self, version: int, kind: int, group: int, incarnation: int, body: bytes) -> None:
+    def _frame(
+        self, version: int, kind: int, group: int, incarnation: int, body: bytes | memoryview
+    ) -> None:
         deliver = self._deliver
         if deliver is None:
             return

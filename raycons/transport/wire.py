@@ -19,7 +19,7 @@ HEADER = struct.Struct("<IBBIQ")
 HEADER_BYTES = HEADER.size
 
 # version, kind, group, incarnation, body
-FrameSink = Callable[[int, int, int, int, bytes], None]
+FrameSink = Callable[[int, int, int, int, bytes | memoryview], None]
 
 
 class FrameTooLarge(Malformed):
@@ -89,7 +89,7 @@ class FrameParser:
         taken += missing
         if len(partial) == end:
             self._partial = bytearray()
-            self._sink(version, kind, group, incarnation, bytes(memoryview(partial)[HEADER_BYTES:]))
+            self._sink(version, kind, group, incarnation, memoryview(partial)[HEADER_BYTES:])
         return taken
 
     def _oversize(self, length: int) -> FrameTooLarge:

@@ -274,6 +274,11 @@ def inline_value(value: bytes) -> bytes:
     return b"=" + value
 
 
+def is_inlined(packed: bytes) -> bool:
+    """Whether `packed` has its value inside; unlike `inlined_value`, this copies nothing."""
+    return packed[:1] == b"="
+
+
 def inlined_value(packed: bytes) -> bytes | None:
     """The value, if `packed` has it inside; None: it is stored in parts."""
     return packed[1:] if packed[:1] == b"=" else None
