@@ -14,7 +14,9 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import NamedTuple, Protocol
+from typing import Protocol
+
+import msgspec
 
 # The newest format of commands that this release can decode. A group writes the newest format that
 # all members can decode. `kv.formats` lists what each one added.
@@ -28,10 +30,10 @@ class Table(enum.IntEnum):
     HISTORY = 1  # earlier values that can still be read
 
 
-class Command(NamedTuple):
+class Command(msgspec.Struct, frozen=True, gc=False):
     """A committed command."""
 
-    index: int  # type: ignore[assignment]  # hides tuple.index
+    index: int
     term: int
     time_us: int  # replicated time, which never decreases
     version: int  # the format of `data`

@@ -302,5 +302,5 @@ def test_live_state_is_the_same_whatever_the_sweeps(
         command = Command(index, 1, 0, 1, msgspec.msgpack.encode((operation,)))
         assert one.apply(command) == other.apply(command)
         for _ in range(sweeps[index]):
-            one.apply(command._replace(data=msgspec.msgpack.encode((Sweep(2),))))
+            one.apply(msgspec.structs.replace(command, data=msgspec.msgpack.encode((Sweep(2),))))
         assert live_rows(swept, one) == live_rows(unswept, other)

@@ -77,9 +77,10 @@ class Session:
         if acknowledged > self.mark:
             self.mark = acknowledged
             held = self._held
-            for number in [number for number in held if number < acknowledged]:
-                self._state.delete(_CURRENT, _ANSWER_KEY.pack(_ANSWER, self.id, number))
-                self.held_bytes -= held.pop(number)
+            for number in [*held]:
+                if number < acknowledged:
+                    self._state.delete(_CURRENT, _ANSWER_KEY.pack(_ANSWER, self.id, number))
+                    self.held_bytes -= held.pop(number)
 
     def save(self) -> None:
         """Store the session, without its answers."""

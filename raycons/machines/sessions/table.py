@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from typing import assert_never
 
 import msgspec
+from msgspec.structs import replace
 
 from raycons.machines.contract import Client, Command, Live, Machine, Notify, State, Ticket
 from raycons.machines.sessions.commands import (
@@ -87,7 +88,7 @@ class SessionTable:
         except _MALFORMED:
             return False
         return type(asked) is Execute and self._inner.prepare(
-            command._replace(data=bytes(asked.body))
+            replace(command, data=bytes(asked.body))
         )
 
     def apply(self, command: Command, tell: Notify | None = None) -> bytes:
@@ -189,8 +190,7 @@ class SessionTable:
                     f"from number {session.mark} on; acknowledge some first"
                 )
             )
-        index, term, time_us, version, _, retimed = command
-        inner = Command(index, term, time_us, version, bytes(do.body), retimed)
+        inner = replace(command, data=bytes(do.body))
         early = None if tell is None else lambda body: tell(self._done(body))
         answer = self._done(self._inner.apply(inner, early))
         session.cache_answer(do.number, answer)
@@ -223,7 +223,7 @@ class SessionTable:
                 self._expire(limit, command.time_us)
                 return SessionOk()
             case InternalCommand(body):
-                inner = command._replace(data=bytes(body))
+                inner = replace(command, data=bytes(body))
                 return Executed(msgspec.Raw(self._inner.apply(inner)))
             case _:
                 assert_never(asked)

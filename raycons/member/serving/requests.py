@@ -12,6 +12,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple
 
+import msgspec
+
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import EntryId, ReadContext, Term
 from raycons.consensus.quorum import Index, ReplicaId
@@ -31,7 +33,7 @@ from raycons.transport.contract import ClientId
 MAX_PREPARED_BYTES = 1024 * 1024  # of answers that were prepared early
 
 
-class PendingCommand(NamedTuple):
+class PendingCommand(msgspec.Struct, frozen=True, gc=False):
     """A command in the log, with its client."""
 
     term: Term

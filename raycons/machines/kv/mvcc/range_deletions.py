@@ -78,6 +78,8 @@ class RangeDeletions:
 
     def save(self) -> None:
         """Write the counters that a command changed."""
+        if not self._changed:
+            return
         for id in sorted(self._changed):
             self._state.put(_CURRENT, _count_key(id), msgspec.msgpack.encode(self._counters[id]))
         self._changed.clear()

@@ -110,7 +110,8 @@ class UndoLog:
     def add(self, until: int, key: bytes, record: bytes) -> None:
         """Add `record` of `key`, which is overwritten at `until`."""
         self._one_revision_twice = True  # perhaps: a transaction writes all keys at one revision
-        self.add_all([(until, key, record)], len(key) + len(record))
+        self._pending.append((until, key, record))
+        self._pending_bytes += len(key) + len(record) + _ITEM_BYTES
         if is_milestone(record):
             self.set_landmark(until, key, record)
 
