@@ -17,7 +17,7 @@ from raycons.errors import BadArgument
 if TYPE_CHECKING:
     from raycons.lab.bench.files.program import System
 
-CASES = ("vectors", "model", "large-file", "loss", "new-file", "situations")
+CASES = ("vectors", "model", "large-file", "tiny-files", "loss", "new-file", "situations")
 
 
 def compare_files(

@@ -178,6 +178,7 @@ CASES = {
     "vectors": Case(_once, _VECTORS, _short_texts, rows=1_000_000, files=40),
     "model": Case(_once, _MODEL, _real_texts, rows=2000, files=8),
     "large-file": Case(_once, _FREE, _large_texts, rows=1_000_000, files=1),
-    "loss": Case(_with_a_loss, _SLOW, _short_texts, rows=100_000, files=40),
+    "tiny-files": Case(_once, _VECTORS, _short_texts, rows=1_000_000, files=None),
+    "loss": Case(_with_a_loss, _SLOW, _short_texts, rows=50_000, files=40),
     "new-file": Case(_with_a_new_file, _RESUMABLE, _short_texts, rows=100_000, files=None),
 }
