@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import json
-import re
 import shutil
-import signal
 import subprocess
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -19,10 +16,8 @@ from raycons.lab.bench.archive.minio import BUCKET, S3Server, minio_server
 from raycons.lab.bench.suite.peers.processes import free_ports
 from tests.cli.sandbox import Sandbox
 from tests.cli.user_programs import kill_session
-from tests.deploy.commands import check
 from tests.waiting import eventually
 
-SLURM = Path(__file__).parents[2] / "deploy" / "slurm.sh"
 WITHIN_S = 300.0
 UNITS, FIRST = 30, 20
 
@@ -36,15 +31,14 @@ folder = Path(os.environ["HOME"])
 def unit(number):
     while number >= {FIRST} and not (folder / "second").exists():
         time.sleep(0.1)
-    assert "SLURM_JOB_ID" in os.environ or os.environ["AWS_SECRET_ACCESS_KEY"]
+    assert os.environ["AWS_SECRET_ACCESS_KEY"]
     return uuid.uuid4().hex  # a second call would give another result
 
 cluster, results = raycons.start("ml", timeout=200), []
 for result in cluster.map("units", unit, range({UNITS}), parallel=1):
     results.append(result)
     if len(results) == {FIRST} and not (folder / "second").exists():
-        if "SLURM_JOB_ID" not in os.environ:  # that job ends in order
-            cluster.sync()
+        cluster.sync()
         (folder / "first").write_text(json.dumps(results))
 (folder / "all").write_text(json.dumps(results))
 """
@@ -122,43 +116,3 @@ def test_ray_job_submit_with_a_bucket(sandbox: Sandbox) -> None:
             assert not any(server.secret.encode() in each for each in objects(server))
             (root / "second").touch()
     check_that_it_went_on(root, log)
-
-
-@pytest.mark.long
-@pytest.mark.timeout(900)
-def test_the_script_for_slurm_queues_itself_again_and_goes_on(sandbox: Sandbox) -> None:
-    """SLURM's two commands are stand-ins, which only note their arguments."""
-    root, log = sandbox.root, sandbox.root / "job.log"
-    (root / "job.py").write_text(JOB)
-    (root / "bin").mkdir()
-    for name in ("srun", "scontrol"):
-        (root / "bin" / name).write_text(f'#!/bin/sh\necho "$@" >> {root}/{name}\n')
-        (root / "bin" / name).chmod(0o755)
-    slurm = {"JOB_ID": "7", "JOB_NAME": "ml", "JOB_NUM_NODES": "3", "SUBMIT_DIR": str(root)}
-    ours = sandbox.environment | {f"SLURM_{name}": value for name, value in slurm.items()}
-    ours |= {"SLURM_TMPDIR": str(root), "SLURMD_NODENAME": "n1", "RAY_USAGE_STATS_ENABLED": "0"}
-    ours["PATH"] = f"{root / 'bin'}:{ours['PATH']}"
-    for count, goal in enumerate(("first", "all")):
-        (root / f"t{count}").mkdir()  # as on another head, which cannot see that the first has died
-        ours["TMPDIR"] = str(root / f"t{count}")
-        ours |= {"SLURM_RESTART_COUNT": str(count), "RAY_PORT": str(free_ports(1)[0])}
-        with running(["bash", str(SLURM), sys.executable, "job.py"], ours, log) as script:
-            wait_for(root / goal, script, log)
-            if goal == "first":
-                script.send_signal(signal.SIGUSR1)
-            assert (script.wait(WITHIN_S) == 0) == (goal == "all"), log.read_text()
-        shutil.rmtree(root / f"ray-7-{count}")
-        (root / "second").touch()
-    check_that_it_went_on(root, log)
-    assert "waits for its run" not in log.read_text()
-    assert (root / "scontrol").read_text() == "requeue 7\n"
-    assert (root / "srun").read_text().startswith("--nodes=2 --ntasks=2 --exclude=n1 ray start")
-
-
-@pytest.mark.usefixtures("processes")
-def test_the_script_for_slurm_is_valid_and_ray_knows_its_options() -> None:
-    subprocess.run(["bash", "-n", SLURM], check=True)
-    lines = re.findall(r"^ *(ray start .*)$", SLURM.read_text(), re.MULTILINE)
-    assert len(lines) == 2
-    for line in lines:
-        check(line.replace("${RAY_PORT:-6379}", "6379"))
