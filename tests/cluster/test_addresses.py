@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import stat
@@ -15,7 +16,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from raycons.cluster.runtime import addresses, tokens
+from raycons.cluster.runtime import addresses, connecting, tokens
 from raycons.cluster.runtime.addresses import address_to_join, is_head_down
 from raycons.cluster.runtime.ray_record import RECORD, LocalRay
 from raycons.errors import ClusterError
@@ -235,6 +236,7 @@ def test_advice_about_an_ipv6_address_can_be_followed(
 def test_one_program_joins_rays_with_and_without_tokens() -> None:
     """Whatever this release of Ray does by itself, and whatever the Ray before asked for."""
     program = """
+import contextlib
 import json
 import os
 import sys
@@ -324,3 +326,23 @@ def test_a_head_is_away_if_nothing_listens_there(monkeypatch: pytest.MonkeyPatch
     assert is_head_down()
     monkeypatch.setattr("ray._private.worker.global_worker", SimpleNamespace())  # with Ray Client
     assert not is_head_down()
+    leaving = SimpleNamespace(core_worker=object(), node=None)  # during `ray.shutdown`
+    monkeypatch.setattr("ray._private.worker.global_worker", leaving)
+    assert is_head_down()
+
+
+@pytest.mark.parametrize(("failures", "joins"), [(2, True), (3, False)])
+def test_a_server_of_ray_client_that_fails_to_start_gets_more_attempts(
+    monkeypatch: pytest.MonkeyPatch, failures: int, joins: bool
+) -> None:
+    attempts: list[str] = []
+
+    def init(address: str) -> None:
+        attempts.append(address)
+        if len(attempts) <= failures:
+            raise ConnectionAbortedError("Starting Ray client server failed")
+
+    monkeypatch.setattr(connecting, "_init", init)
+    with contextlib.nullcontext() if joins else pytest.raises(ConnectionAbortedError):
+        connecting._init_with_retries("ray://head:10001")
+    assert len(attempts) == 3

@@ -57,7 +57,8 @@ def is_head_down() -> bool:
     worker: Any = ray._private.worker.global_worker
     if not hasattr(worker, "core_worker"):
         return False
-    return not accepts_connections(*_split_address(worker.node.gcs_address))
+    node = worker.node  # None during `ray.shutdown`, which waits long for a head that is down
+    return node is None or not accepts_connections(*_split_address(node.gcs_address))
 
 
 def is_node_gone() -> bool:

@@ -48,6 +48,7 @@ ENVIRONMENT = {"RAY_worker_niceness": "0", "RAY_event_stats": "0"}
 # cluster does. So it has eleven days.
 DRIVER_ENVIRONMENT = {"RAY_gcs_rpc_server_reconnect_timeout_s": "1000000"}
 
+CLIENT_RETRIES = 2
 EXIT_S = 3.0  # how long a program that ends waits for an answer of Ray's head
 
 _output: dict[str, Any] = {}  # arguments of `ray.init`
@@ -268,7 +269,7 @@ def _join(name: str, path: str | None) -> bool:
         os.environ.setdefault(name, value)
     reload_ray_settings()
     try:
-        _init(address)
+        _init_with_retries(address)
     except Exception as error:  # Ray raises a plain Exception if one of its processes is late
         raise explain_refusal(error) from error
     _joined = ray_connection_id()
@@ -276,6 +277,16 @@ def _join(name: str, path: str | None) -> bool:
         note_private_ray()
     _log_worker_deaths()
     return True
+
+
+def _init_with_retries(address: str) -> None:
+    """Ray Client starts a server on the head for each program, and that start sometimes fails."""
+    for _ in range(CLIENT_RETRIES if address.startswith("ray://") else 0):
+        try:
+            return _init(address)
+        except ConnectionAbortedError as error:
+            log.info("event=ray-join-retry address=%s error=%r", address, error)
+    return _init(address)
 
 
 def _init(address: str, **settings: Any) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -156,8 +157,8 @@ class ShardWorker:
             record, _ = output.record()
             if record is None or record.id != id:
                 raise OutputUnreachable(
-                    f"the output {output.store.url} was deleted, or this host does not see it: "
-                    "call map_batches again"
+                    f"the output {output.store.url} was deleted, or {os.uname().nodename} does not "
+                    "see it: call map_batches again, with a bucket or a folder that all workers see"
                 )
             self._plans[id] = with_column_types(record.plan, self._options.column_types), output
         return self._plans[id]
