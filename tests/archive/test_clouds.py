@@ -104,6 +104,16 @@ def test_a_region_that_was_not_found_during_an_outage_is_found_later(server: Moc
     assert asyncio.run(bucket.get("key")) == b""
 
 
+def test_a_profile_may_put_the_bucket_into_the_name_of_the_host(
+    variables: Set, tmp_path: Path
+) -> None:
+    variables(AWS_ENDPOINT_URL="http://localhost:9", AWS_REGION="eu-west-1")
+    (tmp_path / "config").write_text("[default]\ns3 =\n  addressing_style = virtual")
+    bucket = open_bucket(S3)
+    assert bucket._store.config["endpoint"] == "http://bucket.localhost:9"
+    assert bucket.server == "127.0.0.1:9"
+
+
 def own_authority(folder: Path) -> ssl.SSLContext:
     """Writes `authority.pem`, and returns the context of a server with a certificate of it."""
     signer, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
@@ -290,3 +300,16 @@ def test_googles_federated_credentials_are_exchanged_for_a_token(
     server.answer = lambda each: each.reply(body=token if b"of-kubernetes" in each.body else b"1")
     assert read(GCS) == b"1"
     assert server.seen[-1].headers["Authorization"] == "Bearer of-google"
+
+    server.answer = lambda each: each.reply(400, b'{"error": "invalid_grant"}')
+    with pytest.raises(ArchiveError, match="invalid_grant") as raised:
+        read(GCS)
+    assert not isinstance(raised.value, Unreachable)
+
+
+def test_googles_emulator_needs_no_credentials(server: MockServer, variables: Set) -> None:
+    variables(GOOGLE_BASE_URL=None, STORAGE_EMULATOR_HOST=server.url.removeprefix("http://"))
+    bucket = open_bucket(GCS)
+    assert bucket._store.config["base_url"] == server.url  # before any request
+    assert asyncio.run(bucket.get("key")) == b"content"
+    assert [each.headers["Authorization"] for each in server.seen] == [None]

@@ -115,8 +115,8 @@ class Destination:
         try:
             store = open_store(f"{scheme}//{bucket}", REQUEST)
             store.put(name, file, chunk_size=piece_bytes, max_concurrency=PIECES_AT_ONCE)
-        except Exception as error:  # boto3 and obstore have no common class for them
-            raise OutputUnreachable(f"{self.url} cannot be written: {cause_of(error)}") from error
+        except Exception as error:  # noqa: BLE001  the libraries have no common class for them
+            raise OutputUnreachable(f"{self.url} cannot be written: {cause_of(error)}") from None
 
     @contextmanager
     def errors(self) -> Iterator[None]:
