@@ -19,6 +19,7 @@ from raycons.batches.tables.text import write_csv, write_jsonl
 from raycons.errors import BadArgument, OutputUnreachable, Unsupported
 from raycons.formatting import brief
 from raycons.sources.listing import address
+from raycons.system import disks
 
 REQUEST = timedelta(minutes=5)  # for one piece
 PIECE_BYTES, PIECES_AT_ONCE = 8 << 20, 2
@@ -101,7 +102,7 @@ class Destination:
                 with hidden.open("xb") as file:
                     self._write(spool, file)
                     file.flush()
-                    os.fsync(file.fileno())
+                    disks.sync(file.fileno())
                 hidden.replace(self._path)
             finally:
                 hidden.unlink(missing_ok=True)
