@@ -17,6 +17,7 @@ from rich.live import Live
 from rich.table import Table
 
 from raycons.cli import local_ray, open_transactions
+from raycons.cli.archive_status import show_archive
 from raycons.cli.etcd import gateway_options
 from raycons.cli.output import Format, Text, emit, format_option, note, stdout
 from raycons.cli.quorums import FORMS, parse_quorums
@@ -366,14 +367,20 @@ def _clean_up_failed_start(name: str) -> None:
 
 @click.command()
 @running_option
-@click.option("--watch", is_flag=True, help=f"Repeat every {WATCH_S:g} s until interrupted.")
+@click.option(
+    "--archive", metavar="URL", help="Show this archive instead. It needs no Ray, and only reads."
+)
+@click.option("--watch", is_flag=True, help="Repeat until interrupted.")
 @timeout_option(10.0)
 @format_option
-def status(name: str | None, watch: bool, timeout: float, form: Format) -> None:
+def status(name: str | None, archive: str | None, watch: bool, timeout: float, form: Format) -> int:
     """Show every replica's role, term, log and lag.
 
-    For a stopped cluster, show where its data is.
+    For a stopped cluster, show where its data is. For an archive, show its owner, its size and the
+    progress of its batches.
     """
+    if archive is not None:
+        return show_archive(archive, name, form, timeout, watch=watch)
     with connected_read_only(name) as cluster:
         now = cluster.status(timeout=timeout)
         if not watch:
@@ -388,6 +395,7 @@ def status(name: str | None, watch: bool, timeout: float, form: Format) -> None:
                 while True:
                     time.sleep(WATCH_S)
                     live.update(status_table(cluster.status(timeout=timeout)), refresh=True)
+    return 0
 
 
 @click.command()

@@ -86,7 +86,7 @@ def obsolete(objects: Sequence[Stored], run: int, index: Index) -> list[str]:
 
 
 def _is_covered(each: Stored, run: int, index: Index) -> bool:
-    if each.run != run or each.kind == "heartbeat":
+    if each.run != run or each.kind in ("heartbeat", "summary"):
         return False
     # Another archiver of this run may have written a snapshot at the same index, with other parts.
     return each.last < index or (each.last == index and each.kind in ("log", "from"))

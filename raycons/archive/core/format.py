@@ -7,6 +7,7 @@ r"""The objects of an archive: their names and their contents. Every later versi
     000007/from-000005-<index>           a `Resumption`: in place of a first snapshot
     000007/log-<first>-<last>            a `Segment`: committed entries
     000007/heartbeat                     JSON, a `Heartbeat`
+    000007/summary                       JSON, a `Summary`: only for people, and it may be missing
 
 The objects with data are `MAGIC`, a map in msgpack, and the CRC-32 of both (4 bytes, big-endian).
 Each contains its own name and the cluster's UUID, so that a misplaced one is refused. Readers skip
@@ -33,8 +34,8 @@ CLAIMS = "claims"
 CRC_BYTES = 4
 
 _CLAIM = re.compile(rf"{CLAIMS}/(\d+)(\.begun)?")
-_OBJECT = re.compile(r"(\d+)/(snapshot|part|from|log|heartbeat)((?:-\d+)*)")
-_NUMBERS = {"snapshot": 1, "part": 3, "from": 2, "log": 2, "heartbeat": 0}
+_OBJECT = re.compile(r"(\d+)/(snapshot|part|from|log|heartbeat|summary)((?:-\d+)*)")
+_NUMBERS = {"snapshot": 1, "part": 3, "from": 2, "log": 2, "heartbeat": 0, "summary": 0}
 
 
 class Claim(msgspec.Struct, frozen=True, kw_only=True):
@@ -65,6 +66,27 @@ class Heartbeat(msgspec.Struct, frozen=True):
     ended: bool = False  # the next run need not wait for silence
     complete: bool = False  # nor for disks: the archive has all that they have
     archived: Index = 0  # shows if the last segments are missing
+
+
+class BatchSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """How far a batch has come; a job over files counts rows."""
+
+    name: str
+    state: str  # finished, unfinished, paused or cancelled
+    done: int
+    failed: int
+    total: int
+    estimated: bool = False  # the total is a guess, or more inputs follow
+    output: str = ""  # of a job over files
+    trouble: str = ""  # why it is paused
+
+
+class Summary(msgspec.Struct, frozen=True):
+    """The batches of the cluster. The archive has at least these results."""
+
+    made_at: float  # seconds since 1970
+    count: int  # `batches` may have only some
+    batches: tuple[BatchSummary, ...]
 
 
 class Position(msgspec.Struct, frozen=True, array_like=True):
@@ -140,8 +162,8 @@ def decode(stored: bytes, kind: type[Content], url: str, name: str, uuid: str) -
     return content
 
 
-def encode_json(content: Claim | Heartbeat) -> bytes:
-    """A claim or a heartbeat, as it is stored: for people to read, too."""
+def encode_json(content: Claim | Heartbeat | Summary) -> bytes:
+    """A claim, a heartbeat or a summary, as it is stored: for people to read, too."""
     return msgspec.json.format(msgspec.json.encode(content)) + b"\n"
 
 
@@ -197,6 +219,11 @@ def heartbeat_name(run: int) -> str:
     return f"{run_folder(run)}/heartbeat"
 
 
+def summary_name(run: int) -> str:
+    """The name of a run's summary."""
+    return f"{run_folder(run)}/summary"
+
+
 def snapshot_name(run: int, index: Index) -> str:
     """The name of a snapshot whose last entry is `index`."""
     return f"{run_folder(run)}/snapshot-{index:020}"
@@ -227,12 +254,12 @@ class Stored(NamedTuple):
     name: str
     size_bytes: int
     run: int
-    kind: str  # snapshot | part | from | log | heartbeat
+    kind: str  # snapshot | part | from | log | heartbeat | summary
     numbers: tuple[int, ...]
 
     @property
     def last(self) -> Index:
-        """The last entry that it includes; 0 for a heartbeat."""
+        """The last entry that it includes; 0 for a heartbeat or a summary."""
         return self.numbers[0 if self.kind == "part" else -1] if self.numbers else 0
 
 

@@ -11,7 +11,16 @@ from raycons.archive.core import format
 from raycons.archive.core.chain import Chain, newest_chain
 from raycons.archive.core.claims import read_claims, read_heartbeat
 from raycons.archive.core.contract import Bucket, Listed
-from raycons.archive.core.format import Claim, Content, Dated, Part, Segment, Snapshot, Stored
+from raycons.archive.core.format import (
+    Claim,
+    Content,
+    Dated,
+    Heartbeat,
+    Part,
+    Segment,
+    Snapshot,
+    Stored,
+)
 from raycons.consensus.contract import Entry
 from raycons.errors import ArchiveCorrupt, ArchiveError
 
@@ -39,13 +48,19 @@ async def find_chain(bucket: Bucket, claim: Claim) -> Chain | None:
     heartbeat = await read_heartbeat(bucket, replace(claim, run=claims.begun))
     objects = format.objects_of_runs(await bucket.list())
     chain = newest_chain(objects, claim.since, claims.begun, bucket.url)
-    if chain and chain.newest.run == claims.begun and chain.newest.last < heartbeat.archived:
-        raise format.damaged(
-            bucket.url,
-            f"the segments after entry {chain.newest.last} are missing, as "
-            f"{format.heartbeat_name(claims.begun)} shows (deleting that accepts their loss)",
-        )
+    if chain is not None:
+        check_end(bucket.url, chain, claims.begun, heartbeat)
     return chain
+
+
+def check_end(url: str, chain: Chain, run: int, heartbeat: Heartbeat) -> None:
+    """Raise ArchiveCorrupt if an earlier heartbeat of `run` names entries that the chain lacks."""
+    if chain.newest.run == run and chain.newest.last < heartbeat.archived:
+        raise format.damaged(
+            url,
+            f"the segments after entry {chain.newest.last} are missing, as "
+            f"{format.heartbeat_name(run)} shows (deleting that accepts their loss)",
+        )
 
 
 async def read_last(bucket: Bucket, claim: Claim, chain: Chain) -> Dated:

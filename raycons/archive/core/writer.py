@@ -31,6 +31,7 @@ from raycons.archive.core.format import (
     Resumption,
     Segment,
     Snapshot,
+    Summary,
 )
 from raycons.archive.core.housekeeping import is_housekeeping
 from raycons.config import KIB, MIB
@@ -166,6 +167,12 @@ class Writer:
             await self._runtime.sleep(URGENT_S)
         self._is_flushed = True
         return True
+
+    async def write_summary(self, summary: Summary) -> None:
+        """Replace the run's summary, unless the run has ended. Raises ArchiveError."""
+        await check_claim(self._bucket, self.claim)  # leave nothing in the archive of another
+        if not self._is_over:
+            await self._bucket.put(format.summary_name(self.claim.run), format.encode_json(summary))
 
     def abandon(self) -> None:
         """Write nothing more."""

@@ -35,6 +35,7 @@ from raycons.archive.running.hosts import RayHosts, newest_link, open_source
 from raycons.archive.running.liveness import RunLiveness
 from raycons.archive.running.members import ClusterSource
 from raycons.archive.running.messages import Ending, Progress, StartRequest
+from raycons.archive.running.summaries import Summaries
 from raycons.archive.running.tasks import Tasks
 from raycons.archive.stores import reach_bucket
 from raycons.autostart import kill_programs
@@ -61,11 +62,18 @@ class Run:
         self.presence: RunLiveness | None = None
         self.source: ClusterSource | None = None
         self.writer: Writer | None = None
+        self.summaries: Summaries | None = None
 
     @property
     def url(self) -> str:
         """The address of its archive."""
         return self.source.link.url if self.source and self.source.link else ""
+
+    def summarize(self) -> None:
+        """Begin to write summaries; it has a writer."""
+        assert self.source is not None and self.writer is not None
+        self.summaries = Summaries(self.source.client, self.writer, self.tasks)
+        self.tasks.spawn(self.summaries.keep_writing())
 
     async def close(self) -> None:
         """Stop all its work, without a word to the members or the bucket."""
@@ -179,6 +187,8 @@ class ArchiverProcess:
         run.writer, hosts.source.link = started.writer, hosts.link
         await hosts.source.report_once(started.writer.report)
         hosts.source.keep_reporting(started.writer.report)
+        run.source = hosts.source
+        run.summarize()
         self._run, self._is_rejoining = run, False
         return started
 
@@ -244,6 +254,8 @@ class ArchiverProcess:
         if run.writer is None:  # the start was interrupted; the next one begins another run
             self._run = None
             await run.close()
+        else:
+            run.summarize()
 
     async def _halt_programs(self) -> bool:
         """End what would go on working for a superseded cluster. Its members stay, to say why."""
@@ -271,7 +283,11 @@ class ArchiverProcess:
             if self._run is not None and self._run.source is not None:
                 if (report := self._report(self._run)).state == ArchiveState.SUPERSEDED:
                     return Ending(report.blocked_reason, is_superseded=True)
-                await sync(self._run.source.client, max(LOOK_S, deadline - boottime()))
+                client, summaries = self._run.source.client, self._run.summaries
+                reading = await summaries.read_last() if summaries else None
+                await sync(client, max(LOOK_S, deadline - boottime()))
+                if summaries is not None:
+                    await summaries.write_last(reading)
         except RayconsError as error:
             return Ending(str(error))
         return Ending()
@@ -291,11 +307,14 @@ class ArchiverProcess:
             if run is None:
                 return Ending(blocked_reason)
             if run.writer is not None and run.source is not None:
+                reading = await run.summaries.read_last() if run.summaries and timeout_s else None
                 run.writer.close()
                 run.source.hurry()
                 await run.source.report_once(run.writer.report)
                 if not await run.writer.flush(deadline):
                     blocked_reason = run.writer.report().blocked_reason or "it is too slow"
+                elif run.summaries is not None:
+                    await run.summaries.write_last(reading)
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(run.writer.end(), max(LOOK_S, deadline - boottime()))
                 superseded = run.writer.superseded

@@ -17,22 +17,28 @@ from raycons.archive.stores.folder import REQUEST_S, Folder
 from raycons.errors import ArchiveError
 
 
-async def reach_bucket(url: str, offered: Mapping[str, str] | None = None) -> Bucket:
+async def reach_bucket(
+    url: str, offered: Mapping[str, str] | None = None, *, is_reader: bool = False
+) -> Bucket:
     """As `open_bucket`, in a thread, which a dead mount may hold for ever."""
+    opening = asyncio.to_thread(open_bucket, url, offered, is_reader=is_reader)
     try:
-        return await asyncio.wait_for(asyncio.to_thread(open_bucket, url, offered), REQUEST_S)
+        return await asyncio.wait_for(opening, REQUEST_S)
     except TimeoutError:
         late = f"the archive {url} cannot be opened: nothing has answered for {REQUEST_S:.0f} s"
         raise ArchiveError.timed_out(late) from None
 
 
-def open_bucket(url: str, offered: Mapping[str, str] | None = None) -> Bucket:
+def open_bucket(
+    url: str, offered: Mapping[str, str] | None = None, *, is_reader: bool = False
+) -> Bucket:
     """The bucket at a `settings.address`. May block; raises ArchiveError.
 
     `offered` are variables with credentials, for the case that this process's own are refused.
+    With `is_reader`, not even a read changes a folder; on NFS it may then be a minute behind.
     """
     if not is_in_cloud(url):
-        return Folder(url)
+        return Folder(url, is_reader=is_reader)
     try:
         from raycons.archive.stores.cloud import Cloud
     except ImportError as error:

@@ -47,11 +47,12 @@ class Folder(Prefetching):
 
     server = ""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, *, is_reader: bool = False) -> None:
         """May block. Raises ArchiveError for a volume that is not mounted, or is a bucket."""
         super().__init__()
         self.url = url
         self._root = Path(url)
+        self._is_reader = is_reader  # see `open_bucket`
         self._threads = ThreadPoolExecutor(THREADS, "raycons-archive")
         _check_mount(self._root)
 
@@ -87,7 +88,8 @@ class Folder(Prefetching):
             raise kind(f"{failure}: {error}") from error
 
     def _read(self, file: Path) -> bytes | None:
-        _refresh(file.parent)
+        if not self._is_reader:
+            _refresh(file.parent)
         try:
             return file.read_bytes()
         except FileNotFoundError:
@@ -119,12 +121,13 @@ class Folder(Prefetching):
         if not self._root.parent.is_dir():
             missing = "the parent of the archive does not exist; is its volume mounted?"
             raise FileNotFoundError(errno.ENOENT, missing, str(self._root.parent))
-        if not self._root.exists():
+        entries = _scan if self._is_reader else _entries
+        if not (self._is_reader or self._root.exists()):
             _refresh(self._root.parent)
-        folders = [each.name for each in _entries(self._root) if each.is_dir()]
+        folders = [each.name for each in entries(self._root) if each.is_dir()]
         found = []
         for name in filter(lambda name: folder in ("", name), folders):
-            for entry in _entries(self._root / name):
+            for entry in entries(self._root / name):
                 with contextlib.suppress(FileNotFoundError):  # deleted meanwhile
                     found.append(Listed(f"{name}/{entry.name}", entry.stat().st_size))
         return found
@@ -144,9 +147,8 @@ class Folder(Prefetching):
 def _entries(folder: Path) -> list[os.DirEntry[str]]:
     """What is in a folder now, and will be after a power failure; nothing if it is missing."""
     _refresh(folder)
+    found = _scan(folder)
     try:
-        with os.scandir(folder) as entries:
-            found = [each for each in entries if not each.name.startswith(".")]
         sync_directory(folder)  # a writer may have died before it did so
     except FileNotFoundError:
         return []
@@ -154,6 +156,14 @@ def _entries(folder: Path) -> list[os.DirEntry[str]]:
         if error.errno not in (errno.EROFS, errno.EINVAL):  # of the sync: it cannot be written
             raise
     return found
+
+
+def _scan(folder: Path) -> list[os.DirEntry[str]]:
+    try:
+        with os.scandir(folder) as entries:
+            return [each for each in entries if not each.name.startswith(".")]
+    except FileNotFoundError:
+        return []
 
 
 def _refresh(folder: Path) -> None:

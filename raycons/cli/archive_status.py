@@ -1,0 +1,140 @@
+"""`raycons status --archive URL`, which needs no Ray."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+from rich.console import Group, RenderableType
+from rich.live import Live
+from rich.table import Table
+
+from raycons.cli.output import Format, Text, emit, stdout
+from raycons.errors import ArchiveError
+from raycons.formatting import format_bytes, printable
+
+if TYPE_CHECKING:
+    from raycons.archive.core.status import StoredStatus
+
+WATCH_S = 5.0  # each look lists the bucket, and the summary changes no more often
+
+_OWNERS = {
+    "running": "runs on {host}",
+    "stopped": "was stopped on {host}",
+    "silent": "ran on {host}, and is silent: it has died, or cannot reach the archive",
+    "dead": "ran on {host}, and has died",
+    "moved": "has moved to {moved_to}",
+    "destroyed": "was destroyed by a program on {host}",
+}
+
+
+def show_archive(url: str, name: str | None, form: Format, timeout_s: float, *, watch: bool) -> int:
+    """Print the status; returns the exit code, which is 1 for a damaged archive."""
+    now = _read(url, name, timeout_s)
+    if not watch:
+        emit(now, form, lambda: describe(now, time.time()))
+        return int(bool(now.trouble))
+    if form == "json":
+        while True:
+            emit(now, form, lambda: "")
+            time.sleep(WATCH_S)
+            now = _read(url, name, timeout_s)
+    with Live(describe(now, time.time()), console=stdout, auto_refresh=False) as live:
+        while True:
+            time.sleep(WATCH_S)
+            live.update(describe(_read(url, name, timeout_s), time.time()), refresh=True)
+
+
+def _read(url: str, name: str | None, timeout_s: float) -> StoredStatus:
+    from raycons.archive.core.status import read_status
+    from raycons.archive.running.liveness import has_died_here
+    from raycons.archive.running.tasks import Tasks
+    from raycons.archive.settings import address
+    from raycons.archive.stores import reach_bucket
+    from raycons.cluster.settings import check_seconds
+
+    async def read() -> StoredStatus:
+        async with asyncio.timeout(check_seconds("--timeout", timeout_s)) as limit:
+            try:
+                bucket = await reach_bucket(address(url), is_reader=True)
+                return await read_status(bucket, Tasks(), lambda claim: has_died_here(claim.token))
+            except asyncio.CancelledError:
+                if limit.expired():
+                    late = f"the archive {url} was not read within {timeout_s:g} s: raise --timeout"
+                    raise ArchiveError.timed_out(late) from None
+                raise
+
+    status = asyncio.run(read())
+    if name not in (None, status.cluster):
+        raise ArchiveError(f"the archive {url} belongs to cluster {status.cluster!r}, not {name!r}")
+    return status
+
+
+def describe(status: StoredStatus, now: float) -> Group:
+    """The status for a terminal, at the time `now`."""
+    owner = _OWNERS[status.owner].format(host=status.hostname, moved_to=status.moved_to)
+    if status.owner == "stopped":
+        owner += (
+            "; the archive has all its writes"
+            if status.complete
+            else ", before it had archived all"
+        )
+    data = f"data as of {_moment(status.data_at)}" if status.data_at else "no data"
+    lines = [
+        f"archive {status.url}: {format_bytes(status.size_bytes)} in {status.objects:,} objects",
+        f"cluster {status.cluster!r} (run {status.run}) {owner}",
+        f"last written {_moment(status.written_at)}, {_age(now - status.written_at)} ago"
+        + ("" if status.trouble else f"; {data}"),
+    ]
+    parts: list[RenderableType] = [Text(printable(line)) for line in lines]
+    if status.trouble:
+        parts.append(Text(printable(status.trouble), style="red"))
+    if status.batches:
+        parts += _batches(status)
+    elif status.batches is not None:
+        parts.append(Text("it has no batches"))
+    elif status.data_at:
+        parts.append(
+            Text(
+                "it has no summary of its batches, which raycons writes from 0.3.0 on; `raycons "
+                f"restore {printable(status.url)} --name COPY` makes a copy to look at"
+            )
+        )
+    return Group(*parts)
+
+
+def _batches(status: StoredStatus) -> list[RenderableType]:
+    batches = status.batches or ()
+    table = Table()
+    for column in ("batch", "state"):
+        table.add_column(column, overflow="fold")
+    for column in ("done", "failed", "total"):
+        table.add_column(column, justify="right")
+    for each in batches:
+        total = f"{'about ' * each.estimated}{each.total:,}{' rows' * bool(each.output)}"
+        name, state = Text(printable(each.name)), Text(printable(each.state))
+        table.add_row(name, state, f"{each.done:,}", f"{each.failed:,}", total)
+    notes = [f"{each.name} writes to {each.output}" for each in batches if each.output]
+    notes += [f"{each.name} waits: {each.trouble}" for each in batches if each.trouble]
+    if more := (status.batch_count or 0) - len(batches):
+        notes.append(f"and {more:,} more batches")
+    heading = Text(f"batches as of {_moment(status.batches_at or 0.0)}:")
+    return [heading, table, *(Text(printable(note)) for note in notes)]
+
+
+def _moment(seconds: float) -> str:
+    return f"{datetime.fromtimestamp(seconds).astimezone():%Y-%m-%d %H:%M:%S %Z}"
+
+
+def _age(seconds: float) -> str:
+    """A rough duration.
+
+    >>> _age(-0.2), _age(119), _age(7300), _age(1e6)
+    ('0 s', '119 s', '2 h', '11 days')
+    """
+    for size, unit in ((86400, "days"), (3600, "h"), (60, "min")):
+        if seconds >= 2 * size:
+            return f"{seconds // size:,.0f} {unit}"
+    return f"{max(seconds, 0):.0f} s"
