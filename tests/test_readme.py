@@ -41,6 +41,7 @@ ONE_PROGRAM = (
     "docs/guides/watches.md",
     "docs/guides/rate-limits.md",
     "docs/guides/maps.md",
+    "docs/guides/tables.md",
     "docs/guides/files.md",
     "docs/guides/actors.md",
     "docs/guides/steps.md",
