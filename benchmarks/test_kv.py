@@ -70,7 +70,8 @@ def test_apply_128_puts_of_items(benchmark: BenchmarkFixture, version: int) -> N
     frame = encode((Push(b"queue/jobs", VALUE),) * FRAME)
 
     def command() -> Command:
-        return applied.command(frame)._replace(version=version, time_us=1_800_000_000_000_000)
+        plain = applied.command(frame)
+        return msgspec.structs.replace(plain, version=version, time_us=1_800_000_000_000_000)
 
     benchmark.pedantic(applied.apply, setup=lambda: ((machine, command()), {}), rounds=1_000)
 
