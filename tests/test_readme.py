@@ -212,10 +212,10 @@ def anchors(text: str) -> set[str]:
     return found
 
 
-def test_the_path_of_a_write_leads_through_functions_that_exist() -> None:
+def test_the_paths_of_calls_lead_through_functions_that_exist() -> None:
     page = PAGES["CONTRIBUTING.md"]
     hops = re.findall(r"\| `raycons/(\S+)\.py` \| `(\w+)\.(\w+)` \|", page)
-    assert len(hops) == 10
+    assert len(hops) == 14
     for module, owner, function in hops:
         found = importlib.import_module(f"raycons.{module.replace('/', '.')}")
         assert callable(getattr(getattr(found, owner), function))
