@@ -405,8 +405,11 @@ def test_the_bench_of_large_requests_leaves_the_keys_of_others(console: Console)
     assert all(0 < each["p50_ms"] <= each["max_ms"] for each in report)
 
 
-def test_the_bench_of_maps_compares_them_with_plain_tasks(console: Console) -> None:
-    report = console.json("bench", "map", "--name", "default", "--units", "50", "--rounds", "1")
+@pytest.mark.parametrize("size", [0, pytest.param(1536, marks=pytest.mark.long)])
+def test_the_bench_of_maps_compares_them_with_plain_tasks(console: Console, size: int) -> None:
+    options = "--name", "default", "--units", "50", "--rounds", "1", f"--result-bytes={size}"
+    report = console.json("bench", "map", *options)
+    assert report["result_bytes"] == size
     assert report["ratio"]["median"] > 0
     assert report["read_back_s"]["median"] > 0
     assert console.json("batch") == []
