@@ -1,7 +1,11 @@
-"""Writes a table as one Parquet file, a row group at a time."""
+"""Writes a table as one Parquet file, a row group at a time.
+
+The usual columns are made from buffers, because `pyarrow.array` imports pandas, which takes 45 MB.
+"""
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Sequence
 from itertools import accumulate, chain
 from typing import IO, Any
@@ -14,13 +18,9 @@ from raycons.batches.tables.shapes import Kind, Shape
 from raycons.batches.tables.spool import Spool
 from raycons.batches.tables.values import as_text
 
-GROUP_BYTES = 8 << 20
+GROUP_BYTES = 4 << 20
 
 _TYPES: dict[Kind, pa.DataType] = {
-    "bool": pa.bool_(),
-    "int64": pa.int64(),
-    "uint64": pa.uint64(),
-    "float": pa.float64(),
     "text": pa.string(),
     "bytes": pa.binary(),
     "date": pa.date32(),
@@ -39,7 +39,7 @@ def write_parquet(spool: Spool, sink: IO[bytes]) -> None:
     with pq.ParquetWriter(sink, schema, compression="zstd") as writer:
         group, size_bytes = [], 0
         for chunk in spool.chunks():
-            group.append(pa.record_batch([*map(_array, chunk, shapes)], schema=schema))
+            group.append(pa.RecordBatch.from_arrays([*map(_array, chunk, shapes)], schema=schema))
             size_bytes += group[-1].nbytes
             if size_bytes >= GROUP_BYTES:
                 writer.write_table(pa.Table.from_batches(group))
@@ -59,22 +59,51 @@ def _array(values: Sequence[Any], shape: Shape) -> pa.Array:
             _array([each.get(name) if each else None for each in values], inner)
             for name, inner in shape.fields.items()
         ]
-        return pa.StructArray.from_arrays(fields, [*shape.fields], mask=_missing(values))
+        types = [(name, each.type) for name, each in zip(shape.fields, fields, strict=True)]
+        return _of_buffers(pa.struct(types), values, children=fields)
     if kind == "text":
-        values = [each if each is None or type(each) is str else as_text(each) for each in values]
+        texts = (each if each is None or type(each) is str else as_text(each) for each in values)
+        values = [None if each is None else each.encode() for each in texts]
+    if kind in ("text", "bytes"):
+        return _of_buffers(_TYPES[kind], values, _offsets(values), b"".join(filter(None, values)))
+    if kind in ("bool", "int64", "uint64", "float"):
+        numbers = numpy.array([0 if each is None else each for each in values], kind)
+        return _of_numbers(numbers, values)
     return pa.array(values, _TYPES[kind])
 
 
 def _lists(values: Sequence[Any], items: Shape) -> pa.Array:
     filled = [each for each in values if each is not None and len(each)]
     if items.dtype is not None:
-        flat = pa.array(numpy.concatenate([numpy.empty(0, items.dtype), *filled]))
+        flat = _of_numbers(numpy.concatenate([numpy.empty(0, items.dtype), *filled]))
     else:
         lists = (each if type(each) is list else each.tolist() for each in filled)
         flat = _array([*chain.from_iterable(lists)], items)
+    return _of_buffers(pa.list_(flat.type), values, _offsets(values), children=[flat])
+
+
+def _of_numbers(numbers: Any, values: Sequence[Any] | None = None) -> pa.Array:
+    """`values` show which are missing; None: none is."""
+    data = _bits(numbers) if numbers.dtype == bool else pa.py_buffer(numbers)
+    present = None if values is None else _present(values)
+    return pa.Array.from_buffers(pa.from_numpy_dtype(numbers.dtype), len(numbers), [present, data])
+
+
+def _of_buffers(
+    kind: pa.DataType, values: Sequence[Any], *data: Any, children: Any = None
+) -> pa.Array:
+    buffers = [_present(values), *map(pa.py_buffer, data)]
+    return pa.Array.from_buffers(kind, len(values), buffers, children=children)
+
+
+def _offsets(values: Sequence[Any]) -> Any:
     ends = accumulate((0 if each is None else len(each) for each in values), initial=0)
-    return pa.ListArray.from_arrays(pa.array(ends, pa.int32()), flat, mask=_missing(values))
+    return array("i", ends)  # it raises beyond 32 bits
 
 
-def _missing(values: Sequence[Any]) -> pa.Array:
-    return pa.array([each is None for each in values], pa.bool_())
+def _present(values: Sequence[Any]) -> pa.Buffer:
+    return _bits(numpy.array([each is not None for each in values], bool))
+
+
+def _bits(flags: Any) -> pa.Buffer:
+    return pa.py_buffer(numpy.packbits(flags, bitorder="little"))

@@ -68,7 +68,7 @@ class RowReader:
     def __init__(self, records: BatchRecords, selection: UnitSelection, *, is_keyed: bool) -> None:
         self._records = records
         self._is_keyed = is_keyed
-        units = numpy.frombuffer(selection.units, numpy.uint64).astype(numpy.int64)
+        units = numpy.frombuffer(selection.units, numpy.int64)
         self._positions = units.argsort()  # of `_units`
         self._units = units[self._positions]
         self._results: deque[ResultRecord] = deque()  # without gaps
