@@ -36,7 +36,7 @@ class BatchViews:
             if isinstance(batch, AsyncFileBatch)
             else FailedUnits(batch)
         )
-        self._latest = CostlyReading(self._read_latest)
+        self._latest = CostlyReading(self._read_latest, max_rest_s=TIMEOUT_S)
         self._numbers: dict[tuple[str, int], int | None] = {}  # by a key's text, and the total
         self._history = History()
 
@@ -94,7 +94,7 @@ class BatchViews:
         """The page of a unit."""
         reader = self.reader
         number = await self._number_of(query["key"]) if "key" in query else query.number("number")
-        found = await retry_until_timeout(lambda: reader.unit(number), TIMEOUT_S)
+        found = await retry_until_timeout(lambda: reader.unit(number), SLOW_S)
         if found is None:
             raise Missing(f"There is no unit {number}: the batch has {reader.batch.total:,}.")
         return units.details(reader, found)

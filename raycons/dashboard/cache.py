@@ -72,15 +72,22 @@ class Reading(Generic[T]):
 class CostlyReading(Reading[T]):
     """A reading that may take long. It is repeated after a change, and rests in between."""
 
-    def __init__(self, read: Callable[[], Awaitable[T]], rest_s: float = 0.0) -> None:
+    def __init__(
+        self,
+        read: Callable[[], Awaitable[T]],
+        *,
+        min_rest_s: float = 0.0,
+        max_rest_s: float = math.inf,
+    ) -> None:
+        """Give `max_rest_s` if the work is bounded, so that only a busy cluster makes it long."""
         super().__init__(read)
-        self._rest_s = rest_s  # at least
+        self._min_rest_s, self._max_rest_s = min_rest_s, max_rest_s
         self._rests_until = -math.inf
         self._is_due = True
 
     async def follow(self, first_s: float, *, has_changed: bool) -> None:
         """Read again if that is due. Without a value, or after `expire`, wait for `first_s`."""
-        may_differ = has_changed or self.age_s > MAX_AGE_S
+        may_differ = has_changed or self.error is not None or self.age_s > MAX_AGE_S
         if self._is_due:
             await self.refresh(first_s)
         elif may_differ and time.monotonic() >= self._rests_until:
@@ -100,7 +107,8 @@ class CostlyReading(Reading[T]):
         began_at, self._is_due = time.monotonic(), False
         await super()._attempt()
         now = time.monotonic()
-        self._rests_until = now + max(self._rest_s, REST_FACTOR * (now - began_at))
+        rest_s = 0.0 if self.error else min(REST_FACTOR * (now - began_at), self._max_rest_s)
+        self._rests_until = now + max(rest_s, self._min_rest_s)
 
 
 class Cache:

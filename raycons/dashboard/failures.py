@@ -41,7 +41,7 @@ class FailedUnits:
 
     def __init__(self, batch: AsyncBatch[Any]) -> None:
         self.batch = batch  # the latest handle
-        self.reading = CostlyReading(self._read)
+        self.reading = CostlyReading(self._read, max_rest_s=TIMEOUT_S)
 
     async def groups(self, failed: int) -> list[doc.FailureGroup]:
         """The largest first; `failed` is how many the cluster counts now."""
@@ -54,7 +54,7 @@ class FailedUnits:
 
     async def page(self, group: str, after: int | None) -> tuple[list[doc.FailedInput], int | None]:
         """Some failures of a group, and the `after` of the next page."""
-        found = await self.batch.errors(ROWS + 1, group=group, after=after, timeout=TIMEOUT_S)
+        found = await self.batch.errors(ROWS + 1, group=group, after=after, timeout=SLOW_S)
         return [*map(_failed_unit, found[:ROWS])], found[ROWS - 1].number if found[ROWS:] else None
 
     async def _read(self) -> list[doc.FailureGroup]:
@@ -75,7 +75,7 @@ class FailedRows(FailedUnits):
     def __init__(self, batch: AsyncBatch[Any], output: str) -> None:
         self.batch = batch
         # A worker counts a row some seconds before it writes the row's error.
-        self.reading = CostlyReading(self._read, rest_s=3.0)
+        self.reading = CostlyReading(self._read, min_rest_s=3.0)
         self._output = output
         self._rows: dict[str, list[FailedRow]] = {}  # by group
 

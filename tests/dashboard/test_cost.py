@@ -10,7 +10,7 @@ import pytest
 
 import raycons
 from raycons.dashboard import cache, sampling
-from raycons.dashboard.cache import Reading
+from raycons.dashboard.cache import CostlyReading, Reading
 from raycons.dashboard.connection import Connection
 from raycons.dashboard.parameters import Query
 from raycons.dashboard.sampling import BatchSampler
@@ -37,6 +37,28 @@ def test_pages_share_a_reading_and_keep_its_value_while_it_fails_or_hangs() -> N
         assert (reading.value, str(reading.error)) == (1, "no quorum")
 
     asyncio.run(asyncio.wait_for(scenario(), 10))
+
+
+def test_a_costly_reading_is_repeated_after_a_change_and_a_rest_or_after_a_button(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(cache, "FRESH_S", 0)
+    monkeypatch.setattr(cache, "LATER_S", 60)
+
+    async def values(**rest: float) -> list[int | None]:
+        async def read() -> int:
+            return (reading.value or 0) + 1
+
+        reading, found = CostlyReading(read, **rest), []
+        for has_changed in (False, False, True):
+            await reading.follow(60, has_changed=has_changed)
+            found.append(reading.value)
+        reading.expire()
+        await reading.follow(60, has_changed=False)
+        return [*found, reading.value]
+
+    assert asyncio.run(values(max_rest_s=0)) == [1, 1, 2, 3]
+    assert asyncio.run(values(min_rest_s=600)) == [1, 1, 1, 2]
 
 
 def test_ten_pages_read_the_status_once_and_nothing_runs_after_them(
