@@ -13,6 +13,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from raycons.archive.core.retrying import Retrying
+from raycons.archive.running.tasks import Tasks
 from raycons.archive.settings import address
 from raycons.archive.stores import open_bucket
 from raycons.archive.stores.cloud import open_store
@@ -69,7 +71,10 @@ def url(place: tuple[str, dict[str, str]], monkeypatch: pytest.MonkeyPatch) -> s
 
 
 def test_the_contract_of_an_archives_bucket(url: str) -> None:
-    assert open_bucket(address(url)).server.startswith("127.0.0.1:")
+    bucket = open_bucket(address(url))
+    assert bucket.server.startswith("127.0.0.1:")
+    # A new SeaweedFS holds an early write for more than ten seconds. A start repeats it, too.
+    asyncio.run(Retrying(bucket, Tasks(), 120).create("early", b"1"))
     test_stores.test_objects_are_written_listed_read_and_deleted(address(f"{url}/a"))
     test_stores.test_of_writers_that_race_for_a_name_one_wins(address(f"{url}/b"))
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import re
-import time
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
 import raycons
+from raycons.archive.progress import ProgressDisplay
 from raycons.archive.running import actor
 from tests.archive.mock_server import Exchange, MockServer, mock_server
 from tests.archive.on_ray.losses import lose_everything
@@ -25,17 +25,11 @@ class S3:
     def __init__(self) -> None:
         self.objects: dict[str, bytes] = {}
         self.key = "first"
-        self.busy_s = 0.0  # from the next request on
-        self._busy_until = 0.0
 
     def __call__(self, each: Exchange) -> None:
-        if self.busy_s:
-            self._busy_until, self.busy_s = time.monotonic() + self.busy_s, 0.0
         parts = urlsplit(each.path)
         name = parts.path.removeprefix("/bucket").lstrip("/")
-        if time.monotonic() < self._busy_until:
-            each.refuse(503, "SlowDown")
-        elif each.signer[0] != self.key:
+        if each.signer[0] != self.key:
             each.refuse(400, "ExpiredToken")
         elif each.command == "PUT" and each.headers["If-None-Match"] and name in self.objects:
             each.refuse(412, "PreconditionFailed")
@@ -76,14 +70,14 @@ def s3(server: MockServer, monkeypatch: pytest.MonkeyPatch) -> S3:
 
 
 def test_a_start_outlasts_a_busy_bucket_and_a_later_one_brings_new_keys(
-    s3: S3,
-    cluster_factory: ClusterFactory,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
+    s3: S3, server: MockServer, cluster_factory: ClusterFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    s3.busy_s = 6.0
+    said: list[str] = []
+    monkeypatch.setattr(ProgressDisplay, "say", lambda display, what: said.append(what))
+    waits = f"waits, because the archive {URL} cannot be listed: SlowDown"
+    server.answer = lambda each: s3(each) if waits in str(said) else each.refuse(503, "SlowDown")
     cluster = cluster_factory.start(archive=URL, replicas=1)
-    assert f"waits, because the archive {URL} cannot be listed: Slow" in capsys.readouterr().err
+    assert "was created" in said[-1]
 
     s3.key = "second"
     cluster.kv().put("a", b"1")
