@@ -174,8 +174,9 @@ class Coordination:
     ) -> Batch[Any]:
         from raycons.batches.arguments import build_batch_spec, check_inputs
         from raycons.batches.blocking import Batch, start_batch
-        from raycons.batches.handle import ResultOptions, StartOptions
+        from raycons.batches.handle import ResultOptions
         from raycons.batches.inputs.iterables import key_function, zipped
+        from raycons.batches.opening import StartOptions
         from raycons.sources.file import are_files
         from raycons.sources.visibility import check_visible
 
@@ -213,7 +214,8 @@ class Coordination:
         bar: bool = True,
         timeout: float | None = None,
     ) -> Batch[Any]:
-        from raycons.batches.handle import ResultOptions, find_batch
+        from raycons.batches.handle import ResultOptions
+        from raycons.batches.opening import find_batch
         from raycons.shards.blocking import class_for
 
         self._cluster.check_open()
@@ -222,7 +224,8 @@ class Coordination:
         return class_for(found[1])(self._client, self._cluster.name, *found, reader)
 
     def batches(self, *, timeout: float | None = None) -> list[Batch[Any]]:
-        from raycons.batches.handle import ResultOptions, all_batches
+        from raycons.batches.handle import ResultOptions
+        from raycons.batches.opening import all_batches
         from raycons.shards.blocking import class_for
 
         self._cluster.check_open()

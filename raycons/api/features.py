@@ -277,8 +277,9 @@ class AsyncCoordination:
             BatchCancelled, BatchPaused: this happened to the batch while its inputs were read.
         """
         from raycons.batches.arguments import build_batch_spec, check_inputs
-        from raycons.batches.handle import AsyncBatch, ResultOptions, StartOptions, start_batch
+        from raycons.batches.handle import AsyncBatch, ResultOptions
         from raycons.batches.inputs.iterables import key_function, zipped
+        from raycons.batches.opening import StartOptions, start_batch
         from raycons.sources.file import are_files
         from raycons.sources.visibility import check_visible
 
@@ -324,7 +325,8 @@ class AsyncCoordination:
 
         Raises BadArgument if there is none.
         """
-        from raycons.batches.handle import ResultOptions, find_batch
+        from raycons.batches.handle import ResultOptions
+        from raycons.batches.opening import find_batch
         from raycons.shards.handle import class_for
 
         self.check_open()
@@ -336,7 +338,8 @@ class AsyncCoordination:
 
     async def batches(self, *, timeout: float | None = None) -> list[AsyncBatch[Any]]:
         """All batches, by name."""
-        from raycons.batches.handle import ResultOptions, all_batches
+        from raycons.batches.handle import ResultOptions
+        from raycons.batches.opening import all_batches
         from raycons.shards.handle import class_for
 
         self.check_open()

@@ -3,6 +3,7 @@
 handle       a batch for asyncio
 blocking     the same for blocking code
 arguments    checks the arguments of `map`
+opening      starts or finds one for a program
 starting     creates a batch, or finds the one of this name
 publishing   lets its units run while inputs are read
 inputs/      stores the inputs, and recognizes them in a later run
@@ -21,6 +22,7 @@ failures     lists failed units, and runs them again
 errors       their errors as text and in groups, for monitoring
 provenance   which version of the function computed which results
 progress     how far a batch is
+polling      follows that to the end
 bar          shows that
 summing      counts its results without reading all pages
 running_units   which units run now

@@ -19,14 +19,16 @@ from raycons.batches.handle import (
     SEND_INSTEAD,
     AsyncBatch,
     FailedUnit,  # noqa: F401 - see `forward`
-    ProgressPoller,
     ResultOptions,
+)
+from raycons.batches.inputs.counts import print_counts
+from raycons.batches.opening import (
     StartOptions,
     begin_storing_inputs,
     has_batch,
     warn_of_code_change,
 )
-from raycons.batches.inputs.counts import print_counts
+from raycons.batches.polling import ProgressPoller
 from raycons.batches.progress import Progress
 from raycons.batches.results import Results
 from raycons.batches.running_units import RunningUnit  # noqa: F401 - see `forward`
@@ -207,7 +209,7 @@ def start_batch(
     inputs: Iterable[Any],
     options: StartOptions,
 ) -> tuple[str, BatchSpec]:
-    """See `handle.start_batch`."""
+    """See `opening.start_batch`."""
     starting = client.run(
         lambda client: begin_storing_inputs(client, cluster, wanted, code, inputs, options)
     )

@@ -10,27 +10,20 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
-import time
-import warnings
 from collections.abc import (
-    AsyncIterable,
     AsyncIterator,
     Awaitable,
     Callable,
     Iterable,
     Iterator,
-    Sequence,
-    Sized,
 )
-from collections.abc import Set as AbstractSet
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, get_args
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from raycons.batches.bar import LogDisplay, ProgressBar, find_display
+from raycons.batches.bar import ProgressBar, find_display
 from raycons.batches.core.durations import Durations
 from raycons.batches.errors import (
     UnitError,
@@ -46,31 +39,24 @@ from raycons.batches.failures import (
     retry_some,
     units_at,
 )
-from raycons.batches.inputs.counts import InputCounts, describe_counts, print_counts
-from raycons.batches.inputs.iterables import iterables_of
-from raycons.batches.inputs.limit import InputLimit
-from raycons.batches.liveness import LivenessCheck
+from raycons.batches.polling import ProgressPoller
 from raycons.batches.progress import Progress, progress_of
-from raycons.batches.provenance import IfChanged
 from raycons.batches.publishing import runs_elsewhere
 from raycons.batches.reading import AsCompletedReader, OrderedReader
-from raycons.batches.results import Errors, Results, retry_until_leader, time_limit
+from raycons.batches.results import Errors, Results
 from raycons.batches.running.coordinator import (
     ensure_coordinator,
     ensure_job_coordinator,
-    start_coordinator,
 )
 from raycons.batches.running.jobs import this_job
-from raycons.batches.running.ray_options import without_credentials
 from raycons.batches.running_units import RunningUnit, running_units
-from raycons.batches.starting import BatchStarter
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.outcomes import decode_failure
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
 from raycons.batches.tables.items import Items
-from raycons.batches.tables.methods import HasLength, TableMethods, check_has_results
+from raycons.batches.tables.methods import TableMethods, check_has_results
 from raycons.batches.waiting import Waiter
 from raycons.client.calling_thread import in_calling_thread
 from raycons.client.not_picklable import NotPicklable
@@ -92,10 +78,6 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 SEND_INSTEAD = "the cluster and the batch's name, and call cluster.batch(name) there"
-# Units begin after this time if the inputs have not ended. Most lists have by then, so one with a
-# bad input leaves no batch behind.
-FIRST_OF_LIST_S, FIRST_OF_ITERATOR_S = 1.0, 0.1
-END_POLL_S = 0.25  # how late `watch` may notice the end, however rarely its bar is drawn
 
 
 class ResultOptions(NamedTuple):
@@ -113,17 +95,6 @@ class ResultOptions(NamedTuple):
         if self.timeout_s is None:
             return self
         return self._replace(timeout_s=check_seconds("timeout", self.timeout_s))
-
-
-class StartOptions(NamedTuple):
-    """How a program starts a batch; see `cluster.map`."""
-
-    key: Callable[[Any], object] | None = None
-    if_changed: IfChanged = "keep"
-    max_inputs: int | None = None
-    detached: bool = True
-    bar: bool = True
-    describe: Callable[[str, InputCounts], str] = describe_counts  # for a batch that existed
 
 
 class FailedUnit(NamedTuple):
@@ -420,62 +391,6 @@ class AsyncBatch(TableMethods, NotPicklable, Generic[R]):
         return SEND_INSTEAD
 
 
-class ProgressPoller:
-    """Looks at the progress of a batch as often as its bar wants."""
-
-    def __init__(
-        self, batch: AsyncBatch[Any], timeout_s: float | None, *, is_incidental: bool = False
-    ) -> None:
-        """If the wait `is_incidental` to another call, it has a bar only where a loop has one."""
-        if timeout_s is not None:
-            timeout_s = check_seconds("timeout", timeout_s)
-        self._timeout_s, self._since = timeout_s, time.monotonic()
-        screen = find_display() or LogDisplay(sys.stderr)
-        is_hidden = is_incidental and (isinstance(screen, LogDisplay) or not batch._reader.bar)
-        self.bar = ProgressBar(batch.name, None if is_hidden else screen)
-        self._every_s = screen.every_s
-        self._batch = batch
-        self._liveness: LivenessCheck | None = None
-
-    async def poll(self) -> Progress:
-        """The next progress; raises BadArgument if the batch will not come to its end."""
-        due_at = time.monotonic()
-        async with time_limit(self._timeout_s, self._since, "its end", self._batch._waiter):
-            if self._liveness is None:
-                self._liveness = LivenessCheck(
-                    self._batch._records, await self._batch._selection(), self._batch._waiter.follow
-                )
-            else:
-                self._liveness.selection = await retry_until_leader(self._batch._selection)
-                await retry_until_leader(self._liveness.check)
-                due_at = time.monotonic() + self._every_s
-            progress = await self._progress_at(due_at)
-        if progress.finished:
-            self._batch._waiter.end()
-        return progress
-
-    @property
-    def left_s(self) -> float | None:
-        """What is left of the timeout, and at least a moment."""
-        return self._timeout_s and max(self._since + self._timeout_s - time.monotonic(), 1e-3)
-
-    def show(self, progress: Progress) -> bool:
-        """Update the bar of an incidental wait; returns whether that goes on."""
-        if not progress.finished and self.bar.is_due:
-            self.bar.show(progress)
-        elif progress.finished and self.bar.was_shown:
-            self.bar.end(progress)
-        return not progress.finished
-
-    async def _progress_at(self, due_at: float) -> Progress:
-        """The progress at this time, or the end as soon as it has come."""
-        while True:
-            await asyncio.sleep(min(due_at - time.monotonic(), END_POLL_S))
-            progress = await retry_until_leader(self._batch.progress)
-            if progress.finished or time.monotonic() >= due_at:
-                return progress
-
-
 async def retry_until_timeout(
     call: Callable[[], Awaitable[T]],
     timeout_s: float | None,
@@ -486,109 +401,3 @@ async def retry_until_timeout(
         return await call()
     async with with_deadline(timeout_s, "the cluster did not answer: repeat the call", error):
         return await retry_until_served(call)
-
-
-async def begin_storing_inputs(
-    client: AsyncClient,
-    cluster: str,
-    wanted: BatchSpec,
-    code: bytes,
-    inputs: object,
-    options: StartOptions,
-) -> BatchStarter:
-    """Begin to store the inputs of a batch."""
-    key, if_changed, max_inputs, detached, *_ = options
-    if if_changed not in get_args(IfChanged):
-        raise BadArgument(f'if_changed is {if_changed!r}; give "keep", "redo" or "raise"')
-    if detached not in (True, False):
-        raise BadArgument(f"detached is {detached!r}; give True or False")
-    limit = await in_calling_thread(InputLimit, inputs, max_inputs)  # it asks for their length
-    await start_coordinator(client, cluster)  # which deletes them if this program dies meanwhile
-    if (environment := without_credentials(wanted.environment)) != wanted.environment:
-        await client.inspect(0)  # an answer shows whether there is an archive
-        if client.has_archive:
-            wanted = msgspec.structs.replace(wanted, environment=environment)
-    wanted = msgspec.structs.replace(wanted, job=this_job(), is_detached=bool(detached))
-    listed = inputs if isinstance(inputs, Sequence | AbstractSet) else ()
-    starting = BatchStarter(
-        client, wanted, code, key, if_changed, limit=limit, cluster=cluster, listed=listed
-    )
-    await starting.begin()
-    is_list = all(isinstance(it, Sized) for it in iterables_of(inputs)) and not has_batch(inputs)
-    starting.publish_from(FIRST_OF_LIST_S if is_list else FIRST_OF_ITERATOR_S)
-    return starting
-
-
-def has_batch(inputs: object) -> bool:
-    """Whether the inputs are results of another batch, which take time and have their own bar."""
-    return any(isinstance(each, HasLength) for each in iterables_of(inputs))
-
-
-def warn_of_code_change(starting: BatchStarter, name: str) -> None:
-    """Say how many results are of other code, at the line that has called `map`."""
-    if any(starting.stale):
-        caller = sys._getframe(3)
-        # Without a registry: `warnings.warn` shows a text only once for each line of a process.
-        warnings.warn_explicit(
-            f"{starting.stale.describe(name)}. They stay, and the present function runs for inputs "
-            'without one; if_changed="redo" runs them again',
-            RuntimeWarning,
-            caller.f_code.co_filename,
-            caller.f_lineno,
-            caller.f_globals.get("__name__", "<string>"),
-        )
-
-
-async def start_batch(
-    client: AsyncClient,
-    cluster: str,
-    wanted: BatchSpec,
-    code: bytes,
-    inputs: Iterable[Any] | AsyncIterable[Any],
-    options: StartOptions,
-) -> tuple[str, BatchSpec]:
-    """Store a batch unless it exists, and have it run; returns its identity and spec."""
-    starting = await begin_storing_inputs(client, cluster, wanted, code, inputs, options)
-    has_bar = options.bar and not has_batch(inputs)
-
-    async def catch_up() -> None:
-        await starting.flush()
-        if bar.is_due:
-            bar.show(await starting.progress())
-
-    try:
-        with ProgressBar(wanted.name, find_display() if has_bar else None) as bar:
-            if isinstance(inputs, AsyncIterable):
-                async for each in inputs:
-                    if starting.add(each) or bar.is_due:
-                        await catch_up()
-            else:
-                for each in inputs:
-                    if starting.add(each) or bar.is_due:
-                        await catch_up()
-        found = await starting.end()
-        print_counts(wanted.name, await starting.counts(), options.describe, bar=options.bar)
-    finally:
-        await starting.close()
-    warn_of_code_change(starting, wanted.name)
-    return found
-
-
-async def find_batch(client: AsyncClient, cluster: str, name: str) -> tuple[str, BatchSpec]:
-    """The identity and the spec of a batch; raises BadArgument if there is none."""
-    found = await BatchCatalog(client).find(name)
-    if found is None:
-        raise BadArgument(f"there is no batch {name!r}: cluster.map({name!r}, ...) starts it")
-    id, _ = found
-    records = BatchRecords(client, id)
-    spec = await records.read_full_spec()
-    if not spec.is_stopped:
-        if not (await progress_of(records, await records.selection(spec))).finished:
-            await ensure_coordinator(client, cluster)
-    return id, spec
-
-
-async def all_batches(client: AsyncClient, timeout_s: float | None) -> list[tuple[str, BatchSpec]]:
-    """The identities and specs of all batches, by name."""
-    found = await retry_until_timeout(BatchCatalog(client).all, timeout_s)
-    return sorted(found.items(), key=lambda each: each[1].name)

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from raycons.batches.failures import release_units, retry_failures
-from raycons.batches.handle import StartOptions, begin_storing_inputs
+from raycons.batches.opening import StartOptions, begin_storing_inputs
 from raycons.batches.provenance import CodeVersion
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import BatchRecords

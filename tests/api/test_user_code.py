@@ -11,9 +11,10 @@ from unittest import mock
 
 import pytest
 
-from raycons.batches import handle
+from raycons.batches import opening
 from raycons.batches.blocking import Batch, start_batch
-from raycons.batches.handle import ResultOptions, StartOptions
+from raycons.batches.handle import ResultOptions
+from raycons.batches.opening import StartOptions
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.background import ThreadWaiter
 from raycons.client.calling_thread import in_calling_thread
@@ -83,7 +84,7 @@ class Scene:
 
     def map(self, inputs: Any, function: Any = same, key: Any = None) -> Batch[Any]:
         spec, options = BatchSpec("b", 0, 1), StartOptions(key, bar=False)
-        with mock.patch.object(handle, "start_coordinator", mock.AsyncMock()):
+        with mock.patch.object(opening, "start_coordinator", mock.AsyncMock()):
             id, spec = start_batch(
                 self.client, "", spec, serialized_function(function, spec), inputs, options
             )
@@ -147,7 +148,7 @@ METHODS: dict[str, Callable[[Scene], object]] = {
 
 @pytest.fixture
 def scene(program: Program, monkeypatch: pytest.MonkeyPatch) -> Scene:
-    monkeypatch.setattr(handle, "FIRST_OF_LIST_S", 600.0)  # no thread waits for that timer
+    monkeypatch.setattr(opening, "FIRST_OF_LIST_S", 600.0)  # no thread waits for that timer
     return Scene(program)
 
 

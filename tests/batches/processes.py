@@ -27,7 +27,8 @@ from raycons.batches.core.runs import RunStart
 from raycons.batches.failures import list_failures, retry_failures
 from raycons.batches.provenance import CodeVersionFence, IfChanged, StaleResultCount
 from raycons.batches.reading import AsCompletedReader, OrderedReader, ResultReader
-from raycons.batches.running.scheduler import BatchScheduler, WorkerDied
+from raycons.batches.running.contract import WorkerDied
+from raycons.batches.running.scheduler import BatchScheduler
 from raycons.batches.starting import BatchStarter
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.keys import DATA, DRAFTS

@@ -17,7 +17,8 @@ from raycons.batches.failures import clear_failures
 from raycons.batches.progress import progress_of
 from raycons.batches.reading import AsCompletedReader, OrderedReader, ResultReader
 from raycons.batches.running import scheduler as module
-from raycons.batches.running.scheduler import BatchScheduler, UnattributedDeath, WorkerDied
+from raycons.batches.running.contract import UnattributedDeath, WorkerDied
+from raycons.batches.running.scheduler import BatchScheduler
 from raycons.batches.running.worker import BatchWorker
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.plans import StoredPlans

@@ -12,8 +12,9 @@ from unittest import mock
 from raycons.api.file_batches import FileBatches
 from raycons.batches.core.planner import Run, RunReport
 from raycons.batches.core.runs import RunStart
+from raycons.batches.running.contract import WorkerDied
 from raycons.batches.running.dispatcher import Dispatcher
-from raycons.batches.running.scheduler import BatchScheduler, WorkerDied
+from raycons.batches.running.scheduler import BatchScheduler
 from raycons.batches.running.worker import BatchWorker
 from raycons.batches.storage.row_records import Ending
 from raycons.batches.storage.spec import BatchSpec
@@ -91,7 +92,9 @@ def memory_cluster() -> Iterator[MemoryCluster]:
     with (
         in_memory_client() as client,
         mock.patch("raycons.batches.code.functions._user_modules", tuple),
-        mock.patch("raycons.batches.handle.start_coordinator"),
+        mock.patch("raycons.batches.opening.start_coordinator"),
+        mock.patch("raycons.batches.opening.ensure_coordinator"),
+        mock.patch("raycons.batches.opening.this_job", return_value=""),
         mock.patch("raycons.batches.handle.ensure_coordinator"),
         mock.patch("raycons.batches.handle.ensure_job_coordinator", return_value=""),
         mock.patch("raycons.batches.handle.this_job", return_value=""),

@@ -6,6 +6,7 @@ versions          keeps them and their workers at one version of raycons
 dispatcher        which batches a coordinator schedules
 prints            shows the output of another job's workers
 scheduler         hands out the units of one batch
+contract          what it asks of an executor, and how workers can end
 rows              sums their rows, and runs the last step, if the batch has an output
 executor          starts and ends the workers of its runs
 tasks             the Ray tasks and actors that are these workers

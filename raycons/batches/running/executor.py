@@ -19,6 +19,7 @@ from typing import Any
 
 from raycons.batches.core.planner import RUNS_PER_SLOT, Run, RunReport
 from raycons.batches.core.runs import RunStart
+from raycons.batches.running.contract import UnattributedDeath, WorkerDied, WorkerKilled, WorkerLost
 from raycons.batches.running.cpu_loans import NO_CPU, CpuLoan
 from raycons.batches.running.demand import AutoscalerDemand
 from raycons.batches.running.instances import MAX_RUNS, ActorPool
@@ -34,12 +35,6 @@ from raycons.batches.running.ray_options import (
     pending_reason,
     slots_for,
     uploads,
-)
-from raycons.batches.running.scheduler import (
-    UnattributedDeath,
-    WorkerDied,
-    WorkerKilled,
-    WorkerLost,
 )
 from raycons.batches.running.tasks import (
     UNEXPLAINED,

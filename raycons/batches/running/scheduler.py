@@ -13,7 +13,7 @@ from collections.abc import Coroutine
 from contextlib import suppress
 from functools import partial
 from random import Random
-from typing import Any, Protocol
+from typing import Any
 
 from raycons.backoff import doubled
 from raycons.batches.core.blame import DeathCause, WorkerDeath
@@ -21,12 +21,13 @@ from raycons.batches.core.durations import Durations
 from raycons.batches.core.live_runs import LiveRuns
 from raycons.batches.core.planner import Run, RunPlanner, RunReport
 from raycons.batches.core.retries import RetryCounts, RetryTracker, count_retries
-from raycons.batches.core.runs import STATUS_S, RunStart, RunStatus
+from raycons.batches.core.runs import STATUS_S, RunStatus
 from raycons.batches.failures import clear_failures, finish_retry
 from raycons.batches.pauses import pause
 from raycons.batches.progress import RateMeter
 from raycons.batches.provenance import CodeVersion, Provenance, finish_code_change
 from raycons.batches.running.checkpoints import saved_in
+from raycons.batches.running.contract import Executor, WorkerDied, WorkerKilled, WorkerLost
 from raycons.batches.running.rows import RowScheduler
 from raycons.batches.running.timelines import TimelineRecorder
 from raycons.batches.running.worker import InitFailed
@@ -34,7 +35,6 @@ from raycons.batches.running_units import straggler_age_s
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.plans import StoredPlans
 from raycons.batches.storage.records import BatchRecords, Throughput
-from raycons.batches.storage.row_records import Ending
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
 from raycons.batches.summing import Summarizer
@@ -51,63 +51,6 @@ MAX_BACKOFF_S = 30.0
 INIT_TRIES = 3  # in a row, after which a class whose `__init__` raises pauses its batch
 PROMPT_S = 1.0  # a cluster that answers later may be the reason for a worker's silence
 NOTHING_RAN = RunReport(recorded=0, raised=0, executed=0, took_s=0.0)
-
-
-class WorkerDied(Exception):
-    """The process of a run has ended in the middle of it, for this reason."""
-
-    cause = DeathCause.CRASH
-
-
-class UnattributedDeath(WorkerDied):
-    """The host lacked memory, or the process had several runs."""
-
-    cause = DeathCause.SHARED
-
-
-class WorkerLost(WorkerDied):
-    """The host has gone, as in a preemption, or the scheduler that had started the run."""
-
-    cause = DeathCause.LOST
-
-
-class WorkerKilled(Exception):
-    """`kill` has ended the process of a run, for this run or for another one in it."""
-
-    def __init__(self, *, is_shared: bool = False) -> None:
-        self.is_shared = is_shared  # whether the process had several runs
-
-
-class Executor(Protocol):
-    """The processes that carry out runs."""
-
-    shortage: str  # why `slots` found no run begun, or no room for one; "": nothing keeps them
-    has_single_calls: bool  # whether `slots` found that each run must have one call
-    starts: dict[int, RunStart]  # of the runs that have a process, by their numbers
-
-    async def slots(self, spec: BatchSpec) -> int:
-        """How many workers there is room for."""
-
-    def ask_for(self, slots: int, spec: BatchSpec) -> None:
-        """There is work for so many more workers."""
-
-    async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
-        """Carry out a run; `alone`: in a process without other runs.
-
-        Raises WorkerDied, WorkerKilled, BatchDeleted, or what kept the run from beginning.
-        """
-
-    async def finish(self, spec: BatchSpec) -> Ending:
-        """Carry out the last step where units could run, and `stop`; raises what that raises."""
-
-    def has_begun(self, run: Run) -> None:
-        """All units of this run have begun, so its worker may have room for another one."""
-
-    def kill(self, run: Run) -> None:
-        """End the process of this run at once."""
-
-    def stop(self) -> None:
-        """End all runs at once, and free the resources of their processes."""
 
 
 class BatchScheduler:

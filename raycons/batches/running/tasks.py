@@ -11,13 +11,10 @@ from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 from raycons.batches.core.planner import Run, RunReport
+from raycons.batches.running.contract import UnattributedDeath, WorkerDied
 from raycons.batches.running.hooks import working_for
 from raycons.batches.running.ray_options import (
     drop_inherited_variables,
-)
-from raycons.batches.running.scheduler import (
-    UnattributedDeath,
-    WorkerDied,
 )
 from raycons.batches.running.versions import version_check
 from raycons.batches.running.worker import BatchWorker, CannotRun

@@ -238,7 +238,7 @@ def test_the_inputs_of_a_program_killed_before_any_unit_are_deleted(cluster: Clu
             yield from range(10_000)
             os._exit(1)
 
-        with mock.patch("raycons.batches.handle.FIRST_OF_ITERATOR_S", 3600.0):
+        with mock.patch("raycons.batches.opening.FIRST_OF_ITERATOR_S", 3600.0):
             cluster.map("killed", abs, inputs())
 
     def keys() -> set[bytes]:
