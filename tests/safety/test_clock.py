@@ -32,6 +32,8 @@ def names_of_wall_clocks(file: Path) -> Iterator[str]:
     """Where a file names a wall clock of the `time` or `datetime` module."""
     for node in ast.walk(ast.parse(file.read_text())):
         if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
+            if ast.unparse(node) == "datetime.time":  # a class
+                continue
             if node.value.id in ("time", "datetime", "date") and node.attr in WALL_CLOCKS:
                 yield f"{file}:{node.lineno}: {node.value.id}.{node.attr}"
         elif isinstance(node, ast.ImportFrom) and node.module in ("time", "datetime"):
@@ -64,7 +66,8 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
     actor compares them with its start, to know how long to wait for a missing one.
     Transactions over databases outlast all hosts, so their age is that of a date: they are deleted
     after a week, and shown to people. The ticks of schedules are dates. So are the time of an
-    archive, and the start of a unit, whose age another host shows or measures.
+    archive, and the start and the end of a unit, whose age another host shows or measures, and the
+    expiry of a cloud's credentials.
     """
     files = [file for file in sorted(PACKAGE.rglob("*.py")) if [*names_of_wall_clocks(file)]]
     allowed = (
@@ -72,14 +75,17 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
         "actors/runner.py",
         "archive/running/process.py",
         "archive/running/tasks.py",
+        "archive/stores/clouds/aws.py",
         "backups/saving.py",
         "batches/running/monitor.py",
         "batches/running/scheduler.py",
         "batches/running_units.py",
         "lab/bench/work/map_jobs.py",
+        "cli/archive_status.py",
         "cli/transactions.py",
         "cluster/store_holders.py",
         "dashboard/listings.py",
+        "dashboard/units.py",
         "databases/other_clusters.py",
         "databases/records.py",
         "databases/registration.py",
