@@ -5,18 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from raycons.clouds.addresses import prefix_of
+
 # The secrets themselves. Paths and profiles mean something else on the archiver's host.
 _SECRET = re.compile(
     "AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN)"
     "|AZURE_STORAGE_((ACCOUNT_|ACCESS_|MASTER_|SAS_)?KEY|(SAS_)?TOKEN|CONNECTION_STRING)"
     "|AZURE_(STORAGE_)?CLIENT_SECRET|GOOGLE_(BEARER_TOKEN|SERVICE_ACCOUNT_KEY)"
 )
-_PREFIXES = {"s3": "AWS_", "az": "AZURE_", "gs": "GOOGLE_"}
-
-
-def prefix_of(url: str) -> str:
-    """How the variables of an address's cloud begin; "" for a folder."""
-    return _PREFIXES.get(url.partition(":")[0], "")
 
 
 def secrets_for(url: str, environment: Mapping[str, str]) -> dict[str, str]:

@@ -18,8 +18,9 @@ from raycons.archive.credentials import secrets_for
 from raycons.archive.progress import ProgressDisplay
 from raycons.archive.running.actor import archiver_name, run_archiver
 from raycons.archive.running.messages import Ending, StartRequest
-from raycons.archive.settings import address, check_outlives_ray, is_archive, is_in_cloud
+from raycons.archive.settings import address, check_outlives_ray, is_archive
 from raycons.client.shell import AsyncClient
+from raycons.clouds.addresses import is_in_cloud
 from raycons.cluster.hosts import inspect_hosts, on_every_node
 from raycons.cluster.lifecycle import data_roots, has_method
 from raycons.cluster.markers import read_marker

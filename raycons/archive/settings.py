@@ -3,27 +3,21 @@
 from __future__ import annotations
 
 import os
-import re
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 import msgspec
 
+from raycons.clouds.addresses import SCHEMES, azure_spelling, has_credentials, is_in_cloud
 from raycons.config import WITH_A_LOG
 from raycons.errors import BadArgument, Unsupported
 from raycons.numeric import real_number
 
 VARIABLE = "RAYCONS_ARCHIVE"
-SCHEMES = ("s3", "gs", "az")
 MAX_LAG_S = 600.0
 # The lower bound is some segments. Within the upper one, no cluster uses up the revisions that its
 # successor skips (`machines.restored`).
 LAG_BOUNDS_S = (5.0, 7200.0)
-
-_AZURE = re.compile(
-    r"(?i:az|abfss?)://?(?:([a-z0-9-]+@[a-z0-9]+)\.(?:dfs|blob)"
-    r"(\.core\.(?:windows\.net|usgovcloudapi\.net|chinacloudapi\.cn))(?=/|$))?"
-)
 
 
 class ArchiveSettings(msgspec.Struct, frozen=True):
@@ -106,22 +100,6 @@ def address(url: object) -> str:
     return "/".join([f"{parts.scheme}:/", parts.netloc, *filter(None, parts.path.split("/"))])
 
 
-def azure_spelling(url: str) -> str:
-    """An address in Azure with the scheme `az`; any other as it is.
-
-    >>> azure_spelling("abfss://data@me.dfs.core.windows.net/ml"), azure_spelling("abfs://data/ml")
-    ('az://data@me.blob.core.windows.net/ml', 'az://data/ml')
-    """
-    if (found := _AZURE.match(url)) is None:
-        return url
-    return "az://" + (f"{found[1]}.blob{found[2]}" if found[1] else "") + url[found.end() :]
-
-
-def has_credentials(scheme: str, host: str) -> bool:
-    """Whether an address names a user. In Azure's long form, the container stands in that place."""
-    return "@" in host and not _AZURE.fullmatch(f"{scheme}://{host}")
-
-
 def is_archive(source: str | os.PathLike[str]) -> bool:
     """Whether the argument of `restore` names an archive, and not the file of a backup."""
     return "://" in os.fspath(source) or os.path.isdir(os.path.join(source, "claims"))
@@ -143,8 +121,3 @@ def check_outlives_ray(url: str, session: str) -> None:
             f"the archive {url} would be deleted with this Ray, like the working directory of a "
             "job: name a bucket, or the absolute path of a shared folder"
         )
-
-
-def is_in_cloud(url: str) -> bool:
-    """Whether an `address` is in a bucket, and not a folder."""
-    return not os.path.isabs(url)

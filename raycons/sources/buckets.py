@@ -8,6 +8,7 @@ import os
 from collections.abc import Iterator
 from typing import Any
 
+from raycons.clouds.errors import cause_of
 from raycons.errors import FileChanged, FileUnreachable, RayconsError, Unsupported
 from raycons.sources.patterns import Pattern
 from raycons.sources.versions import Version
@@ -92,7 +93,7 @@ def _file(bucket: str, meta: Any) -> Version:
 @contextlib.contextmanager
 def _store(bucket: str, path: str) -> Iterator[Any]:
     try:
-        from raycons.archive.stores.cloud import cause_of
+        import obstore  # noqa: F401
     except ImportError as error:
         raise Unsupported(
             f"{path} needs {error.name}: pip install 'raycons[data]', also on Ray's nodes"
@@ -110,6 +111,6 @@ def _store(bucket: str, path: str) -> Iterator[Any]:
 @functools.lru_cache(maxsize=32)
 def _cached_store(bucket: str, _process: int, _settings: object) -> Any:
     """Keeps connections and credentials from one file to the next."""
-    from raycons.archive.stores.cloud import open_store
+    from raycons.clouds.stores import open_store
 
     return open_store(bucket)

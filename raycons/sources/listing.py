@@ -7,9 +7,8 @@ import threading
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import TypeAlias, overload
-from urllib.parse import unquote
 
-from raycons.archive.settings import SCHEMES, azure_spelling, has_credentials, is_in_cloud
+from raycons.clouds.addresses import file_address, is_in_cloud
 from raycons.cluster.settings import check_seconds
 from raycons.errors import BadArgument, FileUnreachable
 from raycons.formatting import brief
@@ -95,29 +94,11 @@ def files(source: Source, *, timeout: float | None = None) -> Files:
 
 
 def address(source: object) -> str:
-    """The one spelling of a path or a pattern. Raises BadArgument.
-
-    >>> address("S3://in//scans/?.pdf"), address("file:///mnt/a/../in/")
-    ('s3://in/scans/?.pdf', '/mnt/in')
-    """
-    text = os.fspath(source) if isinstance(source, str | os.PathLike) else None
-    if not isinstance(text, str) or not text.strip() or "\0" in text:
-        raise BadArgument(f"{brief(source)} names no files: {_EXPECTED}")
-    scheme, _, rest = azure_spelling(text).partition(":/")  # `Path` makes one slash of the two
-    scheme = scheme.lower()
-    if not rest or not scheme.isalnum():
-        return os.path.abspath(os.path.expanduser(text))
-    names = [name for name in rest.split("/") if name]
-    if scheme == "file":
-        return os.path.abspath(unquote("/" + "/".join(names)))
-    if names and has_credentials(scheme, names[0]):  # the address is stored, and shown
-        raise BadArgument(
-            "the address of the files has credentials: put them into the environment, as for the "
-            "cloud's own tools"
-        )
-    if scheme not in SCHEMES or not names or Pattern.parse(names[0]):
-        raise BadArgument(f"{text!r} names no files: {_EXPECTED}")
-    return "/".join([f"{scheme}:/", *names])
+    """The one spelling of a path or a pattern. Raises BadArgument."""
+    if (found := file_address(source)) is None:
+        shown = repr(source) if isinstance(source, str) else brief(source)
+        raise BadArgument(f"{shown} names no files: {_EXPECTED}")
+    return found
 
 
 def _list_within(timeout_s: float, paths: list[str]) -> list[_Listing]:

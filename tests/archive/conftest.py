@@ -41,6 +41,6 @@ def server(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[MockServ
         }
         for name, value in variables.items():
             monkeypatch.setenv(name, value)
-        monkeypatch.setattr("raycons.archive.stores.clouds.aws._regions", {})
-        monkeypatch.setattr("raycons.archive.stores.cloud.RETRIES", NO_RETRIES)
+        monkeypatch.setattr("raycons.clouds.aws._regions", {})
+        monkeypatch.setattr("raycons.clouds.stores.RETRIES", NO_RETRIES)
         yield server

@@ -21,7 +21,7 @@ import raycons
 from raycons.archive.core.contract import Unreachable
 from raycons.archive.settings import address
 from raycons.archive.stores import cloud, open_bucket
-from raycons.archive.stores.clouds import aws
+from raycons.clouds import aws
 from raycons.errors import ArchiveError, BadArgument, RayconsError
 from raycons.shards.output import open_output
 from raycons.sources import listing

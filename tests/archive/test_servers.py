@@ -17,7 +17,7 @@ from raycons.archive.core.retrying import Retrying
 from raycons.archive.running.tasks import Tasks
 from raycons.archive.settings import address
 from raycons.archive.stores import open_bucket
-from raycons.archive.stores.cloud import open_store
+from raycons.clouds.stores import open_store
 from raycons.lab.bench.archive.minio import BUCKET, S3Server
 from raycons.shards.output import open_output
 from tests.archive import servers, test_stores

@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import raycons
-from raycons.archive.stores.cloud import open_store
+from raycons.clouds.stores import open_store
 from raycons.errors import BadArgument, FileChanged, FileUnreachable
 from raycons.sources.tables.reading import plan_reading
 from tests.archive.conftest import minio  # noqa: F401

@@ -2,7 +2,6 @@
 
 folder      a folder, usually on a file system that several hosts share
 cloud       S3, GCS and Azure, through obstore
-clouds      the settings and the credentials of each
 prefetch    reads the next objects while one is in use
 """
 
@@ -12,8 +11,8 @@ import asyncio
 from collections.abc import Mapping
 
 from raycons.archive.core.contract import Bucket
-from raycons.archive.settings import is_in_cloud
 from raycons.archive.stores.folder import REQUEST_S, Folder
+from raycons.clouds.addresses import is_in_cloud
 from raycons.errors import ArchiveError
 
 

@@ -8,45 +8,25 @@ import math
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from datetime import timedelta
-from pathlib import Path
 from typing import Any, TypeVar
 
 import obstore
 from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
-from obstore.store import from_url
 
 from raycons.archive.core.contract import Listed, Unreachable
-from raycons.archive.credentials import prefix_of, with_secrets
-from raycons.archive.stores.clouds import Environment, Options
-from raycons.archive.stores.clouds.aws import add_for_s3 as _add_for_s3
-from raycons.archive.stores.clouds.azure import add_for_azure as _add_for_azure
-from raycons.archive.stores.clouds.errors import cause_of, is_transient
-from raycons.archive.stores.clouds.google import add_for_gcs as _add_for_gcs
+from raycons.archive.credentials import with_secrets
 from raycons.archive.stores.prefetch import Prefetching
+from raycons.clouds import Environment
+from raycons.clouds.errors import cause_of, is_transient
+from raycons.clouds.stores import open_with
 from raycons.config import KIB
 from raycons.errors import ArchiveError
 
-__all__ = ["Cloud", "cause_of", "open_store"]
-
 T = TypeVar("T")
 
-# The callers repeat what fails, and report the cause meanwhile. obstore alone would try for
-# minutes.
-RETRIES = {"max_retries": 3, "retry_timeout": timedelta(seconds=10)}
-TIMEOUTS = {"connect_timeout": timedelta(seconds=5), "timeout": timedelta(seconds=30)}
 STALL_S = 10.0  # a connection that is silent for this time counts as dead
 LOOK_S = 2.0  # after a vain search for other credentials, before the next
 SMALL_BYTES = 64 * KIB  # a larger upload is silent while it lasts, and has only obstore's limit
-# obstore reads these from the environment, as AWS_PROXY_URL and the like; but it forgets them all
-# if it is given any.
-CLIENT_OPTIONS = (
-    "allow_http", "allow_invalid_certificates", "connect_timeout", "default_content_type",
-    "http1_only", "http2_keep_alive_interval", "http2_keep_alive_timeout",
-    "http2_keep_alive_while_idle", "http2_max_frame_size", "http2_only", "pool_idle_timeout",
-    "pool_max_idle_per_host", "proxy_ca_certificate", "proxy_excludes", "proxy_url",
-    "randomize_addresses", "read_timeout", "timeout", "user_agent",
-)  # fmt: skip
 
 _FAILURES = (BaseError, OSError, ValueError, NotImplementedError)
 
@@ -67,7 +47,7 @@ class Cloud(Prefetching):
         failures = []
         for environment in self._environments():
             try:
-                self._store, self.server = _open(url, environment)
+                self._store, self.server = open_with(url, environment)
                 return
             except Exception as error:  # noqa: BLE001  the libraries have no common class for them
                 failures.append(self._error("opened", error))
@@ -123,7 +103,7 @@ class Cloud(Prefetching):
             raise failure
         for environment in self._environments():
             try:
-                store, server = await asyncio.to_thread(_open, self.url, environment)
+                store, server = await asyncio.to_thread(open_with, self.url, environment)
                 if server == self.server:  # a run never changes its place
                     answer = await request(store)
                     self._store = store
@@ -185,38 +165,3 @@ async def _unless_stalled(stream: Any) -> AsyncIterator[Any]:
     with contextlib.suppress(StopAsyncIteration):
         while True:
             yield await _answer(anext(stream))
-
-
-def open_store(url: str, timeout: timedelta | None = None, **config: Any) -> Any:
-    """The store of obstore for an address, with the settings of the environment. May block.
-
-    `timeout` limits each request, and `config` has further settings of obstore.
-    """
-    return _open(url, os.environ, timeout, **config)[0]
-
-
-def _open(
-    url: str, environment: Environment, timeout: timedelta | None = None, **config: Any
-) -> tuple[Any, str]:
-    """As `open_store`; also returns the name of the server."""
-    scheme, _, bucket, *path = url.split("/")
-    client = _client_options(prefix_of(url), environment)
-    if timeout is not None:
-        client["timeout"] = timeout
-    options: Options = {"client_options": client, "retry_config": RETRIES, **config}
-    add = {"s3:": _add_for_s3, "az:": _add_for_azure, "gs:": _add_for_gcs}[scheme]
-    server = add(options, environment, bucket)
-    if str(options.get("endpoint") or options.get("base_url")).startswith("http:"):
-        client["allow_http"] = True
-    return from_url("/".join([scheme, "", bucket.partition("@")[0], *path]), **options), server
-
-
-def _client_options(prefix: str, environment: Environment) -> Options:
-    options: Options = {**TIMEOUTS}
-    for name in CLIENT_OPTIONS:
-        if value := environment.get(prefix + name.upper()):
-            options[name] = value
-    # The tools of all three clouds trust these certificates.
-    if os.path.isfile(bundle := environment.get("REQUESTS_CA_BUNDLE", "")):
-        options["root_certificate"] = Path(bundle).read_bytes()
-    return options

@@ -16,9 +16,10 @@ from typing import IO
 
 from raycons.batches.tables.spool import Spool
 from raycons.batches.tables.text import write_csv, write_jsonl
+from raycons.clouds.addresses import file_address
+from raycons.clouds.errors import cause_of
 from raycons.errors import BadArgument, OutputUnreachable, Unsupported
 from raycons.formatting import brief
-from raycons.sources.listing import address
 from raycons.system import disks
 
 REQUEST = timedelta(minutes=5)  # for one piece
@@ -60,15 +61,12 @@ class Destination:
 
     def __init__(self, place: object, name: str = "") -> None:
         """The file `place`, or the file `name` in that folder. Raises BadArgument, Unsupported."""
-        try:
-            self.url = f"{address(place).rstrip('/')}/{name}" if name else address(place)
-        except BadArgument as error:
-            if "credentials" in str(error):  # which no message may repeat
-                raise
+        if (url := file_address(place)) is None:
             raise BadArgument(
                 f"cannot write to {brief(place)}: give a path, or an address such as "
                 "s3://bucket/path, gs://bucket/path or az://container/path"
-            ) from None
+            )
+        self.url = f"{url.rstrip('/')}/{name}" if name else url
         suffix = os.path.splitext(self.url)[1].lower()
         if suffix not in _WRITERS:
             raise BadArgument(
@@ -108,7 +106,7 @@ class Destination:
                 hidden.unlink(missing_ok=True)
 
     def _upload(self, file: IO[bytes]) -> None:
-        from raycons.archive.stores.cloud import cause_of, open_store
+        from raycons.clouds.stores import open_store
 
         scheme, _, bucket, name = self.url.split("/", 3)
         piece_bytes = max(PIECE_BYTES, file.tell() // MAX_PIECES)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from raycons.archive.settings import is_in_cloud
+from raycons.clouds.addresses import is_in_cloud
 from raycons.errors import Unsupported
 from raycons.shards.core.output import Output
 from raycons.shards.output.folder import FolderStore

@@ -20,8 +20,8 @@ from typing import IO, Any
 import obstore
 from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
 
-from raycons.archive.stores.cloud import open_store
-from raycons.archive.stores.clouds.errors import cause_of
+from raycons.clouds.errors import cause_of
+from raycons.clouds.stores import open_store
 from raycons.errors import FileChanged, FileUnreachable, OutputUnreachable
 from raycons.shards.core.contract import Overtaken
 from raycons.shards.core.format import STAGED_SUFFIX

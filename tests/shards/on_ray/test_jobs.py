@@ -230,7 +230,7 @@ def test_coroutines_between_buckets(
             )
             return await job.watch(timeout=120), await job.failed()
 
-    from raycons.archive.stores.cloud import open_store
+    from raycons.clouds.stores import open_store
 
     store = open_store(url := minio.use(monkeypatch))
     store.put("in/a.jsonl", b'{"prompt": "a"}\n{"prompt": "b"}\n{"prom\n{"prompt": "c"}\n')

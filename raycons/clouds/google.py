@@ -8,7 +8,7 @@ from datetime import UTC
 from pathlib import Path
 from typing import Any
 
-from raycons.archive.stores.clouds import Environment, Options, first, server_at
+from raycons.clouds import Environment, Options, first, server_at
 
 SCOPES = ("https://www.googleapis.com/auth/cloud-platform",)
 OF_OBSTORE = ("service_account", "authorized_user")  # the types of files that it understands

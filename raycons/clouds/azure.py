@@ -6,7 +6,7 @@ import contextlib
 import os
 from urllib.parse import urlsplit
 
-from raycons.archive.stores.clouds import Environment, Options, first, is_true, server_at
+from raycons.clouds import Environment, Options, first, is_true, server_at
 
 ACCOUNTS = ("AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT")
 ENDPOINTS = ("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT", "AZURE_STORAGE_SERVICE_ENDPOINT")

@@ -1,9 +1,11 @@
-"""The settings that each cloud's own tools would find, as options of obstore.
+"""Reaches buckets, with the settings that each cloud's own tools would find.
 
-aws      profiles, endpoints, certificates, and the region of a bucket
-azure    the variables of `az`, connection strings, and azure-identity
-google   the files of credentials that only google-auth understands
-errors   what a failure means, in one line without secrets
+addresses  how a place in a bucket is spelled
+stores     opens a bucket; only this needs obstore
+aws        profiles, endpoints, certificates, and the region of a bucket
+azure      the variables of `az`, connection strings, and azure-identity
+google     the files of credentials that only google-auth understands
+errors     what a failure means, in one line without secrets
 
 obstore reads many variables itself, and asks for the host's role. A cloud's own library is slow to
 import, so it is used only where obstore would find less.
