@@ -45,7 +45,9 @@ def _has_plain_rows(value: Any) -> bool:
     if numpy is None or type(value) is not numpy.ndarray or value.ndim < 2 or not value.size:
         return False
     dtype = value.dtype
-    return dtype.kind in "biufc" and dtype.num < _FIRST_USER_DTYPE and dtype.metadata is None
+    if dtype.metadata is not None or dtype.names is not None or numpy.isfortran(value[0]):
+        return False  # their own pickles keep these
+    return dtype.kind in "biufc" and dtype.num < _FIRST_USER_DTYPE
 
 
 def _opcodes(value: object) -> bytes:

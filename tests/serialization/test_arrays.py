@@ -51,6 +51,8 @@ def test_a_row_as_the_input_of_another_map_has_the_bytes_that_it_had_before() ->
         CUBE.astype("datetime64[s]"),
         CUBE.astype([("a", "i4")]),
         CUBE.astype(numpy.dtype("f4", metadata={"unit": "m"})),
+        CUBE.astype("u2").view(("u2", [("low", "u1"), ("high", "u1")])),
+        CUBE.transpose(0, 2, 1),  # its rows are in Fortran's order
         numpy.ma.masked_less(CUBE, 5),
     ],
 )
