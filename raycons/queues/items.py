@@ -443,7 +443,10 @@ async def finish_and_take(
     The first attempt to take does not wait, so that an error of the report is raised at once.
     """
     begun, timeout = boottime() - (first.waited_s() if first else 0.0), checked_timeout(timeout)
+    is_lost = not all(item._claim_session.is_held(item._claim) for item in items)
     begin_finish(items, DONE, results)
+    if is_lost:  # the take would get such an item, which then could not be resumed
+        await await_finish(items, None)
     try:
         taken = await take(source, most, False, timeout, on_lost, first)
     except Exception as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import signal
 import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -21,6 +22,7 @@ from raycons.locks.blocking import Lock
 from raycons.locks.handles import lock_claim_request
 from raycons.machines.kv.coordination import ListClaims, RevokeLease
 from raycons.member.protocol import TransferLeadership
+from raycons.queues import taking
 from raycons.queues.blocking import Queue
 from raycons.queues.builder import QueueOperationBuilder
 from raycons.serialization.codecs import codec_named
@@ -186,6 +188,20 @@ def test_a_claim_that_is_not_granted_goes_on_in_its_place(stage: ClaimStage) -> 
     assert stage.shell._coordinator.claim_session.lease_claims.unsettled == set()
 
 
+def test_an_interrupted_take_costs_no_attempt(
+    stage: ClaimStage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    stage.queue.put(b"")
+    monkeypatch.setattr(taking, "decode_values", interrupt)
+    with stage.commands() as sent, pytest.raises(KeyboardInterrupt):
+        stage.queue.take()
+    eventually(lambda: not stage.held())
+    assert (len(sent), [each.deliveries for each in stage.queue.items()]) == (1, [0])
+
+
 def test_a_name_that_is_too_long_is_refused(stage: ClaimStage) -> None:
     name = "n" * stage.client.settings.max_key_bytes
     for call in (stage.lock(name).acquire, stage.new_queue(name).take):
@@ -209,6 +225,29 @@ def test_the_end_of_the_lease_is_reported(stage: ClaimStage) -> None:
         assert item.lost.wait(30)
     item.done()  # nobody has had either since, so the work counts
     assert (stage.held(), stage.queue.items()) == (0, [])
+
+
+@pytest.mark.parametrize("batch_size", [None, 2])
+def test_a_worker_does_not_repeat_what_it_has_finished_after_its_lease(
+    stage: ClaimStage, batch_size: int | None
+) -> None:
+    def function(given: Any) -> None:
+        if not seen:
+            stage.lose_lease()
+        seen.extend(given if batch_size else [given])
+
+    seen: list[bytes] = []
+    stage.queue.put_all([b"0", b"1", b"2"])
+    assert stage.queue.work(function, batch_size=batch_size, timeout=0) == 3
+    assert seen == [b"0", b"1", b"2"]
+
+
+def test_next_finishes_a_lost_item_that_nobody_else_has_had(stage: ClaimStage) -> None:
+    tickets = [stage.queue.put(value) for value in (b"0", b"1")]
+    item = stage.queue.take()
+    stage.lose_lease()
+    with item.next(b"zero") as following:
+        assert (following.value, tickets[0].result()) == (b"1", b"zero")
 
 
 def test_a_release_after_an_unnoticed_loss_raises(stage: ClaimStage) -> None:
@@ -361,6 +400,41 @@ def test_nothing_stays_held_after_an_interrupt_at_any_point(
     assert any("BlockingConnection.request" in each for each in struck)
     eventually(lambda: not stage.shell._core.session.open, within_s=30)
     assert stage.shell._coordinator.claim_session.lease_claims.unsettled == set()
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:coroutine")
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_signal_between_two_calls_costs_no_item_an_attempt(
+    stage: ClaimStage, number: int, request: pytest.FixtureRequest
+) -> None:
+    def function(value: bytes) -> None:
+        seen.append(value)
+        if value == b"0":
+            strike.__enter__()
+        else:
+            strike.__exit__()
+
+    former = signal.signal(signal.SIGTERM, lambda *_: None)
+    request.addfinalizer(partial(signal.signal, signal.SIGTERM, former))
+    terminate = partial(signal.raise_signal, number) if number == signal.SIGTERM else None
+    for at in range(2000):
+        queue, strike, seen = stage.new_queue(f"jobs {at}"), Strike(at, terminate), []
+        queue.put_all([b"0", b"1", b"2"])
+        stage.warm_up()
+        with contextlib.suppress(KeyboardInterrupt):
+            queue.work(function, timeout=0)
+        strike.__exit__()
+        if not strike.struck:
+            break
+        eventually(lambda: not stage.held(), within_s=30, what=f"no claim after {strike.struck}")
+        left = queue.items()
+        assert not any(each.deliveries for each in left), strike.struck
+        values = [*seen, *(each.value for each in left)]
+        # Ctrl-C returns an item whose end the thread has not begun to report.
+        assert (values if terminate else sorted({*values})) == [b"0", b"1", b"2"], strike.struck
+    assert at > 50
 
 
 @pytest.mark.slow
