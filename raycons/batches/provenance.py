@@ -166,6 +166,14 @@ class Provenance:
             with suppress(BatchDeleted):  # another change has just replaced the list
                 return cls(records, state, await _earlier_results(records, state))
 
+    @classmethod
+    async def unless_changing(cls, records: BatchRecords) -> Provenance | None:
+        """As `read`, but it writes nothing; None: a change has not ended."""
+        with suppress(BatchDeleted):  # or a change has just replaced the list
+            if (state := await _read(records)).record.previous is None:
+                return cls(records, state, await _earlier_results(records, state))
+        return None
+
     async def count_stale(
         self, wanted: CodeVersion, selection: UnitSelection, if_changed: IfChanged = "keep"
     ) -> StaleResultCount:

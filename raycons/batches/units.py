@@ -39,7 +39,7 @@ class StoredUnit(NamedTuple):
     pid: int = 0
     stored_at: float | None = None  # the result, in seconds since the epoch
     age_s: float | None = None  # of the attempt that runs
-    code_version: str = ""  # of the result, or else the present one
+    code_version: str = ""  # of the result, or else the present one; "": it is changing
     is_other_code: bool = False  # whether the batch has another version now
 
 
@@ -90,13 +90,14 @@ class UnitReader:
         inputs, record, provenance = await asyncio.gather(
             self._inputs([unit]),
             self._records.results.record_with(unit),
-            Provenance.read(self._records),
+            Provenance.unless_changing(self._records),
         )
         found = StoredUnit(number, "waiting", *inputs[unit])
-        version = provenance.version_of(unit)
-        found = found._replace(
-            code_version=version.label, is_other_code=not provenance.is_present(version)
-        )
+        if provenance is not None:
+            version = provenance.version_of(unit)
+            found = found._replace(
+                code_version=version.label, is_other_code=not provenance.is_present(version)
+            )
         if record is None:
             return await self._without_result(found, unit)
         origins = self._records.origins.of_page(unit // PAGE)

@@ -10,20 +10,24 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
+import msgspec
 import pytest
 
 from raycons.batches.core.timeline import MAX_POINTS, Timeline
 from raycons.batches.failures import retry_failures
 from raycons.batches.handle import AsyncBatch, ResultOptions
+from raycons.batches.provenance import CodeVersion, _VersionRecord
 from raycons.batches.running import timelines
 from raycons.batches.starting import BatchStarter
 from raycons.batches.storage.catalogue import BatchCatalog
+from raycons.batches.storage.keys import DATA
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
 from raycons.batches.units import UnitReader
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
+from raycons.kv.handle import AsyncKv
 from tests.batches.in_memory import create_batch, in_memory_client, run_all, serialized_function
 
 calls: Counter[int] = Counter()  # workers find this module in this process
@@ -75,6 +79,19 @@ def test_a_unit_has_its_state_host_and_attempts_also_after_a_retry(client: Block
     assert (unit(5).state, unit(5).host) == ("waiting", "")
     run_all(client, id, 20)
     assert (unit(5).state, unit(5).attempts, unit(3)) == ("done", 1, done)
+
+
+def test_reading_a_unit_does_not_finish_a_change_of_the_code(client: BlockingClient) -> None:
+    """That would remove results, also for a dashboard that must change nothing."""
+    id = create_batch(client, "a", flaky, range(8))
+    run_all(client, id, 8)
+    key = DATA + id.encode() + b"/code"
+    change = _VersionRecord(CodeVersion("new"), previous=CodeVersion("old"), redo=True)
+    client.run(lambda it: AsyncKv(it, "bytes").put(key, msgspec.msgpack.encode(change)))
+    before = client.run(lambda it: BatchRecords(it, id).revision())
+    unit = read(client, id, lambda it: it.unit(1))
+    assert (unit.state, unit.code_version) == ("done", "")
+    assert client.run(lambda it: BatchRecords(it, id).revision()) == before
 
 
 def test_the_latest_results_are_those_stored_last_in_any_page(client: BlockingClient) -> None:
