@@ -117,9 +117,12 @@ async def finish_retry(batches: BatchCatalog, records: BatchRecords) -> None:
         return
     until, packed = found
     await batches.update(records.id, _redone(until))  # first; see `summing`
+    _, spec = await records.read_spec()
     with suppress(BatchDeleted):  # another process was faster
         wish = msgspec.msgpack.decode(await records.unpack(packed), type=dict[int, bytes])
         for page, units in wish.items():
+            if spec.retried:  # the failures that stay are stored again, and would be too new for it
+                await _clear_page(records, page, range_bitmap(0, PAGE), spec.retried)
             await _clear_page(records, page, from_bytes(units), until)
         await records.errors.end_retry(until)
         await records.delete_large(packed)
