@@ -1,10 +1,15 @@
-"""Groups errors that differ only in their values, for batches and queues. It has no clock."""
+"""Groups errors that differ only in their values, for batches and queues. It has no clock.
+
+Messages with free text make a group each. Where the number of groups is bounded, further errors are
+therefore counted by their class and first word, and then by their class alone. An id begins with
+digests of these two, so that the wider groups follow from the id.
+"""
 
 from __future__ import annotations
 
 import re
 from collections import Counter, deque
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
 from functools import lru_cache
 from hashlib import blake2b
 
@@ -12,15 +17,16 @@ import msgspec
 
 from raycons.formatting import shortened
 
-OTHER = "other"  # the id of all groups beyond a limit
+OTHER = "other"  # begins the id of each wider group; alone, it is that of the widest
 OTHER_ERRORS = "other errors"
 RECENT_S = 60
-MAX_RECENT_GROUPS = 20
+MAX_RECENT_GROUPS = 10  # and as many wider ones
 EXAMPLE_CHARS = 200  # of a recent error
 
 # Batches store the ids that these give (`batches.storage.error_records`). Another rule needs
 # another key there.
 _COMPARED_CHARS = 300
+_CLASS_DIGITS, _WORD_DIGITS, _PATTERN_DIGITS = 3, 2, 7  # of an id
 _VALUE = re.compile(
     r"""
     ( \b (?: status | code | status_code | http | http\ error | errno ) \W{1,3} \d{1,3} \b )  # kept
@@ -37,7 +43,8 @@ class ErrorGroup(msgspec.Struct, frozen=True):
     """Errors that differ only in numbers, quoted values and paths.
 
     Attributes:
-        id: names the group for `retry` and the listings; the same in each batch and queue.
+        id: names the group for `retry` and the listings; the same in each batch and queue. One
+            that begins with "other" names a wider group, which has different errors.
         count: the units, rows, items or attempts with such an error.
         error: one of them: the name of the exception's class, and its message.
         traceback: that of this one; "": none is kept.
@@ -65,12 +72,50 @@ def _digest(error: str) -> str:
     pattern = _VALUE.sub(lambda found: found[1] or "_", error)
     if len(error) == _COMPARED_CHARS:  # longer values have moved the place of the cut
         pattern = pattern[: _COMPARED_CHARS // 5]
-    return blake2b(pattern.encode(errors="replace"), digest_size=4).hexdigest()
+    name, _, message = pattern.partition(": ")
+    if not name.replace(".", "_").isidentifier():  # a queue's item can fail with any text
+        name, message = "", pattern
+    return (
+        _digits(name, _CLASS_DIGITS)
+        + _digits(message.partition(" ")[0], _WORD_DIGITS)
+        + _digits(pattern, _PATTERN_DIGITS)
+    )
+
+
+def _digits(text: str, count: int) -> str:
+    return blake2b(text.encode(errors="replace"), digest_size=4).hexdigest()[:count]
+
+
+def _with_wider(id: str) -> tuple[str, str, str]:
+    """An id, that for its class and first word, and that for its class."""
+    if id == OTHER:
+        return OTHER, OTHER, OTHER
+    digits = id.removeprefix(f"{OTHER}-")
+    return (
+        id,
+        f"{OTHER}-{digits[: _CLASS_DIGITS + _WORD_DIGITS]}",
+        f"{OTHER}-{digits[:_CLASS_DIGITS]}",
+    )
+
+
+def counted_in(id: str, groups: Collection[str], limit: int) -> str:
+    """The group that counts the errors with this id, beside these groups.
+
+    After `limit` groups, as many wider ones can follow, and then OTHER. While groups are only
+    added, each id keeps its answer.
+
+    >>> [counted_in("abcde0123456", "1234"[:count], limit=2) for count in (1, 2, 3, 4)]
+    ['abcde0123456', 'other-abcde', 'other-abc', 'other']
+    """
+    for each, room in zip(_with_wider(id), (limit, limit + limit // 2, 2 * limit), strict=True):
+        if each in groups or len(groups) < room:
+            return each
+    return OTHER
 
 
 def is_group_id(text: str) -> bool:
     """Whether a group can have this id."""
-    return text == OTHER or re.fullmatch("[0-9a-f]{8}", text) is not None
+    return re.fullmatch("[0-9a-f]{12}|other(-[0-9a-f]{3}|-[0-9a-f]{5})?", text) is not None
 
 
 def grouped(failures: Iterable[tuple[str, str]]) -> list[ErrorGroup]:
@@ -81,6 +126,23 @@ def grouped(failures: Iterable[tuple[str, str]]) -> list[ErrorGroup]:
         counts[id] += 1
         first.setdefault(id, failure)
     return [ErrorGroup(id, count, *first[id]) for id, count in counts.most_common()]
+
+
+def most_varied(groups: Sequence[ErrorGroup], limit: int) -> list[ErrorGroup]:
+    """So many of these groups, in their order; 0: all.
+
+    Half are the first ones. For the others, a new class or first word counts more than the order.
+
+    >>> errors = "KeyError: a", "KeyError: b", "KeyError: c", "OSError"
+    >>> [each.error for each in most_varied(grouped((it, "") for it in errors), 2)]
+    ['KeyError: a', 'OSError']
+    """
+    seen, ranks = set[str](), []
+    for place, group in enumerate(groups):
+        wider = _with_wider(group.id)[1:]
+        ranks.append((0 if place < limit // 2 else len(seen.intersection(wider)), place))
+        seen.update(wider)
+    return [groups[place] for place in sorted(at for _, at in sorted(ranks)[: limit or None])]
 
 
 class RecentErrors:
@@ -98,14 +160,12 @@ class RecentErrors:
         self._groups: dict[str, tuple[str, deque[list[int]]]] = {}
         self._second = 0  # of the last `_forget`
 
-    def add(self, error: str, count: int, now: float) -> None:
-        """So many attempts have ended with this error."""
+    def add(self, error: str, count: int, now: float, id: str = "") -> None:
+        """So many attempts have ended with this error, or with those of the group `id`."""
         self._forget(now)
-        id = group_id(error)
-        if id not in self._groups and len(self._groups) >= MAX_RECENT_GROUPS:
-            id, error = OTHER, OTHER_ERRORS
+        id = counted_in(id or group_id(error), self._groups, MAX_RECENT_GROUPS)
         if id not in self._groups:
-            self._groups[id] = example_of(error), deque()
+            self._groups[id] = OTHER_ERRORS if id == OTHER else example_of(error), deque()
         _, seconds = self._groups[id]
         if not seconds or seconds[-1][0] < int(now):
             seconds.append([int(now), 0])

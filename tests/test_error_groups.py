@@ -4,7 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from raycons.error_groups import MAX_RECENT_GROUPS, OTHER, RecentErrors, group_id, grouped
+from raycons.error_groups import (
+    MAX_RECENT_GROUPS,
+    OTHER,
+    RecentErrors,
+    group_id,
+    grouped,
+    is_group_id,
+    most_varied,
+)
 
 GROUPS = [
     ["KeyError: 'ada'", 'KeyError: "o\'hara"', "KeyError: 7", "KeyError: b'x'"],
@@ -32,7 +40,7 @@ def test_errors_are_grouped_without_their_values() -> None:
 
 
 @pytest.mark.parametrize(
-    ("error", "id"), [("KeyError: 'ada'", "0669f04c"), (GROUPS[7][0], "3f7fe11b")]
+    ("error", "id"), [("KeyError: 'ada'", "c9ba00669f04"), (GROUPS[7][0], "3a24d3f7fe11")]
 )
 def test_the_ids_that_batches_have_stored_stay(error: str, id: str) -> None:
     assert group_id(error) == id
@@ -51,4 +59,17 @@ def test_recent_errors_of_too_many_kinds_are_all_counted() -> None:
     for length in range(1, 51):
         recent.add("E" * length, 1, now=5.0)
     first, *rest = recent.groups(now=6.0)
-    assert (first.id, first.count, len(rest)) == (OTHER, 50 - MAX_RECENT_GROUPS, MAX_RECENT_GROUPS)
+    assert (first.id, len(rest)) == (OTHER, 2 * MAX_RECENT_GROUPS)
+    assert sum(each.count for each in (first, *rest)) == 50
+
+
+@pytest.mark.parametrize("beginning", ["ValueError: ", "ValueError: cannot read ", "bad "])
+def test_a_rare_error_does_not_vanish_behind_messages_that_all_differ(beginning: str) -> None:
+    errors = [*(beginning + "a" * length for length in range(1, 200)), "MemoryError"]
+    recent = RecentErrors()
+    for error in errors:
+        recent.add(error, 1, now=5.0)
+    for groups in (recent.groups(now=6.0), most_varied(grouped((it, "") for it in errors), 20)):
+        assert (1, "MemoryError") in [(each.count, each.error) for each in groups]
+        assert len(groups) <= 20
+        assert all(is_group_id(each.id) for each in groups)

@@ -235,7 +235,8 @@ class AsyncBatch(TableMethods, NotPicklable, Generic[R]):
     ) -> list[ErrorGroup]:
         """The errors of all failed units in groups, the largest first; it unpickles nothing.
 
-        `limit`: only so many groups; 0: all. Beyond 100, one group has all others.
+        `limit`: only so many groups; 0: all. Beyond 50, further errors share wider groups, by
+        their class and first word.
         """
         return await self._read(error_groups, (listing_limit(limit) or None,), timeout)
 

@@ -13,10 +13,10 @@ from rich.table import Table
 
 from raycons.cli.error_groups import group_table, retry_lines
 from raycons.cli.keyvalue import value_bytes
-from raycons.cli.output import Format, Text, emit, format_option
+from raycons.cli.output import Format, Text, emit, format_option, note
 from raycons.cli.queue_work import CODECS, as_bytes, encode_text, run_worker
 from raycons.cli.session import connected, running_option
-from raycons.error_groups import ErrorGroup
+from raycons.error_groups import ErrorGroup, most_varied
 from raycons.formatting import printable, shortened
 
 if TYPE_CHECKING:
@@ -153,7 +153,10 @@ def command(
             queue = cluster.queue(queue_name, "bytes", **options)
             return run_worker(queue, given["codec"], program, timeout)
         elif action == "--errors":
-            groups = cluster.queue(queue_name, "bytes").error_groups()[: given["limit"] or None]
+            found = cluster.queue(queue_name, "bytes").error_groups()
+            groups = most_varied(found, given["limit"])
+            if len(groups) < len(found):
+                note(f"{len(groups):,} of {len(found):,} groups; --limit 0 lists all")
             emit(groups, form, lambda: group_table(groups, "item"))
         elif action in ("", "--failed"):
             items = _items(cluster.queue(queue_name, "bytes"), action, given)

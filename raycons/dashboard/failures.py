@@ -24,7 +24,7 @@ from raycons.dashboard.listings import (
     input_text,
 )
 from raycons.dashboard.values import plain_text, shard_of
-from raycons.error_groups import ErrorGroup, group_id
+from raycons.error_groups import ErrorGroup, group_id, most_varied
 from raycons.errors import RowsFailed
 from raycons.shards.core.format import FailedRow
 from raycons.sources.tables.formats import require_pyarrow
@@ -88,12 +88,13 @@ class FailedRows(FailedUnits):
     async def _read(self) -> list[doc.FailureGroup]:
         require_pyarrow()
         self._rows = await asyncio.to_thread(_by_group, self._output, await self._failed_shards())
+        groups = [
+            ErrorGroup(id, len(rows), rows[0].error, rows[0].traceback)
+            for id, rows in sorted(self._rows.items(), key=lambda each: -len(each[1]))
+        ]
         return [
-            failure_group(
-                ErrorGroup(id, len(rows), rows[0].error, rows[0].traceback),
-                [*map(_failed_row, rows[:MAX_EXAMPLES])],
-            )
-            for id, rows in sorted(self._rows.items(), key=lambda each: -len(each[1]))[:AT_ONCE]
+            failure_group(each, [*map(_failed_row, self._rows[each.id][:MAX_EXAMPLES])])
+            for each in most_varied(groups, AT_ONCE)
         ]
 
     async def _failed_shards(self) -> list[FailedRow]:

@@ -27,6 +27,7 @@ from raycons.dashboard.listings import ROWS, SLOW_S, TIMEOUT_S, converted, queue
 from raycons.dashboard.parameters import Missing, Query
 from raycons.dashboard.sampling import BatchSampler
 from raycons.dashboard.values import without_passwords
+from raycons.error_groups import ErrorGroup, most_varied
 from raycons.queues.stats import QueuePage
 
 PROMPT_S = 0.2  # a view that was read before waits no longer for a new reading
@@ -57,7 +58,7 @@ class Views:
         self._cache = Cache()
         # By name; the one that was shown last is at the end.
         self._of_batches: dict[str, BatchViews] = {}
-        self._failed_items: dict[str, CostlyReading[list[doc.FailureGroup]]] = {}
+        self._failed_items: dict[str, CostlyReading[list[ErrorGroup]]] = {}
         self._status = Reading(connection.look)
         self._totals = Reading(self._read_totals)
         self._batches = Reading(self._read_batches)
@@ -278,11 +279,9 @@ class Views:
         return msgspec.structs.replace(found, free=self._series(name), failures=failures)
 
     async def _groups_of_items(self, queue: doc.QueueRow) -> list[doc.FailureGroup]:
-        async def read() -> list[doc.FailureGroup]:
+        async def read() -> list[ErrorGroup]:
             handle = self._connection.cluster.queue(queue.name, "bytes")
-            return [
-                listings.failure_group(it, []) for it in await handle.error_groups(timeout=SLOW_S)
-            ]
+            return await handle.error_groups(timeout=SLOW_S)
 
         reading = self._failed_items.pop(queue.name, None) or CostlyReading(read)
         if not queue.failed:
@@ -293,7 +292,7 @@ class Views:
             self._failed_items.pop(next(iter(self._failed_items))).cancel()
         counted = sum(each.count for each in reading.value or ())
         await reading.follow(PROMPT_S / 2, has_changed=counted != queue.failed)
-        return reading.value or []
+        return [listings.failure_group(it, []) for it in most_varied(reading.value or [], ROWS)]
 
 
 def _counts(page: QueuePage) -> doc.Counts:

@@ -16,6 +16,7 @@ from raycons import ClientSettings, Progress, QueueStats
 from raycons.api import metrics
 from raycons.api.metrics import BoundedSeries, MetricsService, samples
 from raycons.client.shell import AsyncClient
+from raycons.error_groups import grouped
 from raycons.machines.contract import VERSION
 from raycons.machines.kv.queues.messages import Enqueue
 from tests.batches.in_memory import create_batch, in_memory_client, run_all
@@ -55,6 +56,15 @@ def test_a_job_over_files_has_its_rows_and_only_its_present_output() -> None:
     assert values[metrics.LEFT_UNITS, "embed"] == 298
     outputs = {name: value for (gauge, name), value in values.items() if gauge is metrics.OUTPUT}
     assert outputs == {("embed", "s3://old"): 0, ("embed", "s3://new"): 1}
+
+
+def test_retries_are_counted_by_class_and_fall_to_zero() -> None:
+    errors = tuple(grouped((it, "") for it in ("OSError: disk", "OSError: net", "exit code 1")))
+    series, queue = BoundedSeries(), QueueStats(name="a", retry_errors=errors)
+    values = series.values(samples([queue], {"a": Progress(0, 0, 9, retry_errors=errors)}))
+    for gauge in (metrics.RETRIES, metrics.UNIT_RETRIES):
+        assert (values[gauge, ("a", "OSError")], values[gauge, ("a", metrics.OTHER)]) == (2, 1)
+    assert series.values([])[metrics.UNIT_RETRIES, ("a", "OSError")] == 0
 
 
 def test_the_service_publishes_all_pages_of_queues(monkeypatch: pytest.MonkeyPatch) -> None:

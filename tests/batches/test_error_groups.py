@@ -137,12 +137,35 @@ def test_a_batch_of_an_earlier_release_has_the_same_groups(
     assert all(batch.ask(lambda records: records.errors.of_pages([0, 1, 2])).values())
 
 
-def test_the_groups_beyond_the_limit_are_one(
+def test_the_groups_beyond_the_limit_are_wider(
     batch: Failed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(error_index, "MAX_GROUPS", 1)
-    assert batch.groups() == {COMMON: 126, OTHER: 1}
-    assert batch.numbers(5, OTHER) == batch.numbers(5, RARE) == [1999]
+    assert batch.groups() == {COMMON: 126, (wider := f"{OTHER}-{RARE[:3]}"): 1}
+    assert batch.numbers(5, wider) == batch.numbers(5, RARE) == [1999]
+
+
+def test_a_rare_error_does_not_vanish_behind_messages_that_all_differ(batch: Failed) -> None:
+    raises.update({n: OSError(f"cannot read {'a' * (n // 16)}") for n in range(0, TOTAL, 16)})
+    batch.change(retry_failures, ALL)
+    batch.run()
+    groups = {each.error: each for each in batch.ask(error_groups, ALL, None)}
+    assert sum(each.count for each in groups.values()) == 127
+    assert batch.numbers(5, groups["OSError: disk"].id) == [1999]
+    largest = next(iter(groups.values()))
+    assert batch.change(retry_some, batch.ask(failed_units, ALL, largest.id)) == largest.count == 76
+
+
+def test_the_retry_of_one_unit_takes_none_from_a_retry_of_all_that_has_begun(batch: Failed) -> None:
+    async def begin(batches: BatchCatalog, records: BatchRecords) -> int:
+        until = await records.revision()
+        await batches.update(records.id, lambda now: msgspec.structs.replace(now, retried=until))
+        return until
+
+    until = batch.change(begin)
+    batch.change(retry_some, units_at(ALL, [32]))
+    batch.ask(failures.clear_failures, until)
+    assert batch.groups() == {}
 
 
 @pytest.mark.parametrize("completed_by", ["the scheduler", "the next retry"])

@@ -10,12 +10,16 @@ import pytest
 
 from raycons.batches.bar import format_progress
 from raycons.batches.core import retries
+from raycons.batches.core.planner import Run, RunReport
 from raycons.batches.core.retries import STALL_S, RetryCounts, RetryTracker, count_retries
 from raycons.batches.progress import Progress, progress_of
 from raycons.batches.running import scheduler
+from raycons.batches.running.contract import WorkerDied
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
+from raycons.error_groups import group_id
 from raycons.errors import GiveUp, RetryAfter
 from tests.batches.in_memory import create_batch, in_memory_client
 from tests.batches.test_scheduler import Threads
@@ -41,6 +45,15 @@ def test_a_batch_stalls_after_a_while_of_retries_and_until_a_success() -> None:
     assert not tracker.stall(5000.0, None, "")
 
 
+def test_long_errors_of_several_workers_are_one_group_with_the_id_of_their_failures() -> None:
+    tracker = RetryTracker(0.0)
+    errors = [f"ValueError: prompt {number} is too long: {'word ' * 45}" for number in (1, 1000)]
+    for error in errors:
+        count_retries(counts := RetryCounts(), error)
+        tracker.retried({}, counts, 1.0)
+    assert [(each.id, each.count) for each in tracker.groups(1.0)] == [(group_id(errors[0]), 2)]
+
+
 def test_slow_units_beside_a_failing_one_are_no_stall_but_slow_failures_are() -> None:
     assert not failing_at(1.0).stall(600.0, 0.1, "")  # its next attempt has begun
     assert not failing_at(1.0, 200.0, 400.0).stall(401.0, 400.0, "")
@@ -63,7 +76,21 @@ def one_failure(number: int) -> None:
         raise KeyError(number)
 
 
-def progress_when(function: Callable[[int], Any], is_met: Callable[[Progress], Any]) -> Progress:
+class Dying(Threads):
+    """Its first two workers die before they make a call."""
+
+    deaths = 0
+
+    async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
+        self.deaths += 1
+        if self.deaths > 2:
+            await asyncio.Event().wait()
+        raise WorkerDied(f"process {run.number} has ended")
+
+
+def progress_when(
+    function: Callable[[int], Any], is_met: Callable[[Progress], Any], kind: type[Threads] = Threads
+) -> Progress:
     async def story(client: AsyncClient) -> Progress:
         records = BatchRecords(client, id)
         _, spec = await records.read_spec()
@@ -78,7 +105,7 @@ def progress_when(function: Callable[[int], Any], is_met: Callable[[Progress], A
 
     with in_memory_client() as client:
         id = create_batch(client, "a", function, range(10), attempts=2, delay_s=3600.0)
-        executor = Threads(client, id, lambda: None)
+        executor = kind(client, id, lambda: None)
         return client.run(story)
 
 
@@ -102,6 +129,11 @@ def test_while_everything_fails_the_progress_has_the_errors_and_no_time(
     monkeypatch.setattr(retries, "STALL_S", 0.0)
     found = progress_when(only_failures, lambda now: now.retries == 9 and now.trouble)
     assert found.trouble == "no attempt succeeds, and most end with RetryAfter: 3600.0"
+
+
+def test_the_deaths_of_workers_count_as_attempts() -> None:
+    (group,) = progress_when(abs, lambda now: now.retries == 2, Dying).retry_errors
+    assert group.error.startswith("WorkerDied: process")
 
 
 def test_a_retry_among_successes_leaves_the_remaining_time(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 import msgspec
 
 from raycons.batches.core.bitmaps import from_bytes, offsets_of, to_bytes
-from raycons.error_groups import OTHER
+from raycons.error_groups import OTHER, counted_in
 
-MAX_GROUPS = 100  # in the sums; the errors of all further ones are in OTHER
+MAX_GROUPS = 50  # in the sums, and as many wider ones; see `counted_in`
 
 PageErrors = dict[str, int]  # the set of a page's units for the id of each group; see `bitmaps`
 
@@ -51,7 +51,7 @@ class GroupSums(msgspec.Struct, frozen=True, array_like=True):
         groups = {id: (each.count, from_bytes(each.pages)) for id, each in self.groups.items()}
         for page, errors in sorted(pages.items()):
             for own, units in sorted(errors.items(), key=lambda each: -each[1].bit_count()):
-                id = own if own in groups or len(groups) < MAX_GROUPS else OTHER
+                id = counted_in(own, groups, MAX_GROUPS)
                 count, found_in = groups.get(id, (0, 0))
                 groups[id] = count + units.bit_count(), found_in | 1 << page
         return GroupSums({id: GroupSum(n, to_bytes(at)) for id, (n, at) in groups.items()})
@@ -64,12 +64,16 @@ class GroupSums(msgspec.Struct, frozen=True, array_like=True):
     def pages(self, id: str | None) -> list[int]:
         """The pages that may have units of a group, or of any group, in order."""
         found = 0
-        for each in self.groups if id is None else [id if id in self.groups else OTHER]:
+        for each in self.groups if id is None else [self._counting(id)]:
             found |= from_bytes(self.groups.get(each, GroupSum()).pages)
         return offsets_of(found)
 
     def members(self, errors: PageErrors, id: str) -> int:
         """The set of a page's units that are in a group."""
-        if id == OTHER:
-            return sum(units for each, units in errors.items() if each not in self.groups)
+        if id.startswith(OTHER):
+            return sum(units for each, units in errors.items() if self._counting(each) == id)
         return errors.get(id, 0)
+
+    def _counting(self, id: str) -> str:
+        """The narrowest of these groups that has the errors with this id."""
+        return counted_in(id, self.groups, limit=0)

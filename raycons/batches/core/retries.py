@@ -7,10 +7,9 @@ from __future__ import annotations
 
 from raycons.error_groups import (
     MAX_RECENT_GROUPS,
-    OTHER,
-    OTHER_ERRORS,
     ErrorGroup,
     RecentErrors,
+    counted_in,
     example_of,
     group_id,
 )
@@ -29,9 +28,7 @@ def count_retries(counts: RetryCounts, error: str, attempts: int = 1) -> None:
     >>> [*counts.values()]
     [('KeyError: 1', 5)]
     """
-    id = group_id(error)
-    if id not in counts and len(counts) >= MAX_RECENT_GROUPS:
-        id, error = OTHER, OTHER_ERRORS
+    id = counted_in(group_id(error), counts, MAX_RECENT_GROUPS)
     example, before = counts.get(id) or (example_of(error), 0)
     counts[id] = example, before + attempts
 
@@ -63,7 +60,7 @@ class RetryTracker:
             return
         for id, (error, count) in after.items():
             if (added := count - before.get(id, ("", 0))[1]) > 0:
-                self._recent.add(error, added, now)
+                self._recent.add(error, added, now, id)
                 self._last_at = now
                 self._first_at = now if self._first_at is None else self._first_at
         if groups := self._recent.groups(now):
