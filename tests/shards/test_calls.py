@@ -6,6 +6,7 @@ import pickle
 import subprocess
 import sys
 import threading
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 from typing import Any
@@ -13,13 +14,17 @@ from typing import Any
 import pyarrow as pa
 import pytest
 
-from raycons.calling.deadlines import clock_stopped
+from raycons.calling.deadlines import Deadline, clock_stopped
 from raycons.calling.loops import SharedEventLoop
+from raycons.errors import FileDamaged, GiveUp, RetryAfter
 from raycons.shards.core.blame import Limits
 from raycons.shards.core.contract import Stuck
 from raycons.shards.running.calls import CallOptions, FunctionCalls
 from raycons.shards.running.worker import ShardWorker, WorkerOptions
+from raycons.sources.tables.reading import read_shard
+from raycons.sources.tables.shards import BadRow, Rows
 from raycons.system.processes import has_ended
+from tests.shards.jobs import Batch, Job, bad, note
 from tests.waiting import eventually
 
 
@@ -32,10 +37,10 @@ def test_a_stuck_call_ends_with_the_processes_whose_parents_have_ended() -> None
             orphans.append(int(subprocess.getoutput("sleep 100 >/dev/null 2>&1 & echo $!")))
         is_over.wait(30)
 
-    class Batch:
+    class OneRow:
         pieces = (SimpleNamespace(table=pa.table({"a": [1]})),)
 
-    batch: Any = Batch()
+    batch: Any = OneRow()
     options = CallOptions(batch_format="pyarrow", concurrency=2, at_most_s=0.3)
     with ThreadPoolExecutor(1) as threads:
         calls = FunctionCalls(hangs, options, SharedEventLoop(), threads)
@@ -45,6 +50,36 @@ def test_a_stuck_call_ends_with_the_processes_whose_parents_have_ended() -> None
     assert isinstance(outcome, Stuck)
     assert not calls.close()  # also if the attempt fails while it saves that
     eventually(lambda: has_ended(orphans[0]))
+
+
+def hangs_in_row_3(batch: Batch) -> Batch:
+    if 3 in note(batch):
+        eventually(lambda: bad.update() or not bad)  # see `note`
+    return batch
+
+
+@pytest.mark.slow
+def test_a_row_that_hangs_before_the_damage_of_its_file_is_not_tried_for_ever(
+    job: Job, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def damaged(*arguments: Any) -> Iterator[Rows | BadRow]:
+        yield from read_shard(*arguments)
+        raise FileDamaged("it ends too early")
+
+    ends: list[Deadline] = []
+
+    def end_process(deadline: Deadline) -> None:
+        ends.append(deadline)
+        raise RetryAfter(0.0) if len(ends) < 12 else GiveUp("for ever")
+
+    monkeypatch.setattr("raycons.shards.running.worker.read_shard", damaged)
+    monkeypatch.setattr(Deadline, "expire", end_process)
+    bad.add(3)
+    try:
+        errors = job.run(hangs_in_row_3, batch_size=1, concurrency=16, at_most=0.5, attempts=1)
+    finally:
+        bad.clear()
+    assert errors[None].endswith("it ends too early")
 
 
 @pytest.mark.slow

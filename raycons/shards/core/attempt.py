@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from itertools import count
 from typing import Any, NamedTuple
@@ -115,6 +115,16 @@ class ShardAttempt:
         if self._odd:
             self._repeat_odd_rows()
         return self._end(self._publish(before))
+
+    def blame_stuck(self, calls: Iterable[tuple[Batch, Stuck]]) -> None:
+        """After `run` has raised: save that these calls end the process, and its error with it.
+
+        Otherwise each later attempt would end in the same way.
+        """
+        for batch, outcome in calls:
+            if self._running.pop(batch, None) is not None:  # `run` has not seen it
+                self._take(batch, outcome)
+        self._announce("reading")
 
     # --- what earlier attempts have left ----------------------------------------------------------
 

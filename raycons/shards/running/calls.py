@@ -76,6 +76,7 @@ class FunctionCalls:
         threads: ThreadPoolExecutor,
     ) -> None:
         self.has_raised = False
+        self.stuck: dict[Batch, Stuck] = {}  # each keeps its thread until the process ends
         self._function, self._options = function, options
         self._loop, self._threads = loop, threads
         self._running_loop: asyncio.AbstractEventLoop | None = None
@@ -83,7 +84,6 @@ class FunctionCalls:
         self._ended: SimpleQueue[tuple[Batch, Outcome] | BaseException] = SimpleQueue()
         self._running: dict[Batch, Future[None] | None] = {}  # with the future of a coroutine
         self._deadlines: dict[Batch, Deadline] = {}
-        self._has_stuck = False  # a call, which keeps its thread until the process ends
 
     # --- in the unit's thread ---------------------------------------------------------------------
 
@@ -140,8 +140,7 @@ class FunctionCalls:
         now = time.monotonic()
         for batch, deadline in self._deadlines.copy().items():
             if batch not in ended and is_stuck(deadline, now):
-                ended[batch] = Stuck(*_described(deadline.error()))
-                self._has_stuck = True
+                ended[batch] = self.stuck[batch] = Stuck(*_described(deadline.error()))
                 deadline.children.kill()  # the worker's end would miss those without a parent
         found = [(batch, outcome) for batch, outcome in ended.items() if batch in self._running]
         for batch, _ in found:
@@ -153,9 +152,9 @@ class FunctionCalls:
         for batch, coroutine in [*self._running.items()]:
             if coroutine is not None and coroutine.cancel():
                 del self._running[batch]
-        while self._running and not self._has_stuck:
+        while self._running and not self.stuck:
             self.wait(LOOK_S)
-        return not self._has_stuck
+        return not self.stuck
 
     # --- in the thread of a call ------------------------------------------------------------------
 

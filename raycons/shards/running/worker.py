@@ -7,6 +7,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import cached_property, partial
 from typing import Any, NamedTuple
 
@@ -120,13 +121,16 @@ class ShardWorker:
 
     def _attempt(self, given: ShardInput, unit: RowUnit, calls: FunctionCalls) -> Footer:
         with clock_stopped():  # `at_most` is for each call
+            attempt = self._begin(given, unit, calls)
             try:
-                return self._begin(given, unit, calls).run()
+                return attempt.run()
             except CallStuck:
                 pass
             except BaseException:
                 if calls.close():
                     raise
+                with suppress(Exception):  # the process has to end in any case
+                    attempt.blame_stuck(calls.stuck.items())
         deadline = current_deadline.get()
         assert deadline is not None
         deadline.expire()
