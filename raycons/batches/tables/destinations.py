@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 import re
 import secrets
+import shutil
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 from hashlib import blake2b
 from importlib.util import find_spec
@@ -16,7 +17,7 @@ from typing import IO
 
 from raycons.batches.tables.spool import Spool
 from raycons.batches.tables.text import write_csv, write_jsonl
-from raycons.clouds.addresses import file_address
+from raycons.clouds.addresses import file_address, is_in_cloud
 from raycons.clouds.errors import cause_of
 from raycons.errors import BadArgument, OutputUnreachable, Unsupported
 from raycons.formatting import brief
@@ -73,7 +74,7 @@ class Destination:
                 f"cannot write {self.url}: its name must end in .parquet, .jsonl or .csv"
             )
         self._write = _WRITERS[suffix]
-        self._path = Path(self.url) if os.path.isabs(self.url) else None
+        self._path = None if is_in_cloud(self.url) else Path(os.path.realpath(self.url))
         for module, is_used in (("pyarrow", suffix == ".parquet"), ("obstore", not self._path)):
             if is_used and find_spec(module) is None:
                 raise Unsupported(
@@ -85,6 +86,8 @@ class Destination:
         with self.errors():
             if self._path is not None:
                 self._path.parent.mkdir(parents=True, exist_ok=True)
+                if self._path.is_dir():
+                    raise OutputUnreachable(f"{self.url} cannot be written: it is a folder")
             return tempfile.TemporaryFile(prefix=".raycons-", dir=self._path and self._path.parent)
 
     def write(self, spool: Spool) -> None:
@@ -98,6 +101,8 @@ class Destination:
             hidden = self._path.with_name(f".raycons-{secrets.token_hex(8)}")
             try:
                 with hidden.open("xb") as file:
+                    with suppress(OSError):  # a private file stays private
+                        shutil.copymode(self._path, hidden)
                     self._write(spool, file)
                     file.flush()
                     disks.sync(file.fileno())

@@ -10,7 +10,6 @@ import numpy
 
 from raycons.batches.tables.columns import MAX_FIELDS, Fields, columns_for
 from raycons.batches.tables.rows import Row
-from raycons.batches.tables.shapes import EXACT_IN_FLOAT
 from raycons.batches.tables.values import fields_of
 
 
@@ -62,15 +61,17 @@ def _series(cells: list[Any]) -> Any:
     kinds = {type(each) for each in cells}
     has_missing = type(None) in kinds
     kinds.discard(type(None))
-    wholes = {each for each in kinds if issubclass(each, int | numpy.integer) and each is not bool}
+    wholes = {each for each in kinds if issubclass(each, int | numpy.integer)}
+    wholes -= {bool, numpy.timedelta64}  # these inherit from them
     with suppress(OverflowError, TypeError, ValueError):  # a number, or text, that it cannot hold
         if has_missing and kinds and kinds <= {bool, numpy.bool_}:
             return objects.astype("boolean")
         if has_missing and kinds and kinds == wholes:  # as floats, long numbers would be rounded
             return pandas.Series(pandas.array(cells, "Int64"))
-        if kinds != wholes and any(
-            abs(int(n)) > EXACT_IN_FLOAT for n in cells if type(n) in wholes
-        ):
-            return objects
-        return objects.infer_objects()
+        typed = objects.infer_objects()
+        if typed.dtype.kind in "fc" and wholes:
+            exact = 2 ** (numpy.finfo(typed.dtype).nmant + 1)
+            if any(abs(int(n)) > exact for n in cells if type(n) in wholes):
+                return objects
+        return typed
     return objects

@@ -61,7 +61,8 @@ def _fields(value: Any, kind: Any) -> dict[Any, Any] | None:
     if isinstance(value, os.PathLike | Unreadable | type):  # a `raycons.File` is a dataclass
         return None
     if isinstance(value, Mapping) or _is_of(value, "pandas", "Series"):
-        return dict(value.items())
+        pairs = [*value.items()]
+        return found if len(found := dict(pairs)) == len(pairs) else None  # no name may repeat
     if dataclasses.is_dataclass(kind):
         return {each.name: getattr(value, each.name, None) for each in dataclasses.fields(kind)}
     if isinstance(value, tuple) and hasattr(kind, "_fields"):
@@ -144,6 +145,10 @@ def _converted(value: Any, depth: int) -> Any:
             return float(value)
         case os.PathLike() | UUID() | Decimal():
             return _encodable(str(value))
+        case range():  # it may stand for billions of numbers
+            return repr(value)
+        case _ if isinstance(value, Mapping) or _is_of(value, "pandas", "Series"):
+            return _plain([*value.items()], depth)  # a name repeats
         case Set():
             with suppress(TypeError):
                 value = sorted(value)
@@ -151,7 +156,11 @@ def _converted(value: Any, depth: int) -> Any:
         case Sequence() | deque():
             return _plain([*value], depth)
         case _ if _is_of(value, "pandas", "DataFrame"):
-            return _plain(value.to_dict("records"), depth)
+            return _plain(_rows_of_frame(value), depth)
+        case _ if _is_of(value, "pyarrow", "Table") or _is_of(value, "pyarrow", "RecordBatch"):
+            return _plain(value.to_pylist(), depth)
+        case _ if _is_of(value, "polars", "DataFrame"):
+            return _plain(value.to_dicts(), depth)
         case _ if _is_of(value, "torch", "Tensor"):
             tensor = value.detach().cpu()
             return _from_numpy(
@@ -160,6 +169,15 @@ def _converted(value: Any, depth: int) -> Any:
         case _ if hasattr(value, "__array__") and not isinstance(value, type):
             return _from_numpy(numpy.asarray(value), depth)
     return _repr(value)
+
+
+def _rows_of_frame(frame: Any) -> Any:
+    """The rows of a DataFrame of pandas, with its index unless that only numbers them."""
+    if frame.index.name is not None or frame.index.dtype.kind not in "iu":
+        frame = frame.reset_index(allow_duplicates=True)
+    if frame.columns.is_unique:
+        return frame.to_dict("records")
+    return [[*zip(frame.columns, row, strict=True)] for row in frame.itertuples(index=False)]
 
 
 def _from_numpy(value: Any, depth: int) -> Any:

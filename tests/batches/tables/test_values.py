@@ -106,6 +106,8 @@ CASES: list[tuple[list[Any], str, list[Any] | None]] = [
     ([[{"a": 1}], [{"b": "x"}, None]], "list<element: struct<a: int64, b: string>>",
      [[{"a": 1, "b": None}], [{"a": None, "b": "x"}, None]]),
     ([{}], "string", ["{}"]),
+    ([range(10**15)], "string", [f"range(0, {10**15})"]),
+    ([pandas.Series([1, 2], ["a", "a"])], "list<element: string>", [['["a",1]', '["a",2]']]),
 ]  # fmt: skip
 
 
@@ -117,6 +119,28 @@ def test_a_column_has_the_type_that_holds_all_values(
     assert (str(column.type), column.to_pylist()) == (kind, expected or results)
     assert len(lines(results)) == len(filled(FrameBuilder(), results).build()) == len(results)
     assert len([*map(json.loads, written(write_jsonl, results).splitlines())]) == len(results)
+
+
+@pytest.mark.parametrize(
+    ("table", "rows"),
+    [
+        (pandas.DataFrame({"n": [1, 2]})[1:], [{"n": 2}]),
+        (pandas.DataFrame({"of": [7, 7], "n": [1, 2]}).groupby("of").sum(), [{"of": 7, "n": 3}]),
+        (pandas.DataFrame({"n": [1]}, ["max"]), [{"index": "max", "n": 1}]),
+        (pandas.DataFrame([[1, 2]], columns=["n", "n"]), [[["n", 1], ["n", 2]]]),
+        (pa.table({"id": [2**53 + 1], "score": [0.5]}), [{"id": 2**53 + 1, "score": 0.5}]),
+    ],
+)
+def test_a_table_in_a_result_keeps_its_labels(table: Any, rows: list[Any]) -> None:
+    assert json.loads(written(write_jsonl, [table]))["result"] == rows
+
+
+@pytest.mark.parametrize(
+    "results", [[numpy.float32(0.5), numpy.int32(2**24 + 1)], [numpy.timedelta64(5, "ns"), None]]
+)
+def test_a_frame_changes_no_value_of_numpy(results: list[Any]) -> None:
+    column = filled(FrameBuilder(), results).build().result
+    assert column.dtype.kind in "Om" and column.dropna().tolist() == [*filter(None, results)]
 
 
 def test_all_kinds_of_records_have_fields() -> None:
@@ -186,6 +210,20 @@ def test_a_failed_export_leaves_the_earlier_file(tmp_path: Path) -> None:
     with pytest.raises(OutputUnreachable, match="No space"):
         destination.write(Spool(io.BytesIO()))
     assert [each.read_text() for each in tmp_path.iterdir()] == ["earlier"]
+
+
+def test_an_export_keeps_the_mode_of_the_earlier_file_and_a_link_to_it(tmp_path: Path) -> None:
+    (file := tmp_path / "a.csv").touch(0o600)
+    (link := tmp_path / "latest.csv").symlink_to(file)
+    Destination(link).write(Spool(io.BytesIO()))
+    assert link.is_symlink() and file.read_text().startswith('"key"')
+    assert file.stat().st_mode & 0o777 == 0o600
+
+
+def test_a_folder_in_place_of_the_file_is_refused_before_the_work(tmp_path: Path) -> None:
+    (folder := tmp_path / "a.parquet").mkdir()
+    with pytest.raises(OutputUnreachable, match="it is a folder"):
+        Destination(folder).scratch()
 
 
 ATOMS = st.one_of(
