@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable, Iterator
 from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING
 
 from rich.console import Group, RenderableType
 from rich.live import Live
 from rich.table import Table
 
-from raycons.cli.output import Format, Text, emit, stdout
+from raycons.cli.output import Format, Text, emit, note, stdout
 from raycons.errors import ArchiveError
 from raycons.formatting import format_bytes, printable
 
@@ -36,15 +38,33 @@ def show_archive(url: str, name: str | None, form: Format, timeout_s: float, *, 
     if not watch:
         emit(now, form, lambda: describe(now, time.time()))
         return int(bool(now.trouble))
+    looks = _looks(now, partial(_read, url, name, timeout_s))
     if form == "json":
-        while True:
-            emit(now, form, lambda: "")
-            time.sleep(WATCH_S)
-            now = _read(url, name, timeout_s)
-    with Live(describe(now, time.time()), console=stdout, auto_refresh=False) as live:
-        while True:
-            time.sleep(WATCH_S)
-            live.update(describe(_read(url, name, timeout_s), time.time()), refresh=True)
+        for now, failure in looks:
+            if failure:
+                note(failure)
+            else:
+                emit(now, form, lambda: "")
+    else:
+        with Live(console=stdout, auto_refresh=False) as live:
+            for now, failure in looks:
+                warning = [Text(printable(failure), style="red")] if failure else []
+                live.update(Group(describe(now, time.time()), *warning), refresh=True)
+    return 0
+
+
+def _looks(
+    now: StoredStatus, read: Callable[[], StoredStatus]
+) -> Iterator[tuple[StoredStatus, str]]:
+    """The latest status, and why there is no later one. A watch outlasts an outage."""
+    failure = ""
+    while True:
+        yield now, failure
+        time.sleep(WATCH_S)
+        try:
+            now, failure = read(), ""
+        except ArchiveError as error:
+            failure = str(error)
 
 
 def _read(url: str, name: str | None, timeout_s: float) -> StoredStatus:
@@ -121,7 +141,7 @@ def _batches(status: StoredStatus) -> list[RenderableType]:
     if more := (status.batch_count or 0) - len(batches):
         notes.append(f"and {more:,} more batches")
     heading = Text(f"batches as of {_moment(status.batches_at or 0.0)}:")
-    return [heading, table, *(Text(printable(note)) for note in notes)]
+    return [heading, table, *(Text(printable(each)) for each in notes)]
 
 
 def _moment(seconds: float) -> str:

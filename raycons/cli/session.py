@@ -103,7 +103,7 @@ def connected(name: str | None) -> Iterator[Cluster]:
     except ClusterNotFound as error:
         others = _running_clusters() if name is None else []
         if not others:
-            raise _not_running_error(name) or error from None
+            raise _with_archive_advice(_not_running_error(name) or error) from None
         if len(others) > 1:
             names = ", ".join(map(repr, others))
             raise ClusterNotFound(f"several clusters run: {names}; choose with --name") from None
@@ -141,6 +141,18 @@ def _running_clusters() -> list[str]:
     if ray.is_initialized():
         return running_clusters()
     return [each.name for each in summaries(local_clusters(), {}) if each.state == "elsewhere"]
+
+
+def _with_archive_advice(error: ClusterNotFound) -> ClusterNotFound:
+    """The error's own advice, a start, would take over the archive that the environment names."""
+    from raycons.archive.settings import VARIABLE
+
+    if not os.environ.get(VARIABLE):
+        return error
+    return ClusterNotFound(
+        f"{error}. A start takes over the archive; to only look at it, run "
+        f"`raycons status --archive ${VARIABLE}`"
+    )
 
 
 def _not_running_error(name: str | None) -> ClusterNotFound | None:

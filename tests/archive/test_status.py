@@ -7,6 +7,7 @@ import json
 import shutil
 import time
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -22,9 +23,12 @@ from raycons.archive.running import summaries
 from raycons.archive.running.summaries import Summaries
 from raycons.archive.running.tasks import Tasks
 from raycons.archive.stores.folder import Folder
+from raycons.cli import archive_status, session
 from raycons.cli.clusters import status
 from raycons.client.shell import AsyncClient
-from raycons.errors import ArchiveError
+from raycons.clouds.stores import open_store
+from raycons.errors import ArchiveError, ClusterNotFound
+from tests.archive.minio import MinIO
 from tests.archive.test_format import SAMPLE
 from tests.batches.in_memory import create_batch, in_memory_client, run_all
 
@@ -36,7 +40,7 @@ def archive(tmp_path: Path) -> Path:
     return Path(shutil.copytree(SAMPLE, tmp_path / "ml"))
 
 
-def shown(archive: Path, *more: str, code: int = 0) -> str:
+def shown(archive: Path | str, *more: str, code: int = 0) -> str:
     arguments = ["--archive", str(archive), *more]
     done = CliRunner().invoke(status, arguments, standalone_mode=False, catch_exceptions=False)
     assert done.return_value == code
@@ -114,6 +118,57 @@ def test_what_is_missing_is_named(archive: Path) -> None:
     with pytest.raises(ArchiveError, match="there is no archive"):
         shown(archive.parent / "mistyped")
     assert [*archive.parent.iterdir()] == [archive]
+
+
+def test_an_archive_in_a_bucket_is_shown_as_in_a_folder(
+    archive: Path, minio: MinIO, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (archive / format.summary_name(2)).write_bytes(encode_json(Summary(time.time(), 1, (EMBED,))))
+    store = open_store(url := minio.use(monkeypatch))
+    for file in filter(Path.is_file, archive.rglob("*")):
+        store.put(str(file.relative_to(archive)), file.read_bytes())
+    before = store.list().collect()
+    said, expected = (
+        json.loads(shown(place, "--format", "json", "--timeout", "120")) for place in (url, archive)
+    )
+    assert said == expected | {"url": url} and said["batches"]
+    assert store.list().collect() == before
+
+
+@pytest.mark.parametrize("form", ["json", "table"])
+def test_a_watch_outlasts_an_outage(
+    archive: Path, form: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    away = archive.with_name("away")
+
+    def come_back() -> None:
+        (away / format.summary_name(2)).write_bytes(encode_json(Summary(0.0, 1, (EMBED,))))
+        away.rename(archive)
+
+    def interrupt() -> None:
+        raise KeyboardInterrupt
+
+    steps = iter([lambda: archive.rename(away), come_back, interrupt])
+    clock = SimpleNamespace(time=time.time, sleep=lambda _: next(steps)())
+    monkeypatch.setattr(archive_status, "time", clock)
+    done = CliRunner().invoke(status, ["--archive", str(archive), "--watch", "--format", form])
+    assert "unfinished" in done.stdout and "Aborted" in done.stderr
+    if form == "json":
+        assert len(done.stdout.splitlines()) == 2 and "there is no archive" in done.stderr
+
+
+def test_a_command_without_its_cluster_advises_the_look_that_claims_nothing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def connect(name: str, timeout: float) -> None:
+        raise ClusterNotFound("it does not run")
+
+    monkeypatch.setattr("raycons.connect", connect)
+    monkeypatch.setattr("raycons.clusters", lambda timeout: [])
+    monkeypatch.setattr(session, "configure_ray", lambda: None)
+    monkeypatch.setenv("RAYCONS_ARCHIVE", "s3://bucket/ml")
+    with pytest.raises(ClusterNotFound, match="status --archive"), session.connected("ml"):
+        pass
 
 
 def test_it_reads_one_object_with_data_however_many_there_are(
