@@ -152,6 +152,8 @@ def normalize_key(key: object) -> object:
             return str.__str__(str(key))  # a `__str__` may return a subclass
         case Integral():  # of numpy
             return int(key)
+        case float():  # of numpy, as in a row of pandas
+            return float(key)
     raise BadArgument(
         f"key= returned {reprlib.repr(key)}: return a text, a number, bytes, a path, a date, "
         "or a tuple of them"

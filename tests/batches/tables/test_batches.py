@@ -267,3 +267,8 @@ def test_a_key_may_name_a_field() -> None:
         key_function("items", 1)({"a": 1})
     with pytest.raises(BadArgument, match="key is 0"):
         key_function(0, 1)
+
+
+def test_a_key_may_be_a_field_of_a_row_of_numbers(maps: Maps) -> None:
+    rows = [row for _, row in pandas.DataFrame({"id": [7, 8], "score": [0.5, 1]}).iterrows()]
+    assert maps(len, rows, key="id").to_pandas().key.tolist() == [7, 8]
