@@ -40,6 +40,8 @@ run_ray() {
     ending=
     trap 'ending=yes' TERM  # Ray gets the signal, too
     ln -sT "$files" "$RAY_TMPDIR"
+    # Another job on this node may use Ray's usual ports.
+    set -- "$@" --min-worker-port=0 --max-worker-port=0 --dashboard-agent-listen-port=0
     # Ray would count all processors and memory of the node, whatever the job may use.
     set -- "$@" --num-cpus="$SLURM_CPUS_ON_NODE"
     if [ "${SLURM_MEM_PER_NODE:-0}" -gt 0 ]; then
@@ -85,7 +87,8 @@ requeue() {
         timeout 60 tail --pid="$program" -f /dev/null || kill -KILL "$program" || true
         stop_clusters
     fi
-    scontrol requeue "$SLURM_JOB_ID"
+    # One task of a job array has the id of the array, which would requeue all its tasks.
+    scontrol requeue "${SLURM_ARRAY_JOB_ID:-$SLURM_JOB_ID}${SLURM_ARRAY_TASK_ID:+_$SLURM_ARRAY_TASK_ID}"
     exit 1
 }
 
@@ -96,7 +99,11 @@ trap requeue USR1
 trap 'wait; exit 143' TERM
 
 allow_open_files
-start_ray 1 --nodelist="$SLURMD_NODENAME" --head --port="${RAY_PORT:-0}" --include-dashboard=false
+options=(--head --port="${RAY_PORT:-0}" --include-dashboard=false)
+if python -c "import grpc" 2> /dev/null; then  # the head then serves Ray Client, and ends if that port is taken
+    options+=(--ray-client-server-port=$((20000 + SLURM_JOB_ID % 10000)))
+fi
+start_ray 1 --nodelist="$SLURMD_NODENAME" "${options[@]}"
 head=$!
 until [ -s "$RAY_TMPDIR/ray/ray_current_cluster" ]; do
     kill -0 "$head" 2> /dev/null || { echo "Ray's head did not start" >&2; exit 1; }

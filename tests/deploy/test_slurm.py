@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import resource
 import subprocess
@@ -137,13 +138,48 @@ def set_partition(slurm: Slurm, state: str) -> None:
 @pytest.mark.usefixtures("processes")
 def test_the_script_is_valid_and_ray_knows_its_options() -> None:
     subprocess.run(["bash", "-n", SCRIPT], check=True)
-    lines = re.findall(
-        r"^ *(?:set --|ray start|start_ray .*?NODENAME.) (.*)", SCRIPT.read_text(), re.MULTILINE
-    )
-    assert len(lines) == 5
+    with_options = r"^ *(?:set -- |ray start |options\+?=|start_ray .*?NODENAME. )(.*)"
+    lines = re.findall(with_options, SCRIPT.read_text(), re.MULTILINE)
+    assert len(lines) == 8
     for line in lines:
         options = re.findall(r"(--[a-z-]+)(=?)", line)
         check(" ".join(["ray start", *(name + "=1" * bool(value) for name, value in options)]))
+
+
+def run_until_time_limit(folder: Path, **variables: str) -> tuple[list[str], str]:
+    """The arguments of srun and of scontrol, if the time limit comes while Ray's head starts."""
+    stand_ins = {
+        # It stays until the job is queued again, as Ray would.
+        "srun": 'printf "%s\\n" "$@" > srun.out; kill -USR1 $PPID; read -r _ < requeued',
+        "scontrol": 'echo "$@" > scontrol.out; echo > requeued',
+        "python": "echo 0",
+    }
+    folder.mkdir()
+    os.mkfifo(folder / "requeued")
+    for name, text in stand_ins.items():
+        (folder / name).write_text(f"#!/bin/sh\n{text}\n")
+        (folder / name).chmod(0o755)
+    job = {"SLURM_JOB_NAME": "ml", "SLURM_SUBMIT_DIR": str(folder), "SLURMD_NODENAME": "n1"}
+    environment = {"PATH": f"{folder}:{os.environ['PATH']}", **job, **variables}
+    subprocess.run(["bash", SCRIPT, "true"], cwd=folder, env=environment, timeout=120, check=False)
+    return (folder / "srun.out").read_text().split(), (folder / "scontrol.out").read_text().strip()
+
+
+@pytest.mark.usefixtures("processes")
+def test_a_task_of_a_job_array_requeues_only_itself(tmp_path: Path) -> None:
+    assert run_until_time_limit(tmp_path / "job", SLURM_JOB_ID="7")[1] == "requeue 7"
+    array = {"SLURM_JOB_ID": "7", "SLURM_ARRAY_JOB_ID": "7", "SLURM_ARRAY_TASK_ID": "0"}
+    assert run_until_time_limit(tmp_path / "task", **array)[1] == "requeue 7_0"
+
+
+@pytest.mark.usefixtures("processes")
+def test_two_jobs_on_a_node_name_different_ports(tmp_path: Path) -> None:
+    def ports(job: str) -> set[str]:
+        words, _ = run_until_time_limit(tmp_path / job, SLURM_JOB_ID=job)
+        return {word for word in words if re.match(r"--\S*port=[1-9]", word)}
+
+    first, second = ports("7"), ports("8")
+    assert first and second and not first & second
 
 
 @pytest.mark.long
