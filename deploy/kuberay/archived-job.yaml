@@ -33,8 +33,7 @@ spec:
   rayClusterSpec:
     rayVersion: 2.60.0
     authOptions: {mode: token}
-    # Kueue rejects autoscaling. Without Kueue, set this to true and minReplicas to 0: workers then scale from zero.
-    enableInTreeAutoscaling: false
+    enableInTreeAutoscaling: false    # Kueue rejects true; without Kueue, true scales the workers from 0 to 8
     headGroupSpec:
       rayStartParams: {num-cpus: "0"} # no units run beside the replicas
       template:
@@ -55,8 +54,8 @@ spec:
           volumes: [{name: job, configMap: {name: squares}}]
     workerGroupSpecs:
       - groupName: workers
-        replicas: 8
-        minReplicas: 8
+        replicas: 2                   # KubeRay starts the job only when all of these run
+        minReplicas: 0
         maxReplicas: 8
         rayStartParams: {}
         template:

@@ -176,6 +176,7 @@ def test_kueue_takes_the_job_with_an_archive() -> None:
     (workers,) = spec.ray_cluster_spec.worker_group_specs
     assert workers.group_name != "head"
     assert workers.replicas > 0  # the head runs no units, and nothing adds workers
+    assert workers.min_replicas == 0  # so that enableInTreeAutoscaling is the only switch
 
 
 def test_versions_are_those_of_the_project() -> None:
