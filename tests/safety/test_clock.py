@@ -75,7 +75,7 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
         "actors/runner.py",
         "archive/running/process.py",
         "archive/running/tasks.py",
-        "archive/stores/clouds/aws.py",
+        "clouds/aws.py",
         "backups/saving.py",
         "batches/running/monitor.py",
         "batches/running/scheduler.py",
