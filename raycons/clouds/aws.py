@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import http.client
+import ipaddress
 import os
 import re
 import ssl
@@ -11,6 +13,7 @@ import urllib.request
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 from raycons.clouds import Environment, Options, first, is_true, server_at
 
@@ -51,12 +54,22 @@ def add_for_s3(options: Options, environment: Environment = os.environ, bucket: 
     if region:
         options["region"] = region
     if endpoint:
-        if (profile.get("s3") or {}).get("addressing_style") == "virtual":
+        is_virtual = (profile.get("s3") or {}).get("addressing_style") == "virtual"
+        if is_virtual and _fits_into_host(bucket, endpoint):
             options["virtual_hosted_style_request"] = True
             endpoint = endpoint.replace("://", f"://{bucket}.", 1)
         options["endpoint"] = endpoint
     # A bucket's name means the same at all of AWS's endpoints.
     return "AWS" if not server or server.endswith((".amazonaws.com", ".api.aws")) else server
+
+
+def _fits_into_host(bucket: str, endpoint: str) -> bool:
+    """Whether a bucket's name can be put before the host's; otherwise it stays in the path."""
+    parts = urlsplit(endpoint)
+    with contextlib.suppress(ValueError):
+        ipaddress.ip_address(parts.hostname or "")
+        return False
+    return parts.scheme == "http" or "." not in bucket  # a certificate covers only one more level
 
 
 def _add_keys(options: Options, key: str, environment: Environment) -> None:

@@ -43,7 +43,9 @@ def add_for_azure(options: Options, environment: Environment, bucket: str) -> st
     """Add the settings for `container` or `container@host`; returns the name of its server."""
     host = bucket.partition("@")[2]
     given = _fields(environment.get("AZURE_STORAGE_CONNECTION_STRING", ""))
-    account = host.partition(".")[0] or first(environment, *ACCOUNTS) or _account_in(given)
+    # obstore's variable counts before a connection string, and that before the variable of `az`.
+    account = host.partition(".")[0] or environment.get(ACCOUNTS[0]) or _account_in(given)
+    account = account or first(environment, *ACCOUNTS)
     if _account_in(given) != account:
         given = {}  # it is for another account
     if is_true(given.get("usedevelopmentstorage") or environment.get("AZURE_STORAGE_USE_EMULATOR")):
@@ -56,13 +58,15 @@ def add_for_azure(options: Options, environment: Environment, bucket: str) -> st
         )
     options["account_name"] = account
     host = host or f"{account}.blob.{given.get('endpointsuffix', 'core.windows.net')}"
-    endpoint = first(environment, *ENDPOINTS) or given.get("blobendpoint")
-    if endpoint or not host.endswith(".core.windows.net"):
-        options["endpoint"] = (endpoint or f"https://{host}").rstrip("/")
-    if first(environment, *ACCOUNTS) not in ("", account):  # the keys are for that one
-        environment = {k: v for k, v in environment.items() if k not in (*KEYS, *SIGNATURES)}
+    has_endpoint = first(environment, *ENDPOINTS) or given.get("blobendpoint")
+    if first(environment, *ACCOUNTS) not in ("", account):
+        of_that_one = (*ENDPOINTS, *KEYS, *SIGNATURES)
+        environment = {k: v for k, v in environment.items() if k not in of_that_one}
+    endpoint = first(environment, *ENDPOINTS) or given.get("blobendpoint") or f"https://{host}"
+    if has_endpoint or not host.endswith(".core.windows.net"):  # otherwise obstore knows it
+        options["endpoint"] = endpoint.rstrip("/")
     _add_credentials(options, environment, given)
-    return server_at(endpoint or f"https://{host}")
+    return server_at(endpoint)
 
 
 def _add_credentials(options: Options, environment: Environment, given: dict[str, str]) -> None:
@@ -99,6 +103,8 @@ def _account_in(given: dict[str, str]) -> str:
     >>> _account_in({"blobendpoint": "https://me.blob.core.windows.net/"})
     'me'
     """
+    if is_true(given.get("usedevelopmentstorage")):
+        return "devstoreaccount1"
     endpoint = urlsplit(given.get("blobendpoint", ""))
     in_endpoint = endpoint.path.strip("/") or (endpoint.hostname or "").partition(".")[0]
     return given.get("accountname") or in_endpoint

@@ -28,6 +28,13 @@ CLIENT_OPTIONS = (
     "pool_max_idle_per_host", "proxy_ca_certificate", "proxy_excludes", "proxy_url",
     "randomize_addresses", "read_timeout", "timeout", "user_agent",
 )  # fmt: skip
+# obstore panics if it cannot put one of these into a header.
+IN_HEADERS = (
+    "AWS_ACCESS_KEY_ID",
+    "AWS_SESSION_TOKEN",
+    "AZURE_STORAGE_TOKEN",
+    "GOOGLE_BEARER_TOKEN",
+)
 
 
 def open_store(url: str, timeout: timedelta | None = None, **config: Any) -> Any:
@@ -43,7 +50,11 @@ def open_with(
 ) -> tuple[Any, str]:
     """As `open_store`, with these variables; also returns the name of the server."""
     scheme, _, bucket, *path = url.split("/")
-    client = _client_options(prefix_of(url), environment)
+    prefix = prefix_of(url)
+    for name in IN_HEADERS:
+        if name.startswith(prefix) and not environment.get(name, "").isprintable():
+            raise ValueError(f"{name} has a line break or another control character: remove it")
+    client = _client_options(prefix, environment)
     if timeout is not None:
         client["timeout"] = timeout
     options: Options = {"client_options": client, "retry_config": RETRIES, **config}

@@ -19,9 +19,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 import raycons
 from raycons.archive.core.contract import Unreachable
+from raycons.archive.credentials import secrets_for
 from raycons.archive.settings import address
 from raycons.archive.stores import cloud, open_bucket
-from raycons.clouds import aws
+from raycons.clouds import aws, azure, stores
 from raycons.errors import ArchiveError, BadArgument, RayconsError
 from raycons.shards.output import open_output
 from raycons.sources import listing
@@ -114,6 +115,17 @@ def test_a_profile_may_put_the_bucket_into_the_name_of_the_host(
     assert bucket.server == "127.0.0.1:9"
 
 
+@pytest.mark.parametrize(
+    ("endpoint", "bucket"), [("http://127.0.0.1:9", "bucket"), ("https://localhost:9", "a.b")]
+)
+def test_a_bucket_that_cannot_be_part_of_the_name_of_the_host_stays_in_the_path(
+    variables: Set, tmp_path: Path, endpoint: str, bucket: str
+) -> None:
+    variables(AWS_ENDPOINT_URL=endpoint, AWS_REGION="eu-west-1")
+    (tmp_path / "config").write_text("[default]\ns3 =\n  addressing_style = virtual")
+    assert open_bucket(f"s3://{bucket}/ml")._store.config["endpoint"] == endpoint
+
+
 def own_authority(folder: Path) -> ssl.SSLContext:
     """Writes `authority.pem`, and returns the context of a server with a certificate of it."""
     signer, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
@@ -200,6 +212,22 @@ def test_offered_keys_are_used_only_while_the_own_are_refused(
     asyncio.run(bucket.put("key", b""))
 
 
+@pytest.mark.parametrize("own", ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"])
+def test_the_keys_of_one_server_are_never_sent_to_another(
+    server: MockServer, variables: Set, own: str
+) -> None:
+    variables(AWS_REGION="eu-west-1", **{own: server.url})
+    accept_only(server, "second")
+    keys = {"AWS_ACCESS_KEY_ID": "second", "AWS_SECRET_ACCESS_KEY": "another"}
+    with mock_server() as private:
+        bucket = open_bucket(S3, secrets_for(S3, keys | {"AWS_ENDPOINT_URL": private.url}))
+        with pytest.raises(ArchiveError, match=f"last start to 127.0.0.1:{private.server_port}"):
+            asyncio.run(bucket.put("key", b""))
+    assert {each.signer[0] for each in server.seen} == {"first"} and not private.seen
+    bucket = open_bucket(S3, secrets_for(S3, keys | {"AWS_ENDPOINT_URL": server.url}))
+    asyncio.run(bucket.put("key", b""))
+
+
 def test_an_offered_signature_replaces_a_key_but_never_the_server(
     server: MockServer, variables: Set, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -234,6 +262,13 @@ def test_no_error_shows_a_secret(
         assert secret not in "".join(traceback.format_exception(raised.value))
 
 
+@pytest.mark.parametrize("name", ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"])
+def test_a_key_that_ends_with_a_line_break_is_named(name: str) -> None:
+    given = {"AWS_ENDPOINT_URL": "http://127.0.0.1:9", "AWS_REGION": "a", "AWS_ACCESS_KEY_ID": "a"}
+    with pytest.raises(ValueError, match=f"^{name} has a line break"):
+        stores.open_with(S3, given | {name: "from a file\n"})
+
+
 # --- Azure ----------------------------------------------------------------------------------------
 
 
@@ -254,6 +289,27 @@ def test_azures_usual_variables_and_addresses(
     assert [each.size for each in raycons.files(f"{url}/key")] == [7]
     assert {each.path for each in server.seen} == {"/me/container/ml/key"}
     assert all(each.headers["Authorization"].startswith("SharedKey me:") for each in server.seen)
+
+
+@pytest.mark.parametrize(
+    ("connection_string", "account", "expected"),
+    [
+        ("UseDevelopmentStorage=true", "devstoreaccount1", "127.0.0.1:10000"),
+        (f"AccountName=me;AccountKey={KEY};BlobEndpoint=http://private/me", "other", "private/me"),
+    ],
+)
+def test_a_connection_string_counts_before_the_account_of_az(
+    connection_string: str, account: str, expected: str
+) -> None:
+    given = {"AZURE_STORAGE_CONNECTION_STRING": connection_string, "AZURE_STORAGE_ACCOUNT": account}
+    assert azure.add_for_azure({"client_options": {}}, given, "container") == expected
+
+
+def test_the_endpoint_of_one_account_is_not_used_for_another() -> None:
+    given = {"AZURE_STORAGE_ACCOUNT": "me", "AZURE_STORAGE_ENDPOINT": "http://private/me"}
+    options, host = {"client_options": {}}, "you.blob.core.windows.net"
+    azure.add_for_azure(options, given | {"AZURE_STORAGE_TOKEN": "for both"}, f"container@{host}")
+    assert options["endpoint"] == f"https://{host}"
 
 
 @pytest.mark.parametrize("user", ["key:hunter2", "hunter2=", "container:hunter2"])

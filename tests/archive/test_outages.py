@@ -7,6 +7,7 @@ import errno
 import os
 from collections.abc import Coroutine
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -135,12 +136,24 @@ def test_a_download_goes_on_where_it_broke_off(
     assert [each.headers["Range"] for each in server.seen] == [None, "bytes=4-"]
 
 
-def test_a_download_never_joins_two_versions(server: MockServer) -> None:
+@pytest.mark.parametrize("ignores_conditions", [False, True])
+def test_a_download_never_joins_two_versions(server: MockServer, ignores_conditions: bool) -> None:
     bucket, versions = open_bucket(S3), [(b"the old one", '"1"')]
-    server.answer = lambda each: serve_in_pieces(
-        each, *(versions.pop() if versions else (b"another", '"2"'))
-    )
+
+    def answer(each: Exchange) -> None:
+        if ignores_conditions:
+            del each.headers["If-Match"]
+        serve_in_pieces(each, *(versions.pop() if versions else (b"another", '"2"')))
+
+    server.answer = answer
     assert asyncio.run(bucket.get("key")) == b"another"
+
+
+def test_a_download_that_can_never_be_resumed_fails(server: MockServer) -> None:
+    bucket = open_bucket(S3)
+    server.answer = lambda each: serve_in_pieces(each, b"0123456", f'"{len(server.seen)}"')
+    with pytest.raises(Unreachable, match="cannot be resumed"):
+        asyncio.run(asyncio.wait_for(bucket.get("key"), 60))
 
 
 def test_a_bucket_that_hangs_is_not_called_slow() -> None:
@@ -170,6 +183,15 @@ def test_a_copy_on_another_server_does_not_pass_for_the_original() -> None:
         takeover._refuse_address(S3, owner, request)
     takeover._refuse_address(S3, owner, request._replace(moved=True))
     takeover._refuse_address(S3, owner, request._replace(server="minio:9000"))
+
+
+def test_an_archiver_that_restarts_does_not_go_on_in_a_copy(tmp_path: Path) -> None:
+    bucket, owner = open_bucket(str(tmp_path / "ml")), msgspec.structs.replace(OWNER, server="a")
+    bucket.server = "b"
+    asyncio.run(bucket.create(format.claim_name(owner.run), format.encode_json(owner)))
+    link = SimpleNamespace(run=owner.run, token=owner.token)
+    with pytest.raises(ArchiveError, match=r"is at a, but .* now lead to b"):
+        asyncio.run(takeover.rejoin_run(bucket, link, None, World(), Sizes()))
 
 
 def test_a_claim_without_a_server_is_valid_on_any_and_is_encoded_as_it_was() -> None:

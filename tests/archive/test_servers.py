@@ -112,7 +112,9 @@ def test_a_job_over_files_continues_from_its_archive(
     [output] = [stored[name] for name in stored if re.fullmatch(r"out/[^/]*\.parquet", name)]
     assert pq.read_table(pa.BufferReader(bytes(output)))["n"].to_pylist() == [*range(0, 200, 2)]
     secret = os.environ.get("AWS_SECRET_ACCESS_KEY") or re.findall("Key=(.*?);", str(place[1]))[0]
-    logs = [each.read_bytes() for each in sandbox.root.rglob("*.log") if each.is_file()]
+    files = [each for each in sandbox.root.rglob("*") if each.suffix in (".log", ".out", ".err")]
+    logs = [each.read_bytes() for each in files if each.is_file()]
+    assert logs
     assert not any(secret.encode() in bytes(each) for each in [*stored.values(), *logs])
 
 

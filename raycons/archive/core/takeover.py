@@ -314,6 +314,11 @@ async def rejoin_run(
     claim = format.decode_claim(stored, bucket.url, link.run)
     if claim.token != link.token:
         raise Superseded(f"another cluster has claimed the archive {bucket.url}")
+    if claim.server not in (UNSET, bucket.server):
+        raise ArchiveError(
+            f"the archive {bucket.url} is at {claim.server}, but the settings on Ray's head now "
+            f"lead to {bucket.server}"
+        )
     await check_claim(bucket, claim)
     chain = await find_chain(bucket, claim)
     if chain is None or chain.newest.run < claim.run:

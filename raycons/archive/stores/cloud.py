@@ -26,6 +26,7 @@ T = TypeVar("T")
 
 STALL_S = 10.0  # a connection that is silent for this time counts as dead
 LOOK_S = 2.0  # after a vain search for other credentials, before the next
+RESTARTS = 3  # of a download; with weak ETags, no server lets one resume
 SMALL_BYTES = 64 * KIB  # a larger upload is silent while it lasts, and has only obstore's limit
 
 _FAILURES = (BaseError, OSError, ValueError, NotImplementedError)
@@ -108,6 +109,11 @@ class Cloud(Prefetching):
                     answer = await request(store)
                     self._store = store
                     return answer
+                if environment is not os.environ:
+                    failure = ArchiveError(
+                        f"{failure}. These settings lead to {self.server}, and those of the last "
+                        f"start to {server}: give Ray's head the same endpoint"
+                    )
             except Exception as error:  # noqa: BLE001  as in `__init__`
                 if is_transient(error):  # so these credentials may be good
                     raise self._error(what, error) from None
@@ -126,12 +132,14 @@ class Cloud(Prefetching):
 
 async def _download(store: Any, name: str) -> bytes | None:
     """An object. A download that breaks off goes on where it was, as long as it makes progress."""
-    content, tag = bytearray(), None
+    content, tag, restarts = bytearray(), None, 0
     while True:
         before = len(content)
         rest: Any = {"range": {"offset": before}, "if_match": tag} if before else {}
         try:
             answer = await _answer(obstore.get_async(store, name, options=rest))
+            if before and answer.meta["e_tag"] != tag:
+                raise PreconditionError("the server has ignored the condition")
             tag, size_bytes = answer.meta["e_tag"], answer.meta["size"]
             async for chunk in _unless_stalled(answer.stream(min_chunk_size=0)):
                 content += chunk
@@ -141,6 +149,8 @@ async def _download(store: Any, name: str) -> bytes | None:
         except PreconditionError:
             if not before:
                 raise
+            if (restarts := restarts + 1) > RESTARTS:
+                raise ConnectionError("its download breaks off, and cannot be resumed") from None
             content.clear()  # it was replaced meanwhile
         except _FAILURES:
             if len(content) == before or not tag:
