@@ -193,6 +193,7 @@ def test_a_queue_is_paused_listed_and_resumed(
 ) -> None:
     jobs = program.queue()
     cluster = SimpleNamespace(queue=lambda *_: jobs, queues=lambda: [jobs.length()], schedules=list)
+    cluster.queue_stats = lambda *_: SimpleNamespace(queues=[], next=None)
     monkeypatch.setattr(queue, "connected", lambda name: nullcontext(cluster))
     commands = ["jobs", "--pause"], [], ["jobs", "--resume"], ["jobs", "--resume"]
     assert [queue.command.main(each, standalone_mode=False) for each in commands] == [0, 0, 0, 1]

@@ -19,6 +19,7 @@ from raycons.lab.report.peers import ratios
 from tests.lab.bench.test_peers import need
 
 
+@pytest.mark.usefixtures("processes")  # an installed Redis is asked for its version
 def test_processes_are_compared_with_processes_and_coroutines_with_coroutines() -> None:
     load = {"operations": ("write",), "seconds": 1}
     planned = [
