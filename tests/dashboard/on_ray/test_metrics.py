@@ -32,8 +32,13 @@ def test_lengths_ages_and_progress_reach_rays_endpoint(cluster: Cluster) -> None
         os._exit(1)
 
     busy = cluster.map("busy", over_quota, range(1))
-    with contextlib.suppress(KeyError), cluster.queue("watched").take():
-        raise KeyError("ada")
+    failing = cluster.queue("failing")
+
+    def has_counted_an_item() -> bool:
+        failing.put(0)  # again and again, because an attempt counts for only a minute
+        with contextlib.suppress(KeyError), failing.take():
+            raise KeyError("ada")
+        return is_above_zero(r"queue_recent_retries.*KeyError")
 
     def value(name: str) -> float:
         pattern = rf'^ray_raycons_{name}\{{[^}}]*="watched"[^}}]*\}} (\S+)$'
@@ -41,10 +46,10 @@ def test_lengths_ages_and_progress_reach_rays_endpoint(cluster: Cluster) -> None
 
     eventually(lambda: value("batch_done_units") == 4, within_s=90, what="the batch's progress")
     assert (value("batch_failed_units"), value("queue_free_items")) == (1, 3)
-    assert value("queue_oldest_seconds") >= value("queue_idle_seconds") > 0
+    assert value("queue_oldest_seconds") == value("queue_idle_seconds") > 0
 
-    for pattern in (r"batch_recent_retries.*RetryAfter", r"queue_recent_retries.*KeyError"):
-        eventually(partial(is_above_zero, pattern), within_s=90, what=pattern)
+    eventually(has_counted_an_item, within_s=90)
+    eventually(partial(is_above_zero, r"batch_recent_retries.*RetryAfter"), within_s=90)
     busy.delete()
     dead = cluster.map("dead", dying, range(1), attempts=100)
     eventually(partial(is_above_zero, r"batch_recent_retries.*WorkerDied"), within_s=90)
