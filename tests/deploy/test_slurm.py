@@ -98,7 +98,8 @@ class Job:
 
     def wait_for_end(self, expected: str) -> None:
         """Wait until this run has ended in a state, and has left nothing on the nodes."""
-        self._wait(lambda state: state not in ("RUNNING", "COMPLETING"), expected)
+        on_the_way = "RUNNING", "SIGNALING", "COMPLETING", "REQUEUED"
+        self._wait(lambda state: state not in on_the_way, expected)
         assert self["JobState"] == expected
         try:
             eventually(lambda: not self._slurm.leftovers(), what="empty nodes")
