@@ -71,6 +71,8 @@ def present_pickles() -> dict[str, tuple[bytes, pickles.Leaves]]:
     for function in (tasks.carry_out, tasks.load):
         task = tasks.remote_task(function, 0)._function
         made[f"task around {function.__name__}"] = pickles.references(task), {}
+    instance = tasks.remote_instance().__ray_metadata__.modified_class
+    made["actor around an instance"] = pickles.references(instance), {}
     # A user's task names in its pickle what its code and annotations use.
     for line in Path(__file__).with_name("interface.txt").read_text().splitlines():
         if exported := re.match(r"(?:async )?(raycons(?:\.aio)?:[a-zA-Z]\w*)(?:\(|$)", line):

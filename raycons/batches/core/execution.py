@@ -380,9 +380,7 @@ class RunExecution:
         overhead_s = took_s - worked_s if self._options.concurrency == 1 else 0.0
         raised = bitmap_of([*self._raised, *self._postponed])
         executed = len(self._took_s) + len(self._postponed)
-        return RunReport(
-            self._bitmap.recorded, raised, executed, worked_s, overhead_s, self._failures
-        )
+        return RunReport(self._bitmap.recorded, raised, executed, worked_s, overhead_s)
 
 
 def store_effect_for(

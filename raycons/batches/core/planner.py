@@ -59,14 +59,16 @@ class Run(NamedTuple):
 
 
 class RunReport(NamedTuple):
-    """What the worker of a run says at its end."""
+    """What the worker of a run says at its end.
+
+    Coordinators before 0.3.0 do not check their workers' version, and load it with these fields.
+    """
 
     recorded: int  # the units of the page with a result, of this run and of others
     raised: int  # the units of this run that raised, and have attempts left
     executed: int  # the number of units that ran
     took_s: float  # to run them, divided by the worker's concurrency
     overhead_s: float = 0.0  # to read their inputs, and to store their results
-    failed: int = 0  # the number of units that ran, and have no attempts left
 
 
 class PagePlan(NamedTuple):

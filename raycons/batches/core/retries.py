@@ -71,6 +71,11 @@ class RetryTracker:
         return self._recent.groups(now)
 
     @property
+    def is_succeeding(self) -> bool:
+        """Whether something has succeeded, and no attempt was retried since."""
+        return self._has_succeeded and self._first_at is None
+
+    @property
     def has_only_failed(self) -> bool:
         """Whether attempts were retried, and none has succeeded so far."""
         return self._first_at is not None and not self._has_succeeded

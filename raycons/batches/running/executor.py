@@ -186,7 +186,7 @@ class RayExecutor:
         actor = await instances.acquire()  # a new process would take seconds to start
         instances.drain()  # the others free their resources now, and this one after the step
         try:
-            ending = await await_result(actor.finish.remote(*arguments))
+            ending = await await_result(actor.apply.remote(finish, *arguments))
         finally:
             self.stop()
         return ending

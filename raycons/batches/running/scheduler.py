@@ -280,7 +280,7 @@ class BatchScheduler:
         elif report.executed:  # quickly, so the mean is good enough
             calls = -(-report.executed // spec.run_options.units_per_call)
             self._durations.add(report.took_s * spec.concurrency / calls, report.executed)
-            if report.executed > report.failed:
+            if self._retries.is_succeeding or await self._has_success(run):
                 self._retries.succeeded(time.monotonic())
         if spec.max_failed:
             await self._read_page(run.page)
@@ -310,6 +310,11 @@ class BatchScheduler:
             )
         else:  # the status has the unit that was overdue, and the others are not to blame
             planner.finished(run, NOTHING_RAN._replace(recorded=recorded), time.monotonic())
+
+    async def _has_success(self, run: Run) -> bool:
+        """Whether a unit of the run has a result that is no failure."""
+        bitmap = (await retry_until_served(partial(self._records.results.page, run.page))).bitmap
+        return bool(run.units & bitmap.recorded & ~bitmap.failed)
 
     async def _read_page(self, page: int) -> int:
         """The units of a page with a result."""

@@ -74,7 +74,11 @@ def _worker(client: BlockingClient, id: str, attempts: int, code: int) -> BatchW
 
 
 class Instance:
-    """A Ray actor for a batch whose function is a class; the process keeps the instance."""
+    """A Ray actor for a batch whose function is a class; the process keeps the instance.
+
+    Ray's pickle refers to its methods by name, so further ones belong in `remote_instance`: a host
+    with an earlier release must be able to load the actor, to say that its version differs.
+    """
 
     def load(self, *arguments: Any) -> None:
         """See `load`."""
@@ -83,10 +87,6 @@ class Instance:
     def carry_out(self, *arguments: Any) -> RunReport:
         """See `carry_out`."""
         return carry_out(*arguments)
-
-    def finish(self, *arguments: Any) -> Ending:
-        """See `finish`."""
-        return finish(*arguments)
 
 
 @functools.cache
@@ -105,6 +105,9 @@ def remote_instance(name: str = "") -> Any:
 
         def __call__(self, *arguments: Any) -> RunReport:  # Ray's dashboard shows this name
             return self.carry_out(*arguments)
+
+        def apply(self, function: Callable[..., Any], *arguments: Any) -> Any:
+            return function(*arguments)
 
         def process(self) -> WorkerProcess:
             check_version()  # this is the first call
