@@ -71,6 +71,10 @@ def only_failures(number: int) -> None:
     raise GiveUp if number == 0 else KeyError(number) if number < 3 else RetryAfter(3600)
 
 
+def one_retry_and_final_failures(number: int) -> None:
+    raise GiveUp if number else RetryAfter(3600)
+
+
 def one_failure(number: int) -> None:
     if number == 9:
         raise KeyError(number)
@@ -129,6 +133,13 @@ def test_while_everything_fails_the_progress_has_the_errors_and_no_time(
     monkeypatch.setattr(retries, "STALL_S", 0.0)
     found = progress_when(only_failures, lambda now: now.retries == 9 and now.trouble)
     assert found.trouble == "no attempt succeeds, and most end with RetryAfter: 3600.0"
+
+
+def test_a_quick_run_of_final_failures_is_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
+    successes: list[float] = []
+    monkeypatch.setattr(retries.RetryTracker, "succeeded", lambda _, now: successes.append(now))
+    progress_when(one_retry_and_final_failures, lambda now: now.failed == 9 and now.retries)
+    assert not successes
 
 
 def test_the_deaths_of_workers_count_as_attempts() -> None:
