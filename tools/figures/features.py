@@ -141,7 +141,7 @@ def jobs(bench: Bench) -> Rows:
 
 def dashboard(bench: Bench) -> Rows:
     """The dashboard of a large cluster."""
-    it = bench(DashboardReport, "dashboard")
+    it = bench(DashboardReport, "dashboard --rounds 20")
     yield "the dashboard", "figure", "target"
     yield (
         f"the slowest request for a view, of `{it.slowest_view}`",
@@ -149,6 +149,7 @@ def dashboard(bench: Bench) -> Rows:
         "300 ms",
     )
     yield "the median", f"{number(it.median_ms)} ms", ""
+    yield "the search for a unit by its key", f"{number(it.key_search_ms)} ms", ""
     share = f"{number(it.with_pages)}, with a standard error of {number(it.standard_error)}"
     yield "writes with ten pages, as a share of those with none", share, "above 0.95"
     cores = f"{it.core_with_pages:.1%} and {it.core_without_pages:.1%} of a core".replace("%", " %")
