@@ -20,7 +20,7 @@ from raycons.shards.core.format import Footer, decode
 from raycons.shards.output import schemas
 
 KEY = b"raycons"
-ROW_GROUP_BYTES = 32 << 20
+ROW_GROUP_BYTES, READ_BYTES = 32 << 20, 1 << 20
 SAMPLE_ROWS, MIN_SAVING = 32, 0.1  # vectors that shrink less are not compressed
 # A footer lists each failed row, and pyarrow cannot open a file with 100 MB of metadata.
 MAX_PLAIN_FOOTER_BYTES = 1 << 20
@@ -61,7 +61,7 @@ class ParquetCodec:
         wanted = decode_schema(schema)
         # Dictionaries and statistics for the numbers of a vector cost much, and gain nothing.
         flat = [each.name for each in wanted if not _has_many_values(each.type)]
-        tables = chain(chain.from_iterable(map(_row_groups, files)), results)
+        tables = chain(chain.from_iterable(map(_read, files)), results)
         groups = _in_groups(schemas.conform(each, wanted) for each in tables if len(each))
         group = next(groups, None)
         dense = () if group is None else _dense_vectors(group)
@@ -71,6 +71,7 @@ class ParquetCodec:
         ) as writer:
             while group is not None:
                 writer.write_table(group)
+                del group  # before the next one is read
                 group = next(groups, None)
             writer.add_key_value_metadata({KEY: _packed(msgspec.json.encode(footer))})
 
@@ -136,10 +137,14 @@ def _dense_vectors(table: pa.Table) -> list[str]:
     return found
 
 
-def _row_groups(stream: IO[bytes]) -> Iterator[pa.Table]:
-    file = pq.ParquetFile(stream)
+def _read(stream: IO[bytes]) -> Iterator[pa.Table]:
+    """The rows, in small tables: decoding a row group at once takes several times its size."""
+    file = pq.ParquetFile(stream, pre_buffer=False)
     for number in range(file.num_row_groups):
-        yield file.read_row_group(number, use_threads=False)
+        group = file.metadata.row_group(number)
+        rows = max(1, READ_BYTES * group.num_rows // max(group.total_byte_size, 1))
+        for batch in file.iter_batches(rows, [number], use_threads=False):
+            yield pa.Table.from_batches([batch])
 
 
 def _in_groups(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:

@@ -1,0 +1,36 @@
+"""The codec of the data files."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from raycons.shards.output import parquet
+from raycons.shards.output.parquet import ParquetCodec
+
+GROUP_BYTES = 4 << 20
+POOL = pa.proxy_memory_pool(pa.default_memory_pool())  # has to outlive the buffers that it gives
+
+
+def test_joining_parts_takes_little_more_memory_than_a_row_group(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(parquet, "ROW_GROUP_BYTES", GROUP_BYTES)
+    monkeypatch.setattr(parquet, "READ_BYTES", GROUP_BYTES // 32)
+    numbers = np.random.default_rng(0).random(3 * GROUP_BYTES // 4, "float32")
+    table = pa.table({"vector": pa.FixedSizeListArray.from_arrays(numbers, 256)})
+    pq.write_table(table, tmp_path / "part", row_group_size=len(table) // 3)
+    codec, usual = ParquetCodec(), pa.default_memory_pool()
+    schema = codec.unify([], [table])
+    pa.set_memory_pool(POOL)
+    try:
+        with (tmp_path / "part").open("rb") as part, (tmp_path / "joined").open("wb") as sink:
+            codec.write(sink, [part], [], schema, {})
+    finally:
+        pa.set_memory_pool(usual)
+    assert GROUP_BYTES < POOL.max_memory() < 3 * GROUP_BYTES
+    assert pq.read_table(tmp_path / "joined")["vector"].equals(table["vector"])
