@@ -32,11 +32,12 @@ class Dialect:
         self.is_spaced = is_spaced
         between = re.escape(delimiter)
         spaces = b" *+" * is_spaced
-        inside = rb'[^"]*+(?:""[^"]*+)*+'
+        # Repeated groups are atomic: before Python 3.11.5, `(?:...)*+` keeps a failed last round.
+        inside = rb'[^"]*+(?>""[^"]*+)*+'
         field = rb'%b(?:"%b" *+\r?|(?!")[^%b\n]*+)' % (spaces, inside, between)
-        leading = b"(?:%b%b)*+" % (field, between)
+        leading = b"(?>%b%b)*+" % (field, between)
         self._record = re.compile(leading + field + b"\n")
-        self._records = re.compile(b"(?:%b)*+" % self._record.pattern)
+        self._records = re.compile(b"(?>%b)*+" % self._record.pattern)
         self._open = re.compile(rb'%b%b"%b\Z' % (leading, spaces, inside))
         self._field = re.compile(
             rb'%b(?:"(%b)"( *+)(?=%b|\Z)|([^%b]*+))' % (spaces, inside, between, between)
