@@ -80,7 +80,7 @@ def parallel_map(
     model       2,000 paragraphs with sentence-transformers
     large-file  as vectors, from one file with 2 KB in each row
     tiny-files  as vectors, from 10,000 files
-    loss        50,000 rows of 1 ms; Ray and all disks are lost at half time
+    loss        2,000 rows of 35 ms; Ray and all disks are lost at half time
     new-file    a second run, with one new file among 1,000
     situations  what becomes of bad rows, edits and a lost cluster; it runs once
     """  # noqa: D301 - click keeps the lines after \b

@@ -25,7 +25,7 @@ from raycons.lab.bench.runs import Progress, Spread, spread
 
 MB = 1e6
 LARGE_ROW_BYTES = 2000
-SLOW_ROW_S = 0.001
+SLOW_ROW_S = 0.035  # so that a shard takes longer than the time between two of its saves
 ROWS_OF_SMALL_FILE = 100
 MIN_WORDS = 10  # of a paragraph; shorter ones are headings and code
 
@@ -171,7 +171,7 @@ def _large_texts(ids: Any) -> Any:
 _FREE = Run(Vectors(), batch_size=500)
 _VECTORS = _FREE._replace(ray_data=RayDataSettings(blocks=40))
 _MODEL = Run(Model(), batch_size=32, ray_data=RayDataSettings(blocks=8))
-_SLOW = Run(Vectors(SLOW_ROW_S), 500, ray_data=RayDataSettings(checkpoints=True, blocks=40))
+_SLOW = Run(Vectors(SLOW_ROW_S), 16, ray_data=RayDataSettings(checkpoints=True, blocks=40))
 _RESUMABLE = _FREE._replace(ray_data=RayDataSettings(checkpoints=True, blocks=40))
 
 CASES = {
@@ -179,6 +179,6 @@ CASES = {
     "model": Case(_once, _MODEL, _real_texts, rows=2000, files=8),
     "large-file": Case(_once, _FREE, _large_texts, rows=1_000_000, files=1),
     "tiny-files": Case(_once, _VECTORS, _short_texts, rows=1_000_000, files=None),
-    "loss": Case(_with_a_loss, _SLOW, _short_texts, rows=50_000, files=40),
+    "loss": Case(_with_a_loss, _SLOW, _short_texts, rows=2000, files=2),
     "new-file": Case(_with_a_new_file, _RESUMABLE, _short_texts, rows=100_000, files=None),
 }
