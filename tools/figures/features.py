@@ -142,32 +142,28 @@ def jobs(bench: Bench) -> Rows:
 def dashboard(bench: Bench) -> Rows:
     """The dashboard of a large cluster."""
     it = bench(DashboardReport, "dashboard --rounds 20")
-    yield "the dashboard", "figure", "target"
-    yield (
-        f"the slowest request for a view, of `{it.slowest_view}`",
-        f"{number(it.slowest_ms)} ms",
-        "300 ms",
-    )
-    yield "the median", f"{number(it.median_ms)} ms", ""
-    yield "the search for a unit by its key", f"{number(it.key_search_ms)} ms", ""
+    yield "the dashboard", "figure"
+    yield f"the slowest request for a view, of `{it.slowest_view}`", f"{number(it.slowest_ms)} ms"
+    yield "the median", f"{number(it.median_ms)} ms"
+    yield "the search for a unit by its key", f"{number(it.key_search_ms)} ms"
     share = f"{number(it.with_pages)}, with a standard error of {number(it.standard_error)}"
-    yield "writes with ten pages, as a share of those with none", share, "above 0.95"
+    yield "writes with ten pages, as a share of those with none", share
     cores = f"{it.core_with_pages:.1%} and {it.core_without_pages:.1%} of a core".replace("%", " %")
-    yield "processor time of the dashboard with ten pages, and with none", cores, ""
+    yield "processor time of the dashboard with ten pages, and with none", cores
 
 
 def archive(bench: Bench) -> Rows:
     """An archive in MinIO."""
     it = bench(ArchiveReport, "archive")
-    yield "an archive", "figure", "target"
-    yield "writes with an archive, times without", ranged(it.write_ratio), "0.85"
-    yield "a map with an archive, times without", ranged(it.map_ratio), "0.85"
-    yield "lag, median and p99, s", f"{number(it.lag_p50_s)} and {number(it.lag_p99_s)}", "2"
-    yield "requests that write, under load, a second", number(it.write_requests_per_second), "2"
-    yield "when idle, in 10 s", number(it.idle_write_requests_per_10_s), "1"
-    yield "work that a worker repeats after a loss, s", ranged(it.repeated_s), "3"
-    yield "a new start, s", ranged(it.new_start_s), ""
-    yield "continuing with a small job, s", ranged(it.small_continue_s), "3 more"
-    yield f"continuing with {it.size_mib:,} MiB, s", number(it.large_continue_s), "30"
-    yield "the archiver's peak memory, MiB", number(it.archiver_peak_mib), "200"
-    yield "of these, pages of Ray's object store", number(it.of_which_object_store_mib), ""
+    yield "an archive", "figure"
+    yield "writes with an archive, times without", ranged(it.write_ratio)
+    yield "a map with an archive, times without", ranged(it.map_ratio)
+    yield "lag, median and p99, s", f"{number(it.lag_p50_s)} and {number(it.lag_p99_s)}"
+    yield "requests that write, under load, a second", number(it.write_requests_per_second)
+    yield "requests that write, when idle, in 10 s", number(it.idle_write_requests_per_10_s)
+    yield "work that a worker repeats after a loss, s", ranged(it.repeated_s)
+    yield "a new start, s", ranged(it.new_start_s)
+    yield "continuing with a small job, s", ranged(it.small_continue_s)
+    yield f"continuing with {it.size_mib:,} MiB, s", number(it.large_continue_s)
+    yield "the archiver's peak memory, MiB", number(it.archiver_peak_mib)
+    yield "of these, pages of Ray's object store", number(it.of_which_object_store_mib)

@@ -12,7 +12,7 @@ def files(bench: Bench) -> Rows:
     """Whole jobs, with a function that costs nothing."""
     return _in_turns(
         bench,
-        {"1,000,000 vectors, in a folder": "--rounds 1", "the same in MinIO": "--minio --rounds 1"},
+        {"1,000,000 vectors, in a folder": "--rounds 3", "the same in MinIO": "--minio --rounds 3"},
     )
 
 
@@ -36,6 +36,7 @@ def large_files(bench: Bench) -> Rows:
     for job, arguments in {
         "10,000,000 vectors": "--units 10000000",
         "1,000,000, from one file of 2 GB": "--case large-file",
+        "1,000,000, from 10,000 files": "--case tiny-files",
     }.items():
         (it,) = bench(FilesReport, f"{FILES} {arguments} --alone --rounds 1").contenders
         yield job, *map(median, (it.seconds, it.worker_mb, it.program_mb, it.bytes_per_shard))
