@@ -7,11 +7,36 @@ from pathlib import Path
 
 import pytest
 
-from raycons.cli import main
+from raycons.cli import main, output
+from raycons.lab.simulation.mutants import all_mutants, find
 
 FAST = ["mutants", "--campaigns", "2", "--seeds", "3"]
 HARDLY = ["--campaigns", "1", "--seeds", "1", "--seconds", "0.001"]
 BEGIN, END = "<!-- mutants of identity: begin -->", "<!-- mutants of identity: end -->"
+
+
+def test_the_list_has_every_bug_with_its_description(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main.run(["mutants", "--list", "--format", "json"]) == 0
+    assert json.loads(capsys.readouterr().out) == [
+        {"name": one.name, "duty": one.duty, "description": one.description, "source": one.source}
+        for one in all_mutants()
+    ]
+
+
+def test_the_list_of_a_group_has_only_its_bugs(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(output, "stdout", output.Terminal(width=output.MAX_WIDTH))
+    assert main.run(["mutants", "--list", "identity"]) == 0
+    table = capsys.readouterr().out
+    bug = find("removed-replica-re-added-under-its-old-id")
+    assert all(text in table for text in (bug.name, bug.description, bug.source))
+    assert "vote-not-persisted" not in table
+
+
+def test_a_list_replays_no_seed(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main.run(["mutants", "--list", "vote-not-persisted", "--seed", "1"]) == 2
+    assert "leave out --seed" in capsys.readouterr().err
 
 
 @pytest.mark.usefixtures("processes")

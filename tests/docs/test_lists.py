@@ -7,6 +7,7 @@ import importlib
 import posixpath
 import re
 import tomllib
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,7 +20,7 @@ from raycons.api.blocking import Cluster
 from raycons.cli.main import cli
 from raycons.lab.chaos import kinds
 from raycons.lab.chaos.transactions import run as transactions
-from raycons.lab.simulation.mutants import all_mutants
+from raycons.lab.simulation.mutants import all_mutants, choose
 from raycons.machines.contract import VERSION
 from raycons.machines.kv import formats
 from raycons.transport.contract import SUPPORTED_VERSIONS
@@ -254,17 +255,15 @@ def value(argument: ast.expr, function: ast.AST, file: Path) -> str:
     return eval(assigned.get(source, source), vars(module))
 
 
-def test_the_planted_bugs_are_listed_as_their_code_describes_them() -> None:
+def test_each_group_of_planted_bugs_has_its_count_and_an_example() -> None:
+    summary = rows(read(BUGS), "group")
     compare(
-        f"{BUGS} (raycons mutants GROUP --update {BUGS})",
-        (f"{row[0]} | {row[1]}" for row in rows(read(BUGS), "mutant")),
-        (f"**{one.name}**: {one.description} | {one.source}" for one in all_mutants()),
+        f"the counts in {BUGS}",
+        (f"{group}: {count}" for group, count, _ in summary),
+        (f"`{group}`: {n}" for group, n in Counter(one.duty for one in all_mutants()).items()),
     )
-
-
-def test_every_campaign_has_found_its_planted_bug() -> None:
-    missed = [row[0] for row in rows(read(BUGS), "mutant") if not re.fullmatch(r"(\d+)/\1", row[2])]
-    assert not missed, f"{BUGS} says that the simulator finds each in every campaign"
+    for group, _, example in summary:
+        assert example in [one.description for one in choose(quoted(group))], f"mend {BUGS}"
 
 
 FEATURES = "actors archive backups batches databases etcd kv limiters locks queues steps"

@@ -1,4 +1,4 @@
-"""`raycons mutants`: how many seeds the simulator needs to find each planted bug."""
+"""`raycons mutants`: lists the planted bugs, and counts the seeds that it takes to find each."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import click
+import msgspec
 from rich.console import Group
 from rich.progress import Progress
 from rich.table import Table
@@ -25,8 +26,20 @@ from raycons.lab.simulation.mutants.registry import GROUPS
 EVENT_LOG_LINES = 40
 
 
+class ListedMutant(msgspec.Struct, frozen=True):
+    """A row of `--list`; its fields have the names of those in `MutantResult`."""
+
+    name: str
+    duty: str
+    description: str
+    source: str
+
+
 @click.command(name="mutants", epilog=f"Groups: {', '.join(GROUPS)}.")
 @click.argument("names", nargs=-1, metavar="[NAME...]")
+@click.option(
+    "--list", "only_list", is_flag=True, help="Describe the bugs, and do not run the simulator."
+)
 @click.option("--campaigns", type=click.IntRange(min=1), default=5, show_default=True)
 @click.option(
     "--seeds",
@@ -57,6 +70,7 @@ EVENT_LOG_LINES = 40
 def command(
     context: click.Context,
     names: tuple[str, ...],
+    only_list: bool,
     campaigns: int,
     seeds: int,
     seconds: float,
@@ -67,12 +81,19 @@ def command(
 ) -> None:
     """Check that the simulator finds planted bugs.
 
-    Plants all bugs, or those named. The name of a group stands for all of its bugs.
+    Plants all bugs, or those named. The name of a group stands for all of its bugs. A campaign
+    tries one seed after the other until an invariant breaks.
 
     Exit code 1 if a campaign did not find a bug; with --seed, if that seed found it, as with
     `raycons simulate`.
     """
     chosen = choose(names)
+    if only_list:
+        if seed is not None or update is not None:
+            raise click.UsageError("--list runs nothing: leave out --seed and --update")
+        listed = [ListedMutant(one.name, one.duty, one.description, one.source) for one in chosen]
+        emit(listed, form, lambda: _list_table(listed))
+        return
     if seed is not None:
         if len(chosen) != 1:
             raise click.UsageError("--seed replays one mutant: name it")
@@ -115,6 +136,15 @@ def _with_progress(
             progress.advance(task)
 
         return run_campaigns(mutants, campaigns, seeds, seconds, jobs, advance)
+
+
+def _list_table(listed: Sequence[ListedMutant]) -> Table:
+    table = Table()
+    for heading in ("mutant", "group", "description", "source"):
+        table.add_column(heading, overflow="fold")
+    for one in listed:
+        table.add_row(one.name, one.duty, one.description, one.source)
+    return table
 
 
 def _table(report: MutationReport) -> Group:

@@ -7,7 +7,6 @@ change the real engine, replica or state machines, never a stand-in.
 from __future__ import annotations
 
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -77,9 +76,6 @@ QUICK = [
     "revisions-not-skipped",
 ]
 
-# Holes: `docs/internals/planted-bugs.md` says of each what is missing. None at present.
-OPEN: set[str] = set()
-
 
 def find_and_replay(mutant: Mutant) -> None:
     found = run_campaign(mutant, 0, SEEDS)
@@ -101,7 +97,7 @@ def test_a_planted_bug_is_found_and_replays_to_the_same_step(name: str) -> None:
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     "mutant",
-    [one for one in all_mutants() if one.name not in OPEN.union(QUICK)],
+    [one for one in all_mutants() if one.name not in QUICK],
     ids=lambda one: one.name,
 )
 def test_every_other_planted_bug_is_found_too(mutant: Mutant) -> None:
@@ -125,14 +121,6 @@ def test_the_world_of_a_mutant_breaks_nothing_without_it(mutant: Mutant) -> None
     assert run_unmutated(mutant, 0, 6.0).violation is None
 
 
-def test_each_is_in_the_published_tables() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "internals" / "planted-bugs.md").read_text()
-    missing = [mutant.name for mutant in all_mutants() if f"| **{mutant.name}**: " not in page]
-    assert missing == [], (
-        "publish them: raycons mutants DUTY --update docs/internals/planted-bugs.md"
-    )
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("mutant", all_mutants(), ids=lambda one: one.name)
 def test_every_mutant_can_be_planted_and_leaves_no_trace(mutant: Mutant) -> None:
@@ -153,13 +141,6 @@ def code_of_shipped_functions() -> dict[tuple[object, str], object]:
         for owner in (*modules, *classes)
         for name, item in vars(owner).items()
     }
-
-
-def test_every_undetected_mutant_exists_and_is_documented() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "internals" / "planted-bugs.md").read_text()
-    confessed = page.partition("## Open")[2]
-    assert {mutant.name for mutant in all_mutants()} >= OPEN
-    assert {name for name in OPEN if f"`{name}`" not in confessed} == set()
 
 
 def test_an_edit_whose_text_is_gone_is_refused() -> None:

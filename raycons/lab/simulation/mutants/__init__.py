@@ -6,7 +6,7 @@
     elections, replication, ...    the mutants themselves, one file for each duty
     synod       mistakes in single-decree Paxos, which the explorer finds
     detection   measures how many seeds it takes to find each
-    page        writes the results into `docs/internals/planted-bugs.md`
+    page        writes the results into a Markdown file, for `raycons mutants --update`
 
 The product has no switches for bugs: a planted mutant changes the shipped code in this process
 only.

@@ -1,5 +1,9 @@
-"""Writes the results of the campaigns into `docs/internals/planted-bugs.md`, a table for each
-duty.
+"""Writes the results of campaigns into a Markdown file, as one table for each group of bugs.
+
+The file has two lines for each group, between which its table is replaced:
+
+    <!-- mutants of elections: begin -->
+    <!-- mutants of elections: end -->
 """
 
 from __future__ import annotations
