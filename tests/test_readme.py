@@ -28,29 +28,15 @@ from raycons.lab.bench.suite.bare_hosts import JOB_CONFIG_VARIABLE
 from tests.cli.console import Console
 from tests.cli.sandbox import Runner, Sandbox
 from tests.deploy import commands as command_lines
-from tests.docs import pages
+from tests.docs import pages, test_coordination
 
 ROOT = Path(__file__).parent.parent
 PAGES = {page: pages.read(page) for page in pages.PAGES}
 ONE_PROGRAM = (
     "README.md",
-    "docs/reference/data-model.md",
-    "docs/reference/errors.md",
-    "docs/guides/consistency.md",
-    "docs/guides/locks.md",
-    "docs/guides/watches.md",
-    "docs/guides/rate-limits.md",
     "docs/guides/maps.md",
     "docs/guides/tables.md",
     "docs/guides/files.md",
-    "docs/guides/actors.md",
-    "docs/guides/steps.md",
-    "docs/guides/queues.md",
-    "docs/guides/schedules.md",
-    "docs/guides/keys.md",
-    "docs/guides/asyncio.md",
-    "docs/guides/processes.md",
-    "docs/guides/traces.md",
     "docs/guides/clusters.md",  # destroys the cluster at its end
 )
 OTHER_PAGES = {
@@ -58,9 +44,12 @@ OTHER_PAGES = {
     "docs/guides/archive.md": "tests/archive/test_programs.py",
     "docs/reference/buckets.md": "tests/archive/test_servers.py",
     "docs/guides/histories.md": "tests/verify/test_docs.py",
+    "docs/reference/histories.md": "tests/verify/test_docs.py",
     "docs/guides/testing.md": "tests/api/test_pytest_plugin.py",
     "docs/guides/transactions.md": "tests/databases/test_docs.py",
+    "docs/reference/transactions.md": "tests/databases/test_docs.py",
     "docs/internals/protocols.md": "tests/test_protocols.py",
+    **dict.fromkeys(test_coordination.PAGES, "tests/docs/test_coordination.py"),
     **dict.fromkeys(pages.OPERATIONS, "tests/deploy/test_operations.py"),
 }
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
@@ -169,7 +158,6 @@ def test_the_python_blocks_run(sandbox: Sandbox, tmp_path: Path) -> None:
         check=False,
     )
     assert done.returncode == 0, done.stderr.decode()
-    assert "users/1 b'Ada'" in done.stdout.decode()
     assert b"members" not in done.stderr  # a program that ends leaves in silence
 
 

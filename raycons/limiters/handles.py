@@ -94,7 +94,7 @@ class AsyncLimiter(_Limiter):
         They count from the moment at which this returns, and are not given back; see `reserve`.
 
         Returns False if they are not free and `blocking` is False, or after `timeout` seconds (0:
-        the same as `blocking` False). The caller then has neither permits nor a waiter group in the
+        the same as `blocking` False). The caller then has neither permits nor a place in the
         line. While the cluster does not answer, the caller waits; if `blocking` is False and there
         is no `timeout`, this raises Unavailable after 10 s. Raises BadArgument if `n` exceeds a
         limit or burst of the rate limit.

@@ -1,4 +1,4 @@
-"""The program of docs/guides/transactions.md, with two databases and the letters of a test."""
+"""The examples of transactions in the manual, with two databases and the letters of a test."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ import psycopg
 
 from raycons.api.blocking import Cluster
 from tests.databases.bank import Bank
+from tests.docs.pages import read
 
-PAGE = Path(__file__).parents[2] / "docs" / "guides" / "transactions.md"
+PAGES = ("docs/guides/transactions.md", "docs/reference/transactions.md")
 
 
-def test_the_page_is_one_program(cluster: Cluster, bank: Bank, tmp_path: Path) -> None:
+def test_the_pages_are_one_program(cluster: Cluster, bank: Bank, tmp_path: Path) -> None:
     orders, stock = (server.dsn for server in bank.servers)
     with psycopg.connect(orders) as left, psycopg.connect(stock) as right:
         left.execute("DROP TABLE IF EXISTS orders")
         left.execute("CREATE TABLE orders (id int PRIMARY KEY, item text)")
         right.execute("DROP TABLE IF EXISTS stock")
         right.execute("CREATE TABLE stock AS SELECT 'lamp' AS item, 10 AS n")
-    program = "\n".join(
-        re.findall(r"^```python\n(.*?)^```$", PAGE.read_text(), re.DOTALL | re.MULTILINE)
-    )
+    text = "\n".join(map(read, PAGES))
+    program = "\n".join(re.findall(r"^```python\n(.*?)^```$", text, re.DOTALL | re.MULTILINE))
     for there, here in {
         "host=db1 dbname=orders": orders,
         "host=db2 dbname=stock": stock,
@@ -33,7 +33,7 @@ def test_the_page_is_one_program(cluster: Cluster, bank: Bank, tmp_path: Path) -
         assert there in program
         program = program.replace(there, here)
     names = {"__name__": "program"}
-    exec(compile(program, str(PAGE), "exec"), names)
+    exec(compile(program, "transactions.md", "exec"), names)
     found = bank.ask(0, "SELECT id FROM orders ORDER BY id")
     assert found == [(id,) for id in range(42, 48)]
     assert bank.ask(1, "SELECT n FROM stock") == [(5,)]

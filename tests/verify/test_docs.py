@@ -1,4 +1,4 @@
-"""Every Python block of docs/guides/histories.md is run, as a reader would run it."""
+"""Every Python block of the pages on histories is run, as a reader would run it."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ import pytest
 
 from raycons.verify import check, read_history
 from raycons.verify.explanation import explain
+from tests.docs.pages import read
 from tests.verify.histories import op
 
-PAGE = (Path(__file__).parents[2] / "docs" / "guides" / "histories.md").read_text()
+PAGE = read("docs/guides/histories.md") + read("docs/reference/histories.md")
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 BLOCKS = [(language, content) for language, content in BLOCK.findall(PAGE)]
 PROGRAMS = [content for language, content in BLOCKS if language == "python"]

@@ -1,0 +1,65 @@
+"""The programs of the pages on queues, locks, keys and the like run as pasted, each page by itself.
+
+A comment behind a call of `print` is a line that the program has to print.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import raycons
+
+from .pages import read
+
+PAGES = (
+    "docs/guides/actors.md",
+    "docs/guides/asyncio.md",
+    "docs/guides/consistency.md",
+    "docs/guides/keys.md",
+    "docs/guides/locks.md",
+    "docs/guides/processes.md",
+    "docs/guides/queues.md",
+    "docs/guides/rate-limits.md",
+    "docs/guides/schedules.md",
+    "docs/guides/steps.md",
+    "docs/guides/traces.md",
+    "docs/guides/watches.md",
+    "docs/reference/data-model.md",
+    "docs/reference/errors.md",
+    "docs/reference/locks.md",
+    "docs/reference/queues.md",
+)
+NAME = "coordination-guides"
+
+
+@pytest.fixture(scope="module")
+def cluster(ray_session: None) -> Iterator[raycons.Cluster]:
+    """The cluster that the programs find in place of "prod"."""
+    with raycons.start(NAME) as cluster:
+        yield cluster
+    raycons.stop(NAME, destroy=True)
+
+
+@pytest.mark.usefixtures("cluster")
+@pytest.mark.parametrize("page", PAGES)
+def test_a_page_runs_and_prints_what_it_says(
+    page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    program = "\n".join(re.findall(r"^```python\n(.*?)^```$", read(page), re.DOTALL | re.MULTILINE))
+    assert program
+    monkeypatch.chdir(tmp_path)
+    names: dict[str, Any] = {"__name__": "__main__"}
+    try:
+        exec(compile(program.replace('"prod"', f'"{NAME}"'), page, "exec"), names)
+    finally:
+        if "cluster" in names:
+            names["cluster"].close()
+    printed = capsys.readouterr().out.splitlines()
+    remaining = iter(printed)
+    for line in re.findall(r"^ *print\(.*\)  # (.*)$", program, re.MULTILINE):
+        assert line in remaining, f"{page} says {line!r}, but prints {printed}"
