@@ -1,4 +1,8 @@
-"""Runs a command on an open connection of psycopg, blocking or not, from the running event loop."""
+"""Runs a command on an open connection of psycopg, blocking or not, from the running event loop.
+
+Commands bypass psycopg's cursors and go to libpq directly. So all databases of a transaction
+prepare at the same time, even in blocking code, without a thread for each.
+"""
 
 from __future__ import annotations
 

@@ -267,7 +267,7 @@ def test_each_group_of_planted_bugs_has_its_count_and_an_example() -> None:
 
 
 FEATURES = "actors archive backups batches databases etcd kv limiters locks queues steps"
-LAYERS = "api serialization cluster client member machines/kv"
+LAYERS = "api serialization cluster client member machines store decree"
 
 
 @pytest.mark.parametrize("package", [*FEATURES.split(), *LAYERS.split()])

@@ -1,7 +1,8 @@
 """Calls whose first attempt a thread sends by itself, beside the core (see `client.direct`).
 
-A thread handles only the plain answer. It passes every other outcome of a command to
-`ClientCore.adopt`, which retries under the same number, and so knows what an error may claim.
+A thread handles only a successful answer. After any other outcome it passes the command to
+`ClientCore.adopt`, which retries it under the same number. The core counts the thread's attempt
+with its own, so an error reports "not applied" only if none of them can have had an effect.
 
 Rules of this file
 - A thread can be interrupted after any call, and runs beside the core's thread. So each change of

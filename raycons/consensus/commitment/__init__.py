@@ -1,1 +1,9 @@
-"""Two-phase commit over several databases, whose decision is an entry of the cluster."""
+"""Two-phase commit over several databases, whose decision is an entry of the cluster.
+
+coordinator   runs one transaction
+recovery      finishes the transactions of coordinators that have died
+attention     decides which databases the resolver asks, and when
+names         the names of prepared transactions
+
+All of it is pure. `raycons.databases` connects it to real databases.
+"""

@@ -103,7 +103,7 @@ class HttpSession(Protocol):
         """Whether the socket has stopped taking bytes."""
 
     def close(self) -> None:
-        """Abandon all exchanges, and take leave if the protocol has a way to."""
+        """Abort all open requests, and end the connection. HTTP/2 first sends a GOAWAY frame."""
 
     def check_timeouts(self, now: float) -> None:
         """Enforce the limits on time; called about once a second."""
