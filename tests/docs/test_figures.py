@@ -94,4 +94,4 @@ def test_the_shares_of_seeds_are_those_that_the_simulator_draws() -> None:
         said = f"{share} {phrase}".lower() in text.lower()
         assert said, f"docs/internals/verification.md should say '{share} {phrase}'"
     assert f"In {SHARING_SEEDS * 100:g} % of the Raft and MultiPaxos seeds" in text
-    assert f"**Levels.** In {read_levels.SHARE_OF_SEEDS * 100:g} % of the seeds" in text
+    assert f"In {read_levels.SHARE_OF_SEEDS * 100:g} % of the seeds, clients also read" in text
