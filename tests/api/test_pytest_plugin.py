@@ -21,9 +21,17 @@ import psutil, pytest, ray, raycons
 from raycons import aio
 from raycons.api.testing import TemporaryCluster
 from raycons.member.runtime.naming import NAMESPACE, member_name
-from test_guide import Counter
 
 left = {}
+
+@raycons.durable
+class Counter:
+    def __init__(self):
+        self.count = 0
+
+    def add(self):
+        self.count += 1
+        return self.count
 
 @ray.remote(num_cpus=0)
 class Keeper:
@@ -61,6 +69,7 @@ def test_find_nothing(raycons_cluster):
     assert member() == left["member"]
     assert not (cluster.batches() or cluster.queues() or cluster.schedules() or cluster.locks())
     assert not cluster.kv().range(prefix="")
+    assert ray.get(Counter.options(name="visits").remote().add.remote()) == 1
     assert cluster.once("step", lambda: 2) == 2
     assert cluster.limiter("api", 1, per=3600).take(timeout=30)
     with pytest.raises(raycons.Closed):
