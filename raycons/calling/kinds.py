@@ -67,10 +67,14 @@ def is_ray_task(function: Any) -> bool:
 def without_remote(function: Any) -> tuple[Any, dict[str, Any]]:
     """The function or class in a `ray.remote`, and its options; all else as it is, without any.
 
-    Raises BadArgument for an actor class without `__call__`.
+    It also looks into a `partial`. Raises BadArgument for an actor class without `__call__`.
     """
     kind = type(function)
-    if is_ray_task(function):
+    if isinstance(function, partial):
+        code, options = without_remote(function.func)
+        is_plain = code is function.func
+        code = function if is_plain else partial(code, *function.args, **function.keywords)
+    elif is_ray_task(function):
         code, options = function._function, function._default_options
     elif not any(each.__module__.startswith("ray.") for each in kind.__mro__):
         code, options = function, {}

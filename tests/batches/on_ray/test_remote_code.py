@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import pytest
@@ -79,6 +80,21 @@ def test_the_options_of_the_method_count() -> None:
             return number
 
     assert unwrap_remote(Flaky).attempts == 3
+
+
+def test_a_partial_keeps_its_arguments_and_the_options_of_what_it_wraps() -> None:
+    @ray.remote(num_gpus=1)
+    class Scaled:
+        def __init__(self, factor: int) -> None:
+            self.factor = factor
+
+        def __call__(self, number: int) -> int:
+            return self.factor * number
+
+    actor = unwrap_remote(partial(Scaled, 3))
+    assert (actor.code()(2), actor.options) == (6, {"num_gpus": 1})
+    task = unwrap_remote(partial(ray.remote(num_cpus=2)(function), number=5))
+    assert (task.code(), task.options) == (5, {"num_cpus": 2})
 
 
 def test_a_generator_is_refused() -> None:
