@@ -34,10 +34,14 @@ ROOT = Path(__file__).parent.parent
 PAGES = {page: pages.read(page) for page in pages.PAGES}
 ONE_PROGRAM = (
     "README.md",
-    "docs/guides/maps.md",
-    "docs/guides/tables.md",
-    "docs/guides/files.md",
     "docs/guides/clusters.md",  # destroys the cluster at its end
+)
+JOB_PAGES = (
+    *(
+        f"docs/guides/{name}.md"
+        for name in ("files", "maps", "paid-api", "gpu", "sweeps", "changes", "stuck", "tables")
+    ),
+    "docs/reference/maps.md",
 )
 OTHER_PAGES = {
     "docs/tutorial.md": "tests/docs/test_tutorial.py",
@@ -49,6 +53,7 @@ OTHER_PAGES = {
     "docs/guides/transactions.md": "tests/databases/test_docs.py",
     "docs/reference/transactions.md": "tests/databases/test_docs.py",
     "docs/internals/protocols.md": "tests/test_protocols.py",
+    **dict.fromkeys(JOB_PAGES, "tests/docs/test_job_guides.py"),
     **dict.fromkeys(test_coordination.PAGES, "tests/docs/test_coordination.py"),
     **dict.fromkeys(pages.OPERATIONS, "tests/deploy/test_operations.py"),
 }
