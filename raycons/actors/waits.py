@@ -1,8 +1,8 @@
 """Finds the calls for whose answers a method of a durable actor waits.
 
-Ray does not tell, so this looks at the waiting code, as a debugger does: at the frame in which
-`ray.get` or `ray.wait` blocks a thread, and at the future for which a coroutine waits. What it does
-not recognize is no wait. Waits with a timeout end by themselves, and are ignored.
+Ray has no interface for this. So this module inspects the waiting code, as a debugger does: the
+frame in which `ray.get` or `ray.wait` blocks a thread, or the future that a coroutine awaits. Other
+ways to wait are not detected. Waits with a timeout end by themselves, and are ignored.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""What users give for a database to blocking code: connections of drivers, SQLAlchemy and Django.
+"""Adapters for what blocking code passes as a database: a driver's connection, SQLAlchemy, Django.
 
-Each library counts its own transactions. So it learns before the commit that it has to send what it
-still holds back, and afterwards whether its transaction was committed.
+Each of these libraries tracks its own transactions. So before the commit, the adapter makes the
+library flush its pending statements. Afterwards it tells the library whether they were committed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Carries out what the pure coordinator requests, and words the answer."""
+"""Carries out the pure coordinator's requests, and turns its outcome into a result or an error."""
 
 from __future__ import annotations
 

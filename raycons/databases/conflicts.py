@@ -1,7 +1,8 @@
-"""Errors of statements after which the whole transaction can be run again.
+"""Errors of SQL statements after which the whole transaction can be run again.
 
-Each client has exceptions of its own. A program may catch those, or `errors.Conflict`, which also
-means the conflicts that only the commit finds. So such an error leaves the block as both.
+Each database library has its own exceptions for these. A program may catch those, or catch
+`errors.Conflict`, which also covers conflicts that are found at the commit. So the exception that
+leaves the `with` block is an instance of both classes.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The deciding cluster's own key-value store in a transaction: `t.kv`.
 
-It needs no vote: its writes ride in the entry that decides, so they happen exactly if that entry
-commits the transaction. The entry also requires that nobody has changed what the transaction read.
-Other clusters take part like databases (`other_clusters`).
+It needs no vote. Its writes are part of the log entry that holds the decision, so they happen if
+and only if that entry commits the transaction. The entry also requires that the keys which the
+transaction has read are unchanged. Other clusters take part like databases (`other_clusters`).
 """
 
 from __future__ import annotations

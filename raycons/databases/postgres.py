@@ -1,7 +1,7 @@
 """PostgreSQL as a participant: PREPARE TRANSACTION, COMMIT PREPARED, pg_prepared_xacts.
 
-Rules of this file
-- A standby is no answer: it lists nothing as prepared, and may lack the latest commits.
+A standby's answers are never trusted: it lists no prepared transactions, and may lack the latest
+commits.
 """
 
 from __future__ import annotations

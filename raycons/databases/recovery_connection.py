@@ -1,10 +1,10 @@
-"""The connection over which another process than the user's finishes transactions.
+"""The connection over which the resolver, or another process, finishes a user's transactions.
 
 Rules of this file
-- Nothing waits for a silent server: a connection that does not answer is dropped.
-- Several hosts are tried side by side, because each may be silent.
-- Another database than the expected one is as good as none.
-- Text stays as the server stores it: the encoding of a database may be unknown (SQL_ASCII).
+- A connection that does not answer in time is dropped, so that a silent server blocks nothing.
+- If there are several hosts, they are tried concurrently, because any of them may be silent.
+- A connection that reaches a different database than the expected one counts as failed.
+- The server is asked not to convert text, because a database's encoding may be unknown (SQL_ASCII).
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
 """Makes sure that the resolver can reach the databases of this process's transactions.
 
 Rules of this file
-- Before the first commit with a database, the resolver has reached it and found the same one.
-- Afterwards no transaction fails for the resolver's sake. If the resolver is locked out, the
-  program offers its own way to connect, and warns if that does not work either.
-- An old connection stays open after its password has changed. So the way of the newest connection
-  is stored, not that of the latest transaction.
+- Before the first commit with a database, the resolver must have connected to it, and confirmed
+  that it is the same database.
+- After that, a resolver that cannot connect makes no transaction fail. The program stores its own
+  connection settings for the resolver, and warns if those do not work either.
+- An old connection stays open after its password has changed. So the stored settings are those of
+  the newest connection, not those of the latest transaction.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""Operations that members carry out later, after they took effect.
+"""Waits for large operations, which take effect at once but which members finish later.
 
-The keys of a long range are counted only then, and a deletion waits for their number.
+For example, the deletion of a long range returns the number of deleted keys, which is known only
+when the members have removed them all.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Steps that are called in steps: one that needs its own result would wait for itself forever.
+"""Detects a step that needs its own result, and so would wait for itself forever.
 
-While a step runs, its program holds the lock of that step. What the step calls knows of it: code in
-the same thread or coroutine, steps in Ray tasks (`once.remote`), and tasks that get the handle of
-the cluster as an argument.
+While a step runs, its program holds the lock of that step. The list of running steps is passed on
+to the code that the step calls: code in the same thread or coroutine, steps in Ray tasks
+(`once.remote`), and tasks that get the cluster's handle as an argument.
 """
 
 from __future__ import annotations

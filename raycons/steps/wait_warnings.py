@@ -1,9 +1,9 @@
-"""Warns of methods of durable actors that wait for a step, perhaps forever.
+"""Warns if a method of a durable actor waits for a step, because that may be a deadlock.
 
     step "report"  waits for  budget.spend  which waits for the result of "report"
 
-Such a circle cannot be refused: while the step runs, it may call the actor without waiting for the
-answer, and then its result comes. Only steps that call each other are certain (`nesting`).
+raycons cannot refuse such a call: the step may have called the actor without waiting for the
+answer, and then it ends normally. A deadlock is certain only among steps themselves (`nesting`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Cuts the rows that are left into the batches of the calls. Rows are anything with slices."""
+"""Cuts the remaining rows into batches for the function. The rows may be of any sliceable type."""
 
 from __future__ import annotations
 

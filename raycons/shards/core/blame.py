@@ -1,12 +1,13 @@
-"""Finds the row, or the step, that ends the workers of a shard. A `Blame` is its checkpoint.
+"""Finds the row, or the step, that kills the workers of a shard. A `Blame` is its checkpoint.
 
 Rules of this file
-- A shard whose workers live saves nothing. After a death it is *careful*: it saves what it is about
-  to do before each step. The next death then shows what was under way.
-- Rows that were in calls at a death are suspects. They run first, a few at a time, until a row was
-  alone. Only then does a death count for it.
-- A death without a call counts for its step. So a join that runs out of memory ends, too.
-- The loss of a host costs nothing, unless it repeats and the shard gets no further.
+- A shard saves no checkpoint until one of its workers has died. From then on it is *careful*: it
+  saves what it is about to do before each step, so that the next death shows what was running.
+- Rows that were in a call at a death are suspects. They run first, in smaller and smaller groups.
+  A death counts against a row only if that row ran alone.
+- A death outside any call counts against the step that was running. So a shard also fails in the
+  end if joining its parts always runs out of memory.
+- The loss of a host counts only if it happens repeatedly while the shard makes no progress.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Finds the few results of a shard whose types conflict with those of its others.
+"""Finds the few results of a shard whose types conflict with those of its other results.
 
-Most rows decide, and not the first one, for which all good rows would fail one by one. If most
-rows conflict with what is written, the cause is an input or the function, and the shard fails.
+The majority of the rows decides which type is right. If the first row decided, one odd first row
+would make all good rows fail. If most rows conflict with what is already written, the cause is the
+input or the function, and the whole shard fails.
 """
 
 from __future__ import annotations

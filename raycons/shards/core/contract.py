@@ -1,4 +1,7 @@
-"""What the decisions need of the world. The real one and that of the tests' model provide it."""
+"""The interfaces through which a shard reaches its storage, its function and its unit.
+
+They are implemented once for production, and once for the model in the tests.
+"""
 
 from __future__ import annotations
 

@@ -1,10 +1,11 @@
 """Reads and writes the files of an output folder; `format` lists them.
 
 Rules of this file
-- A file is written whole without a name, and then gets one: if the name is free, or if it still
-  belongs to the file that the writer has read.
-- The writer passes its fence between these two steps. Whoever invalidates a fence then deletes the
-  staged files. So a writer that has passed it and slept finds its file gone.
+- A writer first stages the whole file, and then gives it its final name. The second step succeeds
+  only if the name is free, or still belongs to the file that the writer read before.
+- Between the two steps, the writer passes its fence: it checks that its work is still wanted. A run
+  that invalidates a fence deletes the staged files afterwards. So a writer that was paused just
+  after its check finds that its staged file is gone, and publishes nothing.
 """
 
 from __future__ import annotations

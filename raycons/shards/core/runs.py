@@ -1,15 +1,17 @@
 """The first step of a job, which finds the work, and the last one, which writes `_SUCCESS`.
 
-The folder says what is done, and the cluster gets only the shards that are not. So a new cluster
-goes on where a lost one has ended, and a finished job starts no worker.
+The output folder records which shards are done, and the cluster gets only the others. So a new
+cluster continues where a lost one stopped, and a finished job starts no worker.
 
 Rules of this file
-- A run writes what it wants into the folder's record, then removes `_SUCCESS`, and only then
-  changes anything else. The last step of an earlier run finds the record changed, and stops.
-- All files of an input's old version go before the cluster hears of the new one, whose rows may be
-  cut in other places.
-- Only files with a footer of ours are deleted, and those of vanished inputs only on request.
-- Both steps can be repeated, and any of their writes can be the last.
+- A run first writes its inputs and options into the folder's record. It then removes `_SUCCESS`,
+  and only then changes anything else. The last step of an earlier run sees the new record, and
+  stops.
+- If an input has changed, all its old output files are deleted before the cluster gets its new
+  shards, because those may begin at other rows.
+- Only files with raycons' footer are deleted. The output of an input that has vanished is deleted
+  only if the user asks for it.
+- Both steps may be interrupted after any write, and can then be repeated.
 """
 
 from __future__ import annotations

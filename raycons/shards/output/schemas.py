@@ -1,4 +1,4 @@
-"""The one schema for results of several, and the conversion to it."""
+"""Finds a common Arrow schema for results whose schemas differ, and converts results to it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The function of a `map_batches` batch: runs an attempt of a shard with the real world."""
+"""The function that a `map_batches` batch calls for each shard: one attempt, with real files."""
 
 from __future__ import annotations
 
