@@ -17,7 +17,7 @@ class GroupEngine(Protocol):
 
     An engine is pure: its methods are events with their time, and it acts only through
     `member.ports`. Call `end_of_turn` after each event, or after several that arrived together. If
-    all of them were calls of `receive` or `durable` that returned False, it is not necessary.
+    all of them were calls that returned False, it is not necessary.
     """
 
     def receive(self, sender: ReplicaId, message: Any, now: float) -> bool:
@@ -32,8 +32,11 @@ class GroupEngine(Protocol):
     def client_disconnected(self, client: ClientId, died: bool = False) -> None:
         """A client's connection ended; `died`: its process certainly ended."""
 
-    def handle_client(self, client: ClientId, message: Any, now: float) -> None:
-        """Handle a message from a client; messages that clients must not send are only counted."""
+    def handle_client(self, client: ClientId, message: Any, now: float) -> bool:
+        """Handle a message from a client; returns whether `end_of_turn` must follow.
+
+        Messages that clients must not send are only counted.
+        """
 
     def update_addresses(self, addresses: Addresses) -> None:
         """The members' current addresses."""

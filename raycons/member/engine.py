@@ -11,8 +11,9 @@ and the simulator runs the same object in virtual time.
                                              StageChunk, InstallSnapshot, StreamSnapshot
 
 `end_of_turn` carries out the effects of all events since the last call. Call it after every event,
-or after several that arrived together. After an answer from a follower or from the disk, the call
-may be unnecessary: `receive` and `durable` return whether it is needed.
+or after several that arrived together. After an answer from a follower or from the disk, or a
+command, the call may be unnecessary: `receive`, `durable` and `handle_client` return whether it is
+needed.
 
 Writing and applying take the most time, so messages leave before both. A follower defers applying
 until its disk has begun the last write, or for 20 ms. Applying holds the interpreter's lock, which
@@ -59,11 +60,10 @@ from raycons.machines.null_machine import NullMachine
 from raycons.member.contract import Addresses
 from raycons.member.monitoring.report import RoleChange, RoleHistory, replica_status
 from raycons.member.ports import EnginePorts
-from raycons.member.protocol import (
-    StatusReply,
-)
+from raycons.member.protocol import StatusReply, Submit
 from raycons.member.protocols import ANSWERS, PROTOCOLS
 from raycons.member.serving.applier import MACHINE, Applier, OutdatedRelease
+from raycons.member.serving.gathering import MAX_COMMANDS, SMALL_BYTES
 from raycons.member.serving.requests import PendingRequests
 from raycons.member.serving.separate_roles import PeersAsClients, ProposerService, ReplicaService
 from raycons.member.serving.service import ClientService
@@ -191,10 +191,17 @@ class Engine:
         """See GroupEngine."""
         self._service.disconnected(client, died)
 
-    def handle_client(self, client: ClientId, message: Any, now: float) -> None:
-        """See GroupEngine."""
+    def handle_client(self, client: ClientId, message: Any, now: float) -> bool:
+        """See GroupEngine.
+
+        A small command needs no end of turn while the leader syncs an uncommitted entry, because
+        its own sync could not begin anyway. It shares an entry with those that arrive until that
+        sync or that commit ends the turn.
+        """
         if not self._service.handle_request(client, message, now):
             self.messages_ignored += 1
+        is_small = type(message) is Submit and len(message.payload) <= SMALL_BYTES
+        return not (is_small and self._keeps_gathering())
 
     def update_addresses(self, addresses: Addresses) -> None:
         """See GroupEngine: the member sends them to its clients."""
@@ -225,7 +232,17 @@ class Engine:
         return self._has_work()
 
     def _has_work(self) -> bool:
+        if self._service.gathered and not self._keeps_gathering():
+            return True
         return self.replica.pending or bool(self._applier.waiting)
+
+    def _keeps_gathering(self) -> bool:
+        replica = self.replica
+        return (
+            replica.durable_number < self._persisted
+            and replica.uncommitted_bytes > 0
+            and len(self._service.gathered) < MAX_COMMANDS
+        )
 
     def tick(self, now: float) -> None:
         """See GroupEngine."""
@@ -270,6 +287,8 @@ class Engine:
 
     def end_of_turn(self, now: float) -> None:
         """See GroupEngine."""
+        if self._service.gathered:
+            self._service.propose_gathered(now)
         for effect in self.replica.drain(now):
             _PERFORM[type(effect)](self, effect, now)
         if self._storage.staging and not self.replica.incoming:
@@ -472,7 +491,7 @@ class Engine:
             "applied_in_store": self.state.applied_in_store[0],
             "log_bytes": self._storage.log_bytes,
             "store_bytes": self._store.size_bytes(),
-            "pending_commands": len(self._requests.commands),
+            "pending_commands": self._requests.count_commands(),
             "pending_reads": len(self._requests.reads),
             "clients": self._service.clients,
             "snapshots_sent": self._streams.snapshots_sent,

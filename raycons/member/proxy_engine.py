@@ -69,7 +69,7 @@ class ProxyEngine:
         """See GroupEngine."""
         self._clients.discard(client)
 
-    def handle_client(self, client: ClientId, message: Any, now: float) -> None:
+    def handle_client(self, client: ClientId, message: Any, now: float) -> bool:
         """See GroupEngine: it only answers requests for its status."""
         if type(message) is GetStatus:
             self._ports.respond(client, StatusReply(message.request, _encode(self.status(now))))
@@ -77,6 +77,7 @@ class ProxyEngine:
             self._redirector.refuse(client, message.request, self.configuration)
         else:
             self.messages_ignored += 1
+        return True
 
     def update_addresses(self, addresses: Addresses) -> None:
         """See GroupEngine."""

@@ -253,7 +253,7 @@ class EngineRunner:
         """A message from a client."""
         if group != GROUP or self._stopped:
             return
-        self._turn_owed = True
+        was_owed, self._turn_owed = self._turn_owed, True
         now = boottime()
         if type(message) is GetStatus and message == GetStatus(message.request):
             # The engine does not know the process, and Ray may not be there to ask it.
@@ -272,7 +272,7 @@ class EngineRunner:
             if self._probe is None or now - self._probe[2] > 1.0:
                 self._probe = (client, message.request, now)
         try:
-            self.engine.handle_client(client, message, now)
+            self._turn_owed = self.engine.handle_client(client, message, now) or was_owed
         except BaseException as error:  # noqa: BLE001  reported, and ends the replica
             self._fail(error)
 

@@ -15,7 +15,8 @@ its own.
                 replaced and resumed schedules, rules for failed and discarded items: `queues`;
                 the ages of items, and questions for monitoring: `stats`
     format 6    a rate limit joins its rules if it has too many: `rate_limits`; more time for
-                the claims on items: `queues.messages`
+                the claims on items: `queues.messages`; entries that several sessions share:
+                `sessions.commands`
 
 The released formats list their operations by name. An operation or question that joins the union
 of its subject, such as `QueueOperation`, therefore belongs to the newest format.

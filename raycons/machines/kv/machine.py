@@ -358,6 +358,10 @@ class KeyValueMachine:
         match operation:
             case Put(key, value):
                 return self._writes.put(key, value)
+            case Claim() | Take():
+                return self._claiming.claim(operation, id, time_us)
+            case Release():
+                return self._claiming.release(operation, time_us)
             case Append() | CompareAndSwap() | Increment():
                 return self._writes.change(operation)
             case Delete():
@@ -379,14 +383,10 @@ class KeyValueMachine:
                 return self._leases.revoke(operation, time_us)
             case ExpireDue():
                 return self._leases.expire_due(time_us)
-            case Claim() | Take():
-                return self._claiming.claim(operation, id, time_us)
             case TakeAnother():
                 return self._claiming.take_another(operation, id, time_us)
             case ResumeClaim():
                 return self._claiming.resume(operation, id, time_us)
-            case Release():
-                return self._claiming.release(operation, time_us)
             case Push() | PushDeduplicated():
                 return self._producers.push(operation, id, time_us)
             case RetryOrDiscardAll():

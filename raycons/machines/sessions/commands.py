@@ -5,7 +5,12 @@ Never reuse a tag for another type, and add new fields only at the end, with a d
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import msgspec
+
+EXECUTE_TAG = 2
+SHARED_FORMAT = 6  # the first format of entries with `ExecuteAll`
 
 
 class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -22,7 +27,7 @@ class OpenSession(_Wire, tag=1, frozen=True):
     ttl_s: float
 
 
-class Execute(_Wire, tag=2, frozen=True):
+class Execute(_Wire, tag=EXECUTE_TAG, frozen=True):
     """Carry out `body` once, even if this command arrives several times.
 
     `number` counts the session's commands from 1, and retries have the same number. Numbers may
@@ -65,6 +70,47 @@ class InternalCommand(_Wire, tag=6, frozen=True):
 
 
 SessionCommand = OpenSession | Execute | KeepAlive | CloseSession | ExpireSessions | InternalCommand
+
+
+# --- an entry that the commands of several sessions share -----------------------------------------
+
+
+class SharedExecute(_Wire, tag=EXECUTE_TAG, frozen=True):
+    """An `Execute` whose body is a list of operations, each of which has one result."""
+
+    session: int
+    number: int
+    acknowledged: int
+    operations: tuple[msgspec.Raw, ...]
+
+
+class ExecuteAll(_Wire, tag=7, frozen=True):
+    """Commands of different sessions, whose operations the inner machine gets as one command."""
+
+    commands: tuple[SharedExecute, ...]
+
+
+class ExecutedAll(_Wire, tag=8, frozen=True):
+    """The encoded `SessionAnswer` to each command of an `ExecuteAll`."""
+
+    answers: list[bytes]
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_shared_answer = msgspec.msgpack.Decoder(ExecutedAll).decode
+
+
+def encode_shared(commands: Iterable[bytes]) -> bytes:
+    """The encoded `ExecuteAll` of encoded `Execute` commands."""
+    return _encode((ExecuteAll.__struct_config__.tag, [*map(msgspec.Raw, commands)]))
+
+
+def split_answer(answer: bytes, count: int) -> list[bytes]:
+    """The answers to the `count` commands of an `ExecuteAll`; a refusal is one to each."""
+    try:
+        return _decode_shared_answer(answer).answers
+    except msgspec.DecodeError:
+        return [answer] * count
 
 
 # --- answers --------------------------------------------------------------------------------------

@@ -8,6 +8,9 @@ A session expires after its time to live without a command. Only replicated time
 each entry, which leaders measure with monotonic clocks. An expired session ends when the leader's
 `ExpireSessions` entry is applied, at the same point on every replica, unless one of its commands
 comes first.
+
+The commands of several sessions may share an entry (`ExecuteAll`). The table checks each by itself,
+passes the operations of the new ones on as one command, and divides the results.
 """
 
 from __future__ import annotations
@@ -21,10 +24,13 @@ from msgspec.structs import replace
 
 from raycons.machines.contract import Client, Command, Live, Machine, Notify, State, Ticket
 from raycons.machines.sessions.commands import (
+    SHARED_FORMAT,
     AlreadyAcknowledged,
     CloseSession,
     Execute,
+    ExecuteAll,
     Executed,
+    ExecutedAll,
     ExpireSessions,
     InternalCommand,
     InvalidCommand,
@@ -35,6 +41,7 @@ from raycons.machines.sessions.commands import (
     SessionOk,
     SessionOpened,
     SessionTableFull,
+    SharedExecute,
     UnknownSession,
 )
 from raycons.machines.sessions.records import Session, SessionSettings, load_sessions
@@ -63,7 +70,8 @@ class SessionTable:
         self._by_nonce: dict[bytes, Session] = {}
         self._first_end_us = _NEVER_US  # no session ends before this
         self._encoder = msgspec.msgpack.Encoder()
-        self._decoder = msgspec.msgpack.Decoder(SessionCommand)
+        self._decoder = msgspec.msgpack.Decoder(SessionCommand | ExecuteAll)
+        self._results = msgspec.msgpack.Decoder(list[msgspec.Raw])
 
     def __len__(self) -> int:
         """The number of sessions."""
@@ -104,6 +112,8 @@ class SessionTable:
             )
         if type(asked) is Execute:
             return self._execute(asked, command, tell)
+        if type(asked) is ExecuteAll:
+            return self._encoder.encode(self._execute_all(asked.commands, command))
         return self._encoder.encode(self._apply_command(asked, command))
 
     def query(self, data: bytes) -> bytes:
@@ -167,6 +177,48 @@ class SessionTable:
         return self._inner.liveness()
 
     def _execute(self, do: Execute, command: Command, tell: Notify | None) -> bytes:
+        answer = self._admit(do, command)
+        if answer is None:
+            inner = replace(command, data=bytes(do.body))
+            early = None if tell is None else lambda body: tell(self._done(body))
+            answer = self._done(self._inner.apply(inner, early))
+            self._sessions[do.session].cache_answer(do.number, answer)
+        return answer
+
+    def _execute_all(
+        self, shared: Sequence[SharedExecute], command: Command
+    ) -> ExecutedAll | InvalidCommand:
+        if command.version < SHARED_FORMAT:
+            return InvalidCommand(f"commands share no entry in format {command.version}")
+        if len({do.session for do in shared}) < len(shared):
+            return InvalidCommand("a shared entry has one command of a session at most")
+        encode = self._encoder.encode
+        known = [self._admit(do, command) for do in shared]
+        new = (do for do, answer in zip(shared, known, strict=True) if answer is None)
+        operations = [operation for do in new for operation in do.operations]
+        results: list[msgspec.Raw] = []
+        if operations:
+            inner = replace(command, data=encode(operations))
+            results = self._results.decode(self._inner.apply(inner))
+        answers, end = [], 0
+        for do, answer in zip(shared, known, strict=True):
+            if answer is None:
+                start, end = end, end + len(do.operations)
+                answer = self._finish_shared(do, results[start:end])
+            answers.append(answer)
+        return ExecutedAll(answers)
+
+    def _finish_shared(self, do: SharedExecute, results: list[msgspec.Raw]) -> bytes:
+        session, encode = self._sessions[do.session], self._encoder.encode
+        if not results:  # the inner machine stopped before this command, at a limit of its work
+            session.save()
+            return encode(SessionTableFull("the commands before it have filled its entry"))
+        answer = encode(Executed(msgspec.Raw(encode(results))))
+        session.cache_answer(do.number, answer)
+        return answer
+
+    def _admit(self, do: Execute | SharedExecute, command: Command) -> bytes | None:
+        """The answer to a retry, or a refusal; None: execute the command, and cache its answer."""
         session = self._sessions.get(do.session)
         if session is None:
             return self._encoder.encode(UnknownSession(do.session))
@@ -190,11 +242,7 @@ class SessionTable:
                     f"from number {session.mark} on; acknowledge some first"
                 )
             )
-        inner = replace(command, data=bytes(do.body))
-        early = None if tell is None else lambda body: tell(self._done(body))
-        answer = self._done(self._inner.apply(inner, early))
-        session.cache_answer(do.number, answer)
-        return answer
+        return None
 
     def _done(self, body: bytes) -> bytes:
         return self._encoder.encode(Executed(msgspec.Raw(body)))

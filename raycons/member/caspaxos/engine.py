@@ -198,7 +198,7 @@ class RegisterEngine:
         """See GroupEngine."""
         self._service.disconnected(client)
 
-    def handle_client(self, client: ClientId, message: Any, now: float) -> None:
+    def handle_client(self, client: ClientId, message: Any, now: float) -> bool:
         """See GroupEngine."""
         match message:
             case Submit():
@@ -211,6 +211,7 @@ class RegisterEngine:
                 self._inspect(client, message, now)
             case _:
                 self.messages_ignored += 1
+        return True
 
     def _inspect(self, client: ClientId, message: GetStatus, now: float) -> None:
         if message.digest:

@@ -1,6 +1,7 @@
 """How a member serves its clients.
 
 service          handles their requests
+gathering        which commands share an entry
 requests         those that wait for an answer
 applier          applies committed entries
 bounded_reads    reads that any member answers

@@ -8,7 +8,7 @@ all commands in its log with "leadership lost", because they may still take effe
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -17,6 +17,7 @@ import msgspec
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import EntryId, ReadContext, Term
 from raycons.consensus.quorum import Index, ReplicaId
+from raycons.machines.sessions.commands import split_answer
 from raycons.member.ports import EnginePorts
 from raycons.member.protocol import (
     AWAITED,
@@ -39,6 +40,7 @@ class PendingCommand(msgspec.Struct, frozen=True, gc=False):
     term: Term
     client: ClientId
     request: int
+    others: Sequence[tuple[ClientId, int]] = ()  # the same of the later commands in a shared entry
 
 
 @dataclass(slots=True)
@@ -95,21 +97,34 @@ class PendingRequests:
 
     # --- commands ---------------------------------------------------------------------------------
 
+    def count_commands(self) -> int:
+        """The number of commands that wait for their entries."""
+        return sum(1 + len(waiting.others) for waiting in self.commands.values())
+
     def answer_command(self, index: Index, term: Term, body: bytes) -> None:
         """Answer the command of an applied entry."""
         waiting = self.commands.pop(index, None)
         if waiting is None:
             return
-        if waiting.term == term:
+        if waiting.term != term:  # an entry of another leader replaced it: it never takes effect
+            self._refuse_command(waiting, RefusalCode.UNAVAILABLE, 0, "overwritten")
+        elif waiting.others:
+            asked = (waiting.client, waiting.request), *waiting.others
+            for (client, request), own in zip(asked, split_answer(body, len(asked)), strict=True):
+                self._ports.respond(client, Answer(request, own))
+        else:
             self._ports.respond(waiting.client, Answer(waiting.request, body))
-        else:  # an entry of another leader replaced this command, which will never take effect
-            self.refuse(waiting.client, waiting.request, RefusalCode.UNAVAILABLE, 0, "overwritten")
+
+    def _refuse_command(
+        self, waiting: PendingCommand, code: RefusalCode, leader: ReplicaId, message: str = ""
+    ) -> None:
+        for client, request in ((waiting.client, waiting.request), *waiting.others):
+            self.refuse(client, request, code, leader, message)
 
     def commands_skipped(self, through: Index) -> None:
         """A snapshot up to `through` was installed, which does not include the answers."""
         for index in [index for index in self.commands if index <= through]:
-            waiting = self.commands.pop(index)
-            self.refuse(waiting.client, waiting.request, RefusalCode.LEADERSHIP_LOST, 0)
+            self._refuse_command(self.commands.pop(index), RefusalCode.LEADERSHIP_LOST, 0)
 
     # --- reads ------------------------------------------------------------------------------------
 
@@ -209,7 +224,7 @@ class PendingRequests:
     def leadership_lost(self, leader: ReplicaId) -> None:
         """Answer all requests, whose entries may or may not commit; the clients must retry."""
         for waiting in self.commands.values():
-            self.refuse(waiting.client, waiting.request, RefusalCode.LEADERSHIP_LOST, leader)
+            self._refuse_command(waiting, RefusalCode.LEADERSHIP_LOST, leader)
         self.commands.clear()
         for change in self._changes:
             self.refuse(change.client, change.request, RefusalCode.LEADERSHIP_LOST, leader)

@@ -11,6 +11,7 @@ still take effect. Clients then retry, and their sessions prevent a second execu
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from random import Random
 from typing import Any, NamedTuple
 
@@ -32,6 +33,7 @@ from raycons.member.protocol import (
     TransferLeadership,
 )
 from raycons.member.serving.applier import MACHINE
+from raycons.member.serving.gathering import Arrival
 from raycons.member.serving.requests import PendingCommand
 from raycons.member.serving.service import ClientService
 from raycons.transport.contract import ClientId
@@ -199,8 +201,13 @@ class ProposerService(ClientService):
             -sender, message, now
         )
 
-    def _await_command(self, client: ClientId, request: int, entry: EntryId) -> None:
-        self._ports.respond(client, IndexAssigned(request, entry.index, entry.term))
+    def _shares_entries(self, version: int) -> bool:
+        """See ClientService: a replica expects the whole answer of an entry for one client."""
+        return False
+
+    def _await_entry(self, arrivals: Sequence[Arrival], entry: EntryId) -> None:
+        [(client, message)] = arrivals
+        self._ports.respond(client, IndexAssigned(message.request, entry.index, entry.term))
 
 
 class PeersAsClients:

@@ -6,7 +6,7 @@ answer later. If a request needs the leader, other members refuse it and name th
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
@@ -17,6 +17,7 @@ from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import NEVER, EntryId, Refusal, Replica, Term
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.machines.contract import Machine
+from raycons.machines.sessions.commands import SHARED_FORMAT
 from raycons.member.contract import Addresses
 from raycons.member.ports import EnginePorts
 from raycons.member.protocol import (
@@ -41,6 +42,7 @@ from raycons.member.protocol import (
 )
 from raycons.member.serving.applier import MACHINE
 from raycons.member.serving.bounded_reads import BoundedStalenessReads
+from raycons.member.serving.gathering import MAX_SHARED_BYTES, Arrival, entry_data, in_entries
 from raycons.member.serving.management import CODES, plan_change
 from raycons.member.serving.pending_polls import PendingPolls
 from raycons.member.serving.requests import PendingChange, PendingCommand, PendingRequests
@@ -78,6 +80,7 @@ class ClientService:
         self.watches = PendingPolls(machine, ports)
         self.bounded = BoundedStalenessReads(replica, machine, state, ports, self.lag_s, settings)
         self.led_until = -NEVER  # if it was the leader before
+        self.gathered: list[Arrival] = []  # the commands for `propose_gathered`
         self._clients: set[ClientId] = set()
         self._addresses: Addresses = ()
         self._told_version = replica.configuration.version  # the newest version sent to clients
@@ -186,14 +189,30 @@ class ClientService:
         self._requests.prepare_reads(self._state.applied[0], self._machine.query)
 
     def _submit(self, client: ClientId, message: Submit, now: float) -> None:
-        if not self._fits(client, message):
-            return
+        if self._fits(client, message):
+            self.gathered.append((client, message))
+
+    def propose_gathered(self, now: float) -> None:
+        """Propose the commands that have arrived since the last call."""
+        gathered, self.gathered = self.gathered, []
         version = self._replica.configuration.version
-        outcome = self._replica.propose(message.payload, message.machine, version, now)
-        if type(outcome) is EntryId:
-            self._await_command(client, message.request, outcome)
+        if len(gathered) > 1 and self._shares_entries(version):
+            for arrivals in in_entries(gathered):
+                self._propose(arrivals, version, now)
         else:
-            self._refuse(client, message.request, outcome)
+            for arrival in gathered:
+                self._propose((arrival,), version, now)
+
+    def _shares_entries(self, version: int) -> bool:
+        return version >= SHARED_FORMAT and self._settings.max_command_bytes >= MAX_SHARED_BYTES
+
+    def _propose(self, arrivals: Sequence[Arrival], version: int, now: float) -> None:
+        outcome = self._replica.propose(entry_data(arrivals), MACHINE, version, now)
+        if type(outcome) is EntryId:
+            self._await_entry(arrivals, outcome)
+        else:
+            for client, message in arrivals:
+                self._refuse(client, message.request, outcome)
 
     def _fits(self, client: ClientId, message: Submit) -> bool:
         """Whether the log can accept the command; otherwise refuse it.
@@ -210,9 +229,10 @@ class ClientService:
             return True
         return False
 
-    def _await_command(self, client: ClientId, request: int, entry: EntryId) -> None:
-        """Let the client wait until its entry is applied."""
-        self._requests.commands[entry.index] = PendingCommand(entry.term, client, request)
+    def _await_entry(self, arrivals: Sequence[Arrival], entry: EntryId) -> None:
+        """Let the clients wait until their entry is applied."""
+        first, *others = [(client, message.request) for client, message in arrivals]
+        self._requests.commands[entry.index] = PendingCommand(entry.term, *first, others)
 
     def _refuse(self, client: ClientId, request: int, outcome: Any, message: str = "") -> None:
         code = CODES[outcome.reason]

@@ -33,7 +33,7 @@ def only_the_highest_number_remembered(patch: Patch) -> None:
 def unknown_session_registered_by_a_retry(patch: Patch) -> None:
     """A command of an expired session creates the session again."""
     patch.edit(
-        SessionTable._execute,
+        SessionTable._admit,
         "return self._encoder.encode(UnknownSession(do.session))",
         "nonce = do.session.to_bytes(16, 'big')\n"
         "        session = Session(self._state, do.session, nonce, 10**6, command.time_us)\n"

@@ -395,8 +395,8 @@ class MemberProcess:
 
     def _serve(self, client: ClientId, message: Any, now: float) -> None:
         assert self.engine is not None
-        self._turn_owed = True
-        self.engine.handle_client(client, message, now)
+        if self.engine.handle_client(client, message, now):
+            self._turn_owed = True
 
     def _became_durable(self, incarnation: int, number: int) -> None:
         """The disk has finished a sync, without a crash since it began."""
