@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import sysconfig
 import tarfile
 import venv
 import zipfile
-from collections.abc import Iterable
 from importlib.metadata import Distribution, distribution
 from pathlib import Path
 
@@ -20,12 +20,19 @@ from packaging.requirements import Requirement
 
 import raycons
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
+from tests.docs.first_job import Job, blocks
 from tests.docs.pages import ROOT, read
 from tools import lower_bounds
 
 FOR_AN_IMAGE = re.findall(r"^!(.*)", read(".dockerignore"), re.MULTILINE)
 BESIDE = {*FOR_AN_IMAGE, "CHANGELOG.md", "MANIFEST.in"} - {"raycons"}
 MADE = {"PKG-INFO", "setup.cfg", "raycons.egg-info"}  # by setuptools
+SQUARES = """
+import raycons
+
+for square in raycons.start("prod").map("squares", lambda n: n * n, range(10)):
+    print(square)
+"""
 
 
 def build(kind: str, source: Path, folder: Path) -> Path:
@@ -77,16 +84,20 @@ def test_all_that_users_install_has_a_lower_bound() -> None:
     assert {"ray", "obstore", "pyarrow"} <= {pin.partition("==")[0] for pin in pins}
 
 
-def required(lines: Iterable[str] | None, found: dict[str, Distribution]) -> None:
-    """Add the installed distributions that these requirements need, without extras."""
-    for requirement in map(Requirement, lines or ()):
-        applies = not requirement.marker or requirement.marker.evaluate({"extra": ""})
-        if applies and requirement.name not in found:
+def required(package: Distribution, extras: set[str], found: dict[str, Distribution]) -> None:
+    """Add the installed distributions that a package needs with these extras."""
+    for requirement in map(Requirement, package.requires or ()):
+        marker = requirement.marker
+        if marker and not any(marker.evaluate({"extra": each}) for each in extras or {""}):
+            continue
+        if requirement.name == package.name:  # an extra that includes another
+            required(package, requirement.extras, found)
+        elif requirement.name not in found or requirement.extras:
             found[requirement.name] = distribution(requirement.name)
-            required(found[requirement.name].requires, found)
+            required(found[requirement.name], requirement.extras, found)
 
 
-def install(wheel: Path, environment: Path) -> None:
+def install(wheel: Path, environment: Path, *extras: str) -> None:
     """Into a new environment. What the wheel requires is linked from ours, to need no network."""
     venv.create(environment, symlinks=True)
     pip = [sys.executable, "-m", "pip", "--python", environment / "bin" / "python"]
@@ -95,7 +106,7 @@ def install(wheel: Path, environment: Path) -> None:
     packages = Path(sysconfig.get_path("purelib", vars={"base": environment}))
     [installed] = Distribution.discover(path=[str(packages)])
     dependencies: dict[str, Distribution] = {}
-    required(installed.requires, dependencies)
+    required(installed, set(extras), dependencies)
     tops = {
         file.parts[0]: each.locate_file(file.parts[0])
         for each in dependencies.values()
@@ -106,7 +117,7 @@ def install(wheel: Path, environment: Path) -> None:
         (packages / name).symlink_to(str(path))
 
 
-def test_the_first_program_runs_with_the_wheel_alone(wheel: Path, sandbox: Sandbox) -> None:
+def test_a_map_runs_with_the_wheel_alone(wheel: Path, sandbox: Sandbox) -> None:
     environment = sandbox.root / "environment"
     install(wheel, environment)
     variables = sandbox.environment | {"PATH": os.defpath, "PYTHONPATH": ""}
@@ -121,7 +132,23 @@ def test_the_first_program_runs_with_the_wheel_alone(wheel: Path, sandbox: Sandb
         str(environment)
     )
     assert raycons.__version__ in run("raycons", "--version")
-    first = re.findall(r"```python\n(.*?)```", read("README.md"), re.DOTALL)[0]
-    (sandbox.root / "first.py").write_text(first)
-    printed = run("python", "first.py").splitlines()
+    printed = run("python", "-c", SQUARES).splitlines()
     assert [int(line) for line in printed if line.isdecimal()] == [n * n for n in range(10)]
+
+
+@pytest.mark.timeout(600)
+def test_the_job_of_the_readme_goes_on_after_a_kill(wheel: Path, sandbox: Sandbox) -> None:
+    """With no more than what the README's line installs."""
+    [extra] = re.findall(r"pip install '\./raycons\[(\w+)\]'", read("README.md"))
+    [source], (resumed, *_) = blocks("README.md", "python"), blocks("README.md", "text")
+    environment = sandbox.root / "environment"
+    install(wheel, environment, extra)
+    variables = sandbox.environment | {"PATH": os.defpath, "PYTHONPATH": ""}
+    job = Job(source, sandbox.root, variables, str(environment / "bin" / "python"))
+
+    job.stop_after(18, signal.SIGKILL)
+    saved = set(job.texts())
+    assert "4000 rows are in words/" in job.run()
+    assert job.found(resumed), job.output()
+    assert len(job.computed()) == 4000 - len(saved) > 0
+    assert len(set(job.texts())) == 4000

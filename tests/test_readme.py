@@ -32,10 +32,7 @@ from tests.docs import pages, test_coordination
 
 ROOT = Path(__file__).parent.parent
 PAGES = {page: pages.read(page) for page in pages.PAGES}
-ONE_PROGRAM = (
-    "README.md",
-    "docs/guides/clusters.md",  # destroys the cluster at its end
-)
+ONE_PROGRAM = ("docs/guides/clusters.md",)  # destroys the cluster at its end
 JOB_PAGES = (
     *(
         f"docs/guides/{name}.md"
@@ -44,6 +41,7 @@ JOB_PAGES = (
     "docs/reference/maps.md",
 )
 OTHER_PAGES = {
+    "README.md": "tests/test_distribution.py",
     "docs/tutorial.md": "tests/docs/test_tutorial.py",
     "docs/guides/archive.md": "tests/archive/test_programs.py",
     "docs/reference/buckets.md": "tests/archive/test_servers.py",
@@ -221,7 +219,7 @@ def test_the_paths_of_calls_lead_through_functions_that_exist() -> None:
             block, id=f"{page}-{number}", marks=pytest.mark.long if takes_long(block) else ()
         )
         for page in PAGES
-        if page not in OTHER_PAGES
+        if page not in OTHER_PAGES or page == "README.md"
         for number, block in enumerate(blocks(page, "console"), 1)
     ],
 )

@@ -1,4 +1,4 @@
-"""Makes the pictures of the README: `python -m tests.dashboard.pictures FOLDER`."""
+"""Makes the pictures of the README: `python -m tests.dashboard.pictures FOLDER [NAME]`."""
 
 from __future__ import annotations
 
@@ -34,12 +34,16 @@ def dashboard(sandbox: Sandbox, browser: Browser) -> bytes:
         return browser.screenshot()
 
 
-def main(folder: Path) -> None:
+PICTURES = {"failover": failover, "dashboard": dashboard}
+
+
+def main(folder: Path, *names: str) -> None:
+    """Make the pictures with these names; both, if none is named."""
     folder.mkdir(exist_ok=True)
     with closing(Sandbox()) as sandbox, Browser(sandbox.root) as browser:
-        for take in (failover, dashboard):
-            (folder / f"{take.__name__}.png").write_bytes(take(sandbox, browser))
+        for name in names or PICTURES:
+            (folder / f"{name}.png").write_bytes(PICTURES[name](sandbox, browser))
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main(Path(sys.argv[1]), *sys.argv[2:])

@@ -16,10 +16,11 @@ from raycons.lab.simulation.caspaxos.scenario import draw_register_scenario
 from raycons.lab.simulation.coordination.scenario import SHARE_OF_SEEDS as SHARING_SEEDS
 from raycons.lab.simulation.processes import read_levels
 from tests.deploy import commands
+from tools.figures import readme
 from tools.figures.pages import has_table, table_text, with_table
 from tools.figures.tables import TABLES
 
-from .pages import PAGES, compare, prose, quoted, read, rows
+from .pages import PAGES, prose, quoted, read, rows
 
 MEASURING = "docs/reference/measuring.md"
 # As in "12,000 writes a second", or "| writes a second | 12,000 |".
@@ -28,12 +29,19 @@ SHARES = {"a quarter": 1 / 4, "a third": 1 / 3, "half": 1 / 2, "two thirds": 2 /
 SEEDS = 600
 
 
-def test_the_readme_has_the_headline_figures_of_the_page_on_measuring() -> None:
-    compare(
-        f"'Figures' in README.md, after {MEASURING}",
-        (" | ".join(row) for row in rows(read("README.md"), "headline")),
-        (" | ".join(row[:3]) for row in rows(read(MEASURING), "headline")),
-    )
+def test_the_readme_has_the_figures_of_the_page_on_measuring() -> None:
+    text = read("README.md")
+    assert all(has_table(text, table.__name__) for table in readme.TABLES)
+    assert text == readme.with_figures(text, read(MEASURING)), "make figures ONLY=readme"
+
+
+def test_a_figure_is_copied_without_its_range_and_a_missing_one_is_an_error() -> None:
+    table = "| n | s | MB |\n|---|---|---|\n| 1 |  | 7 |\n| 16 | 2,120 (1,920 to 2,370) |  |\n"
+    page = f"<!-- figures: times -->\n{table}<!-- end -->"
+    assert readme.figure(page, "times", ("1",), "MB") == "7"
+    assert readme.figure(page, "times", ("16",), "s") == "2,120"
+    with pytest.raises(LookupError, match="has no 's'"):
+        readme.figure(page, "times", ("64",), "s")
 
 
 def test_the_commands_of_the_tables_exist() -> None:
@@ -65,8 +73,8 @@ def test_make_figures_replaces_a_table_and_nothing_else() -> None:
 @pytest.mark.parametrize("page", [page for page in PAGES if page != MEASURING])
 def test_no_other_page_gives_a_rate(page: str) -> None:
     text = read(page)
-    for row in rows(text, "headline") if page == "README.md" else ():
-        text = text.replace(" | ".join(row), "")
+    for table in readme.TABLES if page == "README.md" else ():
+        text = with_table(text, table.__name__, "")
     rates = RATE.findall(prose(re.sub(r"```.*?```", "", text, flags=re.DOTALL)))
     assert not rates, f"move these figures from {page} to {MEASURING}, and link to them"
 

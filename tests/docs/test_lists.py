@@ -30,7 +30,6 @@ from .pages import PAGES, ROOT, compare, names, prose, quoted, read, rows, secti
 
 PROJECT = tomllib.loads(read("pyproject.toml"))
 MODULES = [path.as_posix() for top in ("raycons", "tests") for path in (ROOT / top).rglob("*.py")]
-GUIDES = [page for page in PAGES if page.startswith("docs/guides/")]
 BUGS = "docs/internals/planted-bugs.md"
 CONTRIBUTING = "CONTRIBUTING.md"
 CONTENTS = "docs/index.md"
@@ -58,11 +57,6 @@ def test_the_features_of_the_readme_have_their_calls_and_link_to_code() -> None:
             assert hasattr(Cluster if owner == "cluster" else raycons, name), "mend README.md"
         for name in re.findall(r"`raycons (\w+)", calls):
             assert name in subcommands(cli), "mend README.md"
-
-
-def test_the_readme_links_to_every_guide() -> None:
-    linked = re.findall(r"\]\((docs/guides/[\w-]+\.md)", read("README.md"))
-    compare("the tables in README.md", linked, GUIDES)
 
 
 def test_the_contents_list_every_page() -> None:

@@ -2,125 +2,83 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
 import shlex
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
-from tests.cli.user_programs import kill_session
+from tests.dashboard.served import Served
 from tests.waiting import eventually
 
-from .pages import read
+from .first_job import NO_LIMIT, Job, blocks, is_shown
+from .pages import prose, read
 
-PAGE = read("docs/tutorial.md")
-PROGRAMS = dict(
-    re.findall(r"as `(\w+\.py)`:\n\n```python\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE)
-)
-CONSOLES = re.findall(r"^```console\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE)
-
-
-class Terminal:
-    """One of the page's programs while it runs."""
-
-    def __init__(self, process: subprocess.Popen[bytes], output: Path) -> None:
-        self._process, self._output = process, output
-
-    def lines(self, phrase: str) -> list[str]:
-        *whole, _ = self._output.read_text().split("\n")
-        return [line for line in whole if phrase in line]
-
-    def wait_for(self, phrase: str, count: int = 1) -> list[str]:
-        eventually(lambda: len(self.lines(phrase)) >= count, within_s=TIMEOUT_S, what=phrase)
-        return self.lines(phrase)
-
-    def interrupt(self) -> None:
-        self._process.send_signal(signal.SIGINT)
-        self._process.wait(TIMEOUT_S)
-
-    def finish(self) -> None:
-        assert self._process.wait(TIMEOUT_S) == 0
-
-
-@contextlib.contextmanager
-def python(sandbox: Sandbox, name: str, output: Path) -> Iterator[Terminal]:
-    script = output.with_name(name)
-    script.write_text(PROGRAMS[name])
-    with output.open("wb") as stdout:
-        process = subprocess.Popen(
-            [sys.executable, name],
-            stdin=subprocess.DEVNULL,
-            stdout=stdout,
-            cwd=script.parent,
-            env=sandbox.environment,
-            start_new_session=True,
-            # A test run in the background of a shell ignores SIGINT, and children inherit that.
-            preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509
-        )
-    try:
-        yield Terminal(process, output)
-    finally:
-        kill_session(process.pid)
-        process.wait()
+PAGE = "docs/tutorial.md"
 
 
 def type_in(sandbox: Sandbox, block: str) -> None:
-    for command in block.split("$ raycons ")[1:]:
-        line, *shown = command.splitlines()
-        done = sandbox.run(*shlex.split(line))
-        assert done.returncode == 0, (line, done.stderr.decode())
-        if shown:
-            assert done.stdout.decode().splitlines() == shown
+    line, *shown = block.removeprefix("$ raycons ").splitlines()
+    done = sandbox.run(*shlex.split(line))
+    assert done.returncode == 0, (line, done.stderr.decode())
+    assert is_shown("\n".join(shown), (done.stdout + done.stderr).decode())
 
 
-def test_no_program_is_left_out() -> None:
-    assert list(PROGRAMS) == ["job.py", "send.py", "worker.py", "report.py"]
-    assert PAGE.count("```python") == len(PROGRAMS)
-    for name, source in PROGRAMS.items():
-        compile(source, name, "exec")
+def test_the_tutorial_has_the_job_of_the_readme() -> None:
+    [first], (job, _) = blocks("README.md", "python"), blocks(PAGE, "python")
+    assert job == first.replace('start("first")', 'start("tutorial")')
+
+
+def test_an_output_is_shown_only_with_all_its_lines_in_order() -> None:
+    assert is_shown("a ... c\nd\n", "a b c\nx\nd")
+    assert not is_shown("a ... c\nd\n", "d\na b c")
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
-def test_the_tutorial_goes_as_it_says(sandbox: Sandbox, tmp_path: Path) -> None:
-    up, get, down = CONSOLES
-    one, two = tmp_path / "one", tmp_path / "two"
+@pytest.mark.timeout(900)
+def test_the_tutorial_goes_as_it_says(sandbox: Sandbox) -> None:
+    source, add = blocks(PAGE, "python")
+    destroy, up, watch, down = blocks(PAGE, "console")
+    _, resumed, finished, failed, mended, dashboard = blocks(PAGE, "text")
+    mend, redo = re.findall(r"replace `(.*?)` with `(.*?)`", prose(read(PAGE)))
+    job = Job(source, sandbox.root, sandbox.environment)
 
-    with python(sandbox, "job.py", one) as job:
-        before = job.wait_for("was computed", 10)
-        job.interrupt()
-    with python(sandbox, "job.py", one) as job:
-        job.finish()
-        after = job.lines("was computed")
-    assert after[: len(before)] == before
-    assert [int(line.split()[0]) for line in after] == [n * n for n in range(30)]
+    job.stop_after(10, signal.SIGINT)
+    saved = set(job.texts())
+    job.stop_after(25, signal.SIGINT)
+    assert job.found(resumed), job.output()
+    assert not saved & job.computed()
+
+    saved = set(job.texts())
+    type_in(sandbox, destroy)
+    assert is_shown(finished, job.run())
+    assert len(job.computed()) == 4000 - len(saved)
+    assert len(set(job.texts())) == 4000
+
+    subprocess.run([sys.executable, "-c", add], cwd=sandbox.root, check=True, timeout=TIMEOUT_S)
+    assert is_shown(failed, job.run(code=1)), job.output()
+    assert job.computed() == {"a cat", None, "two dogs"}
+    assert len(job.texts()) == 4002
+    assert list(sandbox.root.glob("words/_failed/*"))
+
+    job.edit(*mend)
+    assert is_shown(mended, job.run()), job.output()
+    assert "the function of job 'count' has changed" in job.output()
+    assert job.computed() == {None}
 
     type_in(sandbox, up)
-    for _ in range(2):
-        with python(sandbox, "send.py", one) as sender:
-            sender.finish()
-            assert sender.lines("waiting") == ["3 waiting"]
-    with python(sandbox, "worker.py", one) as worker:
-        worker.wait_for("writing to Grace")
-        worker.interrupt()
-    with python(sandbox, "worker.py", one) as worker:
-        worker.finish()
-        assert worker.lines("sent to") == ["sent to Grace", "sent to Edsger"]
-
-    with python(sandbox, "report.py", one) as holder:
-        [first] = holder.wait_for("holding it")
-        with python(sandbox, "report.py", two) as waiter:
-            waiter.wait_for("waiting for the lock")
-            assert not waiter.lines("holding it")
-            holder.interrupt()
-            waiter.finish()
-            [second] = waiter.lines("holding it")
-    assert int(second.split()[-1]) > int(first.split()[-1])
-    type_in(sandbox, get)
+    with Served(*shlex.split(dashboard)[1:], environment=sandbox.environment) as served:
+        job.edit(*redo)
+        with job.running(limit=0) as process:
+            eventually(job.computed, within_s=TIMEOUT_S, what="the first call")
+            assert [each["name"] for each in served.data("batches.json")["batches"]] == ["count"]
+            process.send_signal(signal.SIGINT)
+            process.wait(TIMEOUT_S)
+        job.limit(NO_LIMIT)
+        type_in(sandbox, watch)
+    assert len(job.computed()) >= 4002
     type_in(sandbox, down)
+    assert len(job.texts()) == len(set(job.texts())) == 4003

@@ -16,8 +16,8 @@ import pytest
 
 from raycons.system import processes
 from tests.cli.sandbox import TIMEOUT_S
+from tests.docs.first_job import Job, blocks
 from tests.system.mac import Mac
-from tests.test_readme import blocks
 from tests.waiting import eventually
 
 
@@ -41,10 +41,9 @@ def python(mac: Mac, program: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.usefixtures("processes")
-def test_the_programs_of_the_readme_run_and_their_log_reaches_the_disk(mac: Mac) -> None:
-    done = python(mac, "\n".join(blocks("README.md", "python")))
-    assert done.returncode == 0, done.stderr
-    assert done.stdout.split()[:10] == [str(number * number) for number in range(10)]
+def test_the_job_of_the_readme_runs_and_its_log_reaches_the_disk(mac: Mac) -> None:
+    [first] = blocks("README.md", "python")
+    assert "4000 rows are in words/" in Job(first, mac.root, mac.environment).run()
     logs = re.findall(r"/replica-(\d)/db/wal/", "\n".join(mac.noted("full sync of")))
     assert {*logs} == {"1", "2", "3"}
 

@@ -8,4 +8,5 @@ files         of `map_batches` beside Ray Data
 printed       of what pytest prints
 cells         how a figure is written
 pages         writes the tables between their marks
+readme        copies some of their figures into the README
 """

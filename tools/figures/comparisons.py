@@ -7,9 +7,8 @@ from collections.abc import Sequence
 from raycons.cli.bench.peers import PeerReport, Row
 from raycons.lab.bench.availability.elections import ElectionsReport
 from raycons.lab.bench.runs import ClusterLoadReport, FailoverReport, spread
-from raycons.lab.bench.work.maps import MapReport
 from raycons.lab.bench.work.starts import StartTime
-from tools.figures.cells import Bench, Rows, command, median, number, ranged
+from tools.figures.cells import Bench, Rows, median, number, ranged
 
 PROCESSES = "compare --peers redis,etcd --processes 1,16,64 --seconds 1 --rounds 3"
 WRITES = "compare --peers redis,etcd,bound --clients 1,64,256 --seconds 1 --rounds 5"
@@ -28,27 +27,6 @@ def loads(report: PeerReport) -> dict[tuple[str, int], dict[str, Row]]:
     for row in report.rows:
         found.setdefault((row.operation, row.clients), {})[row.subject] = row
     return found
-
-
-def headline(bench: Bench) -> Rows:
-    """The figures of the README."""
-
-    def compared(arguments: str, operation: str, callers: int) -> tuple[str, str]:
-        rows = loads(bench(PeerReport, arguments))[operation, callers]
-        etcd, redis = (median(rows[peer].throughput_ratio) for peer in ("etcd", "Redis"))
-        rate = median(rows[OURS].operations_per_second)
-        return f"{rate} a second: {etcd} times etcd, {redis} times Redis", command(arguments)
-
-    yield "headline", "figure", "command"
-    rate = f"{median(bench(MapReport, MAP).units_per_second)} a second"
-    yield "`cluster.map` over 100,000 inputs, with a function that does nothing", rate, command(MAP)
-    yield "writes by 16 processes, each with a blocking call", *compared(PROCESSES, "write", 16)
-    yield "writes by 64 coroutines of one process", *compared(WRITES, "write", 64)
-    yield "linearizable reads by 64 coroutines of one process", *compared(READS, "read", 64)
-    lone = loads(bench(PeerReport, PROCESSES))["write", 1][OURS].p50_ms
-    yield "a write while nothing else runs, median", f"{median(lone)} ms", command(PROCESSES)
-    failover = f"{number(bench(FailoverReport, FAILOVER).failover_ms.p50)} ms"
-    yield "`kill -9` of the leader until the next write, median", failover, command(FAILOVER)
 
 
 def _beside(report: PeerReport, peers: Sequence[str]) -> Rows:

@@ -6,7 +6,7 @@ import re
 import textwrap
 from typing import TypeVar
 
-from tools.figures.cells import Bench, command
+from tools.figures.cells import Bench, Rows, command
 from tools.figures.tables import TABLES
 
 T = TypeVar("T")
@@ -15,7 +15,12 @@ LINE_CHARACTERS = 120
 MAX_COMMANDS = 5  # the text beside a table of more commands describes them
 
 _MARKED = r"(?s)(?<=<!-- figures: {} -->\n).*?(?=<!-- end -->)"
-_HEADLINE = re.compile(r"^\| headline \|.*\n(?:\|.*\n)+", re.MULTILINE)
+
+
+def markdown(table: Rows) -> str:
+    """A table whose first row is its heading."""
+    heading, *rows = (f"| {' | '.join(row)} |\n" for row in table)
+    return heading + "|---" * (heading.count("|") - 1) + "|\n" + "".join(rows)
 
 
 def table_text(name: str, bench: Bench, origin: str) -> str:
@@ -26,8 +31,7 @@ def table_text(name: str, bench: Bench, origin: str) -> str:
         commands[command(arguments)] = None
         return bench(kind, arguments, turn)
 
-    heading, *rows = (f"| {' | '.join(row)} |\n" for row in TABLES[name](noted))
-    table = heading + "|---" * (heading.count("|") - 1) + "|\n" + "".join(rows)
+    table = markdown(TABLES[name](noted))
     parts = [each for each in commands if each not in table and len(commands) <= MAX_COMMANDS]
     caption = "; ".join([*parts, origin]) + "."
     lines = textwrap.wrap(caption, LINE_CHARACTERS, break_on_hyphens=False)
@@ -44,7 +48,10 @@ def with_table(page: str, name: str, table: str) -> str:
     return re.sub(_MARKED.format(name), lambda _: table, page, count=1)
 
 
-def with_headline(readme: str, page: str) -> str:
-    """The text of the README with the headline of the page about measuring."""
-    [table] = _HEADLINE.findall(page)
-    return _HEADLINE.sub(lambda _: table, readme)
+def read_table(page: str, name: str) -> list[list[str]]:
+    """The heading and the rows of the table between these marks."""
+    marked = re.search(_MARKED.format(name), page)
+    if marked is None:
+        raise LookupError(f"the page has no table {name!r}")
+    lines = re.findall(r"^\| (.*) \|$", marked[0], re.MULTILINE)
+    return [line.split(" | ") for line in lines]

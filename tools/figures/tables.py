@@ -10,7 +10,7 @@ from tools.figures.cells import Bench, Rows
 TABLES: dict[str, Callable[[Bench], Rows]] = {
     table.__name__: table
     for table in (
-        *(comparisons.headline, comparisons.processes, comparisons.coroutines, comparisons.gateway),
+        *(comparisons.processes, comparisons.coroutines, comparisons.gateway),
         *(comparisons.starts, comparisons.protocols, comparisons.elections),
         *(features.coordination, features.levels, features.maps, features.actors, features.queues),
         *(features.limiters, features.transactions, features.large, features.partition),
