@@ -137,6 +137,7 @@ def test_a_map_runs_with_the_wheel_alone(wheel: Path, sandbox: Sandbox) -> None:
     assert [int(line) for line in printed if line.isdecimal()] == [n * n for n in range(10)]
 
 
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_the_job_of_the_readme_goes_on_after_a_kill(wheel: Path, sandbox: Sandbox) -> None:
     """With no more than what the README's line installs."""

@@ -28,7 +28,7 @@ def failover(sandbox: Sandbox, browser: Browser) -> bytes:
 def dashboard(sandbox: Sandbox, browser: Browser) -> bytes:
     """The overview of the demo."""
     with Served("demo", "--dashboard", environment=sandbox.environment) as served:
-        browser.show_as(1240, "light", height=800, scale=1.5)
+        browser.show_as(1240, "light", height=880, scale=1.5)
         browser.open(served.url)
         time.sleep(WATCHED_S)
         return browser.screenshot()
