@@ -5,6 +5,7 @@
 #   sbatch --job-name=embed deploy/slurm.sh python job.py
 #
 # The archive is the folder embed.archive beside the job, unless RAYCONS_ARCHIVE names another place.
+# docs/guides/slurm.md has a whole example.
 # Options of sbatch override the following ones; --mem=0 asks for all memory of each node.
 #SBATCH --nodes=3
 #SBATCH --ntasks-per-node=1
@@ -82,6 +83,7 @@ for each in raycons.clusters():
 
 # The program gets a minute to end, so that the job is queued before its time limit.
 requeue() {
+    echo "raycons: the time limit is near; stopping the program to requeue the job" >&2
     if [ -n "$program" ]; then
         kill -TERM "$program" 2> /dev/null || true
         timeout 60 tail --pid="$program" -f /dev/null || kill -KILL "$program" || true

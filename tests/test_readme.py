@@ -44,6 +44,8 @@ OTHER_PAGES = {
     "README.md": "tests/test_distribution.py",
     "docs/tutorial.md": "tests/docs/test_tutorial.py",
     "docs/guides/archive.md": "tests/archive/test_programs.py",
+    "docs/reference/archive.md": "tests/archive/test_programs.py",
+    "docs/guides/slurm.md": "tests/docs/test_slurm_guide.py",
     "docs/reference/buckets.md": "tests/archive/test_servers.py",
     "docs/guides/histories.md": "tests/verify/test_docs.py",
     "docs/reference/histories.md": "tests/verify/test_docs.py",

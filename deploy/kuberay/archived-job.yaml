@@ -5,7 +5,7 @@
 #   kubectl apply -f deploy/kuberay/archived-job.yaml
 #
 # If the head's service account has a role for the bucket, leave out the secret. The replicas are on the
-# head; the workers may be spot hosts. docs/guides/jobs.md has the rest.
+# head; the workers may be spot hosts. docs/guides/kubernetes.md has the rest.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: squares}

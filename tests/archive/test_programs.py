@@ -18,7 +18,9 @@ from tests.archive.minio import MinIO
 from tests.cli.sandbox import Sandbox
 from tests.docs.pages import read
 
-GUIDE = read("docs/guides/archive.md")
+GUIDE, REFERENCE = read("docs/guides/archive.md"), read("docs/reference/archive.md")
+PYTHON = re.compile(r"^```python\n(.*?)^```", re.DOTALL | re.MULTILINE)
+COMMAND = re.compile(r"^raycons (.*)$", re.MULTILINE)
 WRITE_AND_WAIT = """
 import time, raycons
 kv = raycons.start("ml", replicas=1).kv()
@@ -64,14 +66,42 @@ def test_a_program_that_sigterm_ends_with_its_ray_loses_nothing(
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
+def test_the_first_program_of_the_guide_goes_on_after_ctrl_c_without_its_disks(
+    sandbox: Sandbox, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(sandbox.root)
+    job = PYTHON.findall(GUIDE)[0]
+    with subprocess.Popen(
+        [sys.executable, "-u", "-c", job],
+        env=sandbox.environment,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as program:
+        try:
+            assert [program.stdout.readline() for _ in range(3)] == ["0\n", "1\n", "4\n"]
+            program.send_signal(signal.SIGINT)
+            program.communicate(timeout=120)
+        finally:
+            program.kill()
+    lose_disks(sandbox)
+    again = run(sandbox, job.replace("time.sleep(1)", "assert n >= 3"))
+    assert "continued from the archive" in again.stderr
+    assert again.stdout.split() == [str(n * n) for n in range(100)]
+
+
+@pytest.mark.long
 @pytest.mark.timeout(600)  # it starts Ray four times
 def test_the_programs_and_commands_of_the_guide(
     sandbox: Sandbox, minio: MinIO, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sandbox.environment |= minio.environment
-    guide = GUIDE.replace("s3://bucket/ml", url := minio.use(monkeypatch))
-    guide = guide.replace("s3://other/ml", f"{url}-moved")
-    program = "\n".join(re.findall(r"^```python\n(.*?)^```", guide, re.DOTALL | re.MULTILINE))
+    url = minio.use(monkeypatch)
+    guide, reference = (
+        re.sub(r"s3://bucket/ml|ml\.archive", url, page).replace("s3://other/ml", f"{url}-moved")
+        for page in (GUIDE, REFERENCE)
+    )
+    program = "\n".join(PYTHON.findall(guide + reference)).replace("time.sleep(1)", "pass")
     first = run(sandbox, program)
     lose_disks(sandbox)
     again = run(sandbox, program.replace("n * n", "1 / 0"))  # no unit runs again
@@ -80,7 +110,8 @@ def test_the_programs_and_commands_of_the_guide(
         first.stdout.split()[:100] == again.stdout.split()[:100] == [str(n * n) for n in range(100)]
     )
     lose_disks(sandbox)
-    for line in re.findall(r"^raycons (.*)$", guide, re.MULTILINE):
+    look, destroy = COMMAND.findall(guide)
+    for line in (look, *COMMAND.findall(reference), destroy):
         done = sandbox.run(*shlex.split(line), *(["--yes"] if "--destroy" in line else []))
         assert done.returncode == 0, (line, done.stderr.decode())
         if line.startswith("up"):
