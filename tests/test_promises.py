@@ -1,4 +1,4 @@
-"""One short test of each promise on the README's first screen, with programs like a user's.
+"""One short test of each main promise of the README, with programs like a user's.
 
 None of them may be marked `long`. `make test` runs the `quick` ones, and `make test-full` repeats
 all with the oldest dependencies and with the newest Ray.
