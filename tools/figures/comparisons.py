@@ -102,7 +102,7 @@ def protocols(bench: Bench) -> Rows:
         "failover, median and longest, ms",
     )
     for name, option in options.items():
-        times = bench(FailoverReport, f"failover --fault kill --trials 10 {option}").failover_ms
+        times = bench(FailoverReport, f"{FAILOVER} {option}").failover_ms
         shares = (ranged(spread(each, 2)) for each in ratios[name])
         yield name, *shares, f"{number(times.p50)} and {number(times.max)}"
 
