@@ -137,6 +137,7 @@ class OrderedReader(ResultReader):
         self._kept: dict[int, UnitResult] = {}  # of later inputs, by unit
         self._kept_bytes = 0
         self._end = 0  # the unit after those that were fetched last
+        self._recorded_until = 0  # the first unit without a result, at the last look
 
     async def _next(self, wanted: _PendingResults) -> ResultList:
         while self._position < len(wanted.units):
@@ -162,7 +163,14 @@ class OrderedReader(ResultReader):
 
     async def _fetch(self, wanted: _PendingResults, unit: int) -> bool:
         """Fetch the result of a unit, and those beside it; returns whether there is one."""
-        records = await self._records.results.records_from(unit) if unit == self._end else []
+        records: list[ResultRecord] = []
+        if unit == self._end:
+            # Ask the done bitmaps first: records beyond a gap would be fetched again and again.
+            if unit >= self._recorded_until:
+                self._recorded_until = await self._records.results.recorded_until(unit)
+            if unit == self._recorded_until:
+                return False
+            records = await self._records.results.records_from(unit, self._recorded_until)
         if not records:  # failed units that ran again may have their results in another record
             record = await self._records.results.record_with(unit)
             if record is None:

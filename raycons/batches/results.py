@@ -19,6 +19,7 @@ from raycons.batches.storage.records import BatchRecords, inline_value, inlined_
 from raycons.batches.waiting import Waiter
 from raycons.client import long_waits
 from raycons.errors import BatchDeleted, Overloaded, Unavailable, Unreachable
+from raycons.serialization.arrays import RowLoader
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -51,6 +52,7 @@ class Results(AsyncIterator[R]):
         self._progress = progress
         self._results: deque[tuple[int, UnitResult]] = deque()  # that were read, by unit
         self._fetching: asyncio.Task[None] | None = None
+        self._rows = RowLoader(inline_value(b""))
 
     async def __anext__(self) -> R:
         if not self.is_ready:
@@ -108,12 +110,13 @@ class Results(AsyncIterator[R]):
     def take(self) -> R:
         """The next result; raises what the unit raised, unless the user wants it as a result."""
         unit, result = self._results.popleft()
-        data = inlined_value(result.data) or b""
         if result.failed:
-            error = decode_failure(data)
+            error = decode_failure(inlined_value(result.data) or b"")
         else:
             try:
-                return decode_result(data)  # type: ignore[no-any-return]
+                if result.data.startswith(self._rows.start):
+                    return self._rows.load(result.data)  # type: ignore[no-any-return]
+                return decode_result(inlined_value(result.data) or b"")  # type: ignore[no-any-return]
             except Exception as cause:  # noqa: BLE001  a module is missing, or a user's class raises
                 error = unreadable_result(
                     self._reading.position_of(unit), self._reading.name, cause

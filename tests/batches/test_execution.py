@@ -55,7 +55,7 @@ def test_the_answers_of_a_quick_run_are_stored_together_and_without_a_status() -
     assert store(run, 0.3) == StoreResults(DoneBitmap(0b11111, 0b10), records)
     assert run.is_over
     assert run.next_status(0.4) is None
-    assert run.report(0.5) == RunReport(0b11111, 0, 4, pytest.approx(0.4), pytest.approx(0.1), 1)
+    assert run.report(0.5) == RunReport(0b11111, 0, 4, pytest.approx(0.4), pytest.approx(0.1))
 
 
 def test_answers_are_stored_while_a_call_goes_on() -> None:
@@ -77,7 +77,11 @@ def test_the_next_call_waits_for_old_or_large_answers(now: float, size: int) -> 
 def test_one_transaction_has_few_large_answers() -> None:
     run = execution(range_bitmap(0, 8), batch_size=8)
     run.returned(begin(run), [UnitResult(bytes(RECORD_BYTES // 2))] * 8, 0.0)
-    assert [len(store(run).records[0].results) for _ in range(4)] == [2, 2, 2, 2]
+    stored = [[(first, len(results)) for first, results in store(run).records] for _ in range(2)]
+    assert [[(first % PAGE, count) for first, count in each] for each in stored] == [
+        [(0, 2), (2, 2), (4, 2), (6, 1)],
+        [(7, 1)],
+    ]
 
 
 def test_a_run_that_takes_too_long_gives_back_the_rest() -> None:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
 import msgspec
 import pytest
 
+from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.execution import UnitResult, store_effect_for
 from raycons.batches.failures import clear_failures
 from raycons.batches.liveness import LivenessCheck
@@ -16,6 +18,7 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection, encode
 from raycons.batches.storage.spec import BatchSpec, Cancelled, Deleted
 from raycons.client.shell import AsyncClient
+from raycons.kv.handle import AsyncKv
 from tests.batches.in_memory import create_batch, in_memory_client
 from tests.batches.test_scheduler import square, units_of
 
@@ -24,9 +27,40 @@ TEN = BatchSpec("squares", 10)
 
 async def store(records: BatchRecords, first: int, end: int, *failed: int) -> None:
     """Store the results of some units together."""
-    state = await records.results.page(0)
-    results = {unit: UnitResult(b"=", unit in failed) for unit in range(first, end)}
-    assert (await records.results.store(0, state, store_effect_for(0, state.bitmap, results)))[0]
+    page = first // PAGE
+    state = await records.results.page(page)
+    results = {unit % PAGE: UnitResult(b"=", unit in failed) for unit in range(first, end)}
+    change = store_effect_for(page, state.bitmap, results)
+    assert (await records.results.store(page, state, change))[0]
+
+
+def test_each_record_is_fetched_once_although_workers_leave_gaps(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    fetched: list[int] = []
+    read = AsyncKv.range
+
+    async def counted(*arguments: Any, **options: Any) -> Any:
+        found = await read(*arguments, **options)
+        fetched.extend(int(each.key[-12:]) for each in found if b"/out/" in each.key)
+        return found
+
+    async def scenario(client: AsyncClient) -> None:
+        records = BatchRecords(client, id)
+        reader = OrderedReader(records, BatchSpec("squares", PAGE + 6))
+        for first, end in ((0, 2), (4, PAGE), (PAGE, PAGE + 2), (PAGE + 4, PAGE + 6)):
+            await store(records, first, end)
+        assert len(await reader.next()) == 2
+        await store(records, 2, 4)
+        assert len(await reader.next()) == PAGE
+        await store(records, PAGE + 2, PAGE + 4)
+        assert len(await reader.next()) == 4
+
+    with in_memory_client() as client:
+        id = create_batch(client, "squares", square, range(10))
+        monkeypatch.setattr(AsyncKv, "range", counted)
+        client.run(scenario)
+    assert fetched == [0, 2, 4, PAGE, PAGE + 2, PAGE + 4]
 
 
 def test_a_reader_goes_on_in_the_middle_of_a_record() -> None:

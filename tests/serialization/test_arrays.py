@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import pickle
+import tracemalloc
 from typing import Any
 
 import numpy
 import pytest
 
-from raycons.serialization.arrays import dumps_rows
+from raycons.serialization.arrays import RowLoader, dumps_rows
 from raycons.serialization.pickles import dumps, loads
 
 CUBE = numpy.arange(24).reshape(2, 3, 4)
@@ -33,11 +34,40 @@ def test_each_row_keeps_its_numbers_its_type_and_its_shape(array: Any) -> None:
         numpy.testing.assert_array_equal(found, row, strict=True)
         assert found.flags.writeable and found.flags.aligned
         assert len(pickled) < len(dumps(row))
+    loader = RowLoader(b"=")
+    for row, data in zip([*array] * 2, [*(dumps_rows(array, b"=") or ())] * 2, strict=True):
+        found = loader.load(data)
+        numpy.testing.assert_array_equal(found, row, strict=True)
+        assert found.flags.writeable and found.flags.aligned
+        found[...] = 0  # which changes no later row
+
+
+def test_rows_of_one_length_keep_their_own_forms() -> None:
+    arrays, loader = [CUBE, CUBE.astype("f8"), CUBE.reshape(2, 4, 3), CUBE], RowLoader()
+    for array in arrays:
+        rows = [*map(loader.load, dumps_rows(array) or ())]
+        numpy.testing.assert_array_equal(rows, array, strict=True)
+        assert rows[1].base is None
+
+
+def test_a_row_is_copied_once_on_each_side() -> None:
+    array, loader = numpy.ones((2, 1 << 20), "u1"), RowLoader(b"=")
+    loader.load((dumps_rows(array, b"=") or [])[0])
+    tracemalloc.start()
+    try:
+        pickles = dumps_rows(array[:1], b"=") or []
+        assert tracemalloc.get_traced_memory()[1] < 1.5 * array[0].nbytes
+        loader.load(pickles[0])
+        assert tracemalloc.get_traced_memory()[1] < 2.5 * array[0].nbytes
+    finally:
+        tracemalloc.stop()
 
 
 def test_a_row_as_the_input_of_another_map_has_the_bytes_that_it_had_before() -> None:
     first, _ = dumps_rows(CUBE) or ()
     assert dumps(loads(first)) == dumps(CUBE[0])
+    loader = RowLoader()
+    assert [dumps(loader.load(first)) for _ in range(2)] == [dumps(CUBE[0])] * 2
 
 
 @pytest.mark.parametrize(

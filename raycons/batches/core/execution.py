@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -41,6 +41,8 @@ STORE_EVERY_S = 0.5  # while calls go on
 UNSTORED_S = 1.0
 OVERDUE_ERROR = "TimeoutError: it exceeded at_most"
 RECORD_BYTES = 256 << 10  # the usual size of the results after which they are stored
+# In one transaction. Four would be the limit of a value, and leave no room for the other steps.
+RECORDS_PER_STORE = 3.5
 
 
 class UnitResult(NamedTuple):
@@ -297,14 +299,19 @@ class RunExecution:
 
     def next_store(self) -> StoreResults | None:
         """What stores the first results that are not stored; None: there are none."""
-        results, size_bytes = self._results, 0
-        if self._size_bytes > self._record_bytes:
-            results = {}
-            for offset, result in self._results.items():
-                results[offset] = result
-                if (size_bytes := size_bytes + len(result.data)) >= self._record_bytes:
-                    break
-        return store_effect_for(self._run.page, self._bitmap, results) if results else None
+        if not self._results:
+            return None
+        if self._size_bytes <= self._record_bytes:
+            return store_effect_for(self._run.page, self._bitmap, self._results)
+        results: dict[int, UnitResult] = {}
+        room_bytes = RECORDS_PER_STORE * self._record_bytes
+        for offset, result in self._results.items():
+            if (room_bytes := room_bytes - len(result.data)) < 0 and results:
+                break
+            results[offset] = result
+        bitmap, records = store_effect_for(self._run.page, self._bitmap, results)
+        parts = [part for each in records for part in _split(each, self._record_bytes)]
+        return StoreResults(bitmap, parts)
 
     def stored(self, change: StoreResults, now: float) -> None:
         """The store has accepted the change."""
@@ -381,6 +388,16 @@ class RunExecution:
         raised = bitmap_of([*self._raised, *self._postponed])
         executed = len(self._took_s) + len(self._postponed)
         return RunReport(self._bitmap.recorded, raised, executed, worked_s, overhead_s)
+
+
+def _split(record: ResultRecord, record_bytes: int) -> Iterator[ResultRecord]:
+    """Records that each end with the result that brings them to `record_bytes`."""
+    start = size_bytes = 0
+    for end, result in enumerate(record.results, 1):
+        size_bytes += len(result.data)
+        if size_bytes >= record_bytes or end == len(record.results):
+            yield ResultRecord(record.first + start, record.results[start:end])
+            start, size_bytes = end, 0
 
 
 def store_effect_for(

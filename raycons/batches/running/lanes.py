@@ -169,8 +169,8 @@ class ConcurrentCalls:
                 with self._monitor.lock:
                     self._execution.mismatched(call, _failure(error), time.monotonic())
                 return
-            if (pickles := dumps_rows(returned)) is not None:
-                results = [UnitResult(inline_value(each)) for each in pickles]
+            if (pickles := dumps_rows(returned, inline_value(b""))) is not None:
+                results = [*map(UnitResult, pickles)]
             else:
                 results = [*map(self._encoded, rows)]
         else:

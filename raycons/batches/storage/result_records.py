@@ -23,6 +23,7 @@ from raycons.kv.entries import Entries, Entry
 from raycons.kv.transactions import Condition, Step
 
 RECORDS_PER_BATCH = 8  # that a reader fetches, each with some hundred KB
+PAGES_AHEAD = 32  # whose done bitmaps a reader fetches at once
 
 
 class PageState(NamedTuple):
@@ -103,10 +104,26 @@ class ResultRecords:
         assert isinstance(entry, Entry | None)
         return False, _state(entry)
 
-    async def records_from(self, first: int) -> list[ResultRecord]:
-        """Some records that follow one another from the one that begins with unit `first`."""
+    async def recorded_until(self, first: int) -> int:
+        """The first unit from `first` on without a result; it looks only some pages ahead."""
+        page, offset = divmod(first, PAGE)
+        pages = await self.pages(page, page + PAGES_AHEAD)
+        while page in pages:
+            missing = ~(pages[page].recorded >> offset)
+            offset += (missing & -missing).bit_length() - 1
+            if offset < PAGE:
+                break
+            page, offset = page + 1, 0
+        return page * PAGE + offset
+
+    async def records_from(self, first: int, end: int | None = None) -> list[ResultRecord]:
+        """Some records that follow one another from the one that begins with unit `first`.
+
+        None of them begins with the unit `end`, or a later one.
+        """
+        stop = self._keys.data + b"out0" if end is None else self._keys.unit_key("out", end)
         records: list[ResultRecord] = []
-        for entry in await self._read_records(first, self._keys.data + b"out0"):
+        for entry in await self._read_records(first, stop):
             if unit_of_key(entry.key) != first:
                 break  # the next one is not there yet
             records.append(decode_record(entry))
