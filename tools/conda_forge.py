@@ -6,6 +6,7 @@ The Makefile gets the servers for the tests in this way, without root and withou
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 from pathlib import Path
 
@@ -27,3 +28,5 @@ if __name__ == "__main__":
         asyncio.run(install(Path(folder).resolve(), packages))
     except Exception as error:  # noqa: BLE001  rattler's errors have no common base
         sys.exit(f"cannot install {', '.join(packages)} from conda-forge: {error}")
+    # rattler's threads may still call into Python, and would crash an interpreter that shuts down.
+    os._exit(0)
