@@ -148,6 +148,8 @@ class RayExecutor:
 
     def ask_for(self, slots: int, spec: BatchSpec) -> None:
         """See Executor."""
+        if slots and uploads(self._options.of(spec)) not in ([], self._found_uploads):
+            slots = 0  # placeholders have the workers' environment: see `_check_uploads`
         self._demand.keep(slots, lambda: self._options.of(spec), time.monotonic())
 
     async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
