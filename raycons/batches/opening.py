@@ -96,8 +96,8 @@ def warn_of_code_change(starting: BatchStarter, name: str) -> None:
         caller = sys._getframe(3)
         # Without a registry: `warnings.warn` shows a text only once for each line of a process.
         warnings.warn_explicit(
-            f"{starting.stale.describe(name)}. They stay, and the present function runs for inputs "
-            'without one; if_changed="redo" runs them again',
+            f"{starting.stale.describe(name)}. These are kept. To compute them again, pass "
+            'if_changed="redo"',
             RuntimeWarning,
             caller.f_code.co_filename,
             caller.f_lineno,

@@ -162,8 +162,8 @@ class AsyncFileBatch(AsyncBatch[None]):
             return end
         error = RowsFailed(
             f"{end.failed:,} of {end.total:,} rows of job {self.name!r} failed, and the others are "
-            f"in {self.output}. failed() and the folder _failed list them; retry(), or the same "
-            "map_batches with mended code, runs only these"
+            f"in {self.output}. The failed rows are listed in its folder _failed, and by failed(). "
+            "To compute only those, mend the function and run the job again, or call retry()"
         )
         with suppress(OutputUnreachable):
             for first in (await self.failed())[:1]:

@@ -139,8 +139,8 @@ def report(prepared: Prepared) -> None:
     if work.stale:
         caller = sys._getframe(2)
         warnings.warn_explicit(  # see `warn_of_code_change`
-            f"{describe_other_code(spec.name, work.stale)}. They stay, and the present function "
-            'runs for the others; if_changed="redo" computes them again',
+            f"{describe_other_code(spec.name, work.stale)}. These are kept. To compute them "
+            'again, pass if_changed="redo"',
             RuntimeWarning,
             caller.f_code.co_filename,
             caller.f_lineno,

@@ -51,7 +51,7 @@ def headline(manual: str) -> Rows:
 
     def compared(table: str, *row: str) -> str:
         rate, etcd, redis = (cell(table, row, c) for c in ("a second", "times etcd", "times Redis"))
-        return f"{rate} a second: {etcd} times etcd, {redis} times Redis"
+        return f"{rate} a second: {etcd} times etcd's rate, {redis} times Redis's"
 
     inputs = cell("maps", ("100,000",), "a second")
     lone = cell("processes", ("write", "1"), "median, ms")
