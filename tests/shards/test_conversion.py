@@ -79,6 +79,32 @@ def test_maps_and_nested_ids_keep_their_values(batch_format: BatchFormat, column
     assert stored(to_batch(given, batch_format), given=given).to_pylist() == given.to_pylist()
 
 
+@pytest.mark.parametrize("batch_format", ["numpy", "pandas"])
+@pytest.mark.parametrize("rows", [[0, 2], [1, 0, 2], [1, 1], [2]])
+@pytest.mark.parametrize(
+    "column",
+    [
+        pa.array([2**60 + 1, 2**60 + 2, None]),
+        pa.array([-(2**53) - 1, 1, None]),
+        pa.array([2**63 + 1, 1, None], pa.uint64()),
+        pa.array([1, 2, None], pa.timestamp("us", "Europe/Berlin")),
+    ],
+)
+def test_rows_that_are_filtered_or_sorted_keep_their_ids_and_zones(
+    batch_format: BatchFormat, rows: list[int], column: Any
+) -> None:
+    given = pa.table({"x": column})
+    values = to_batch(given, batch_format)["x"]
+    found = stored({"x": values}, {"x": values[rows]}, given=given)
+    assert found == given.take([0, 1, 2, *rows])
+
+
+def test_the_categories_of_all_calls_may_outnumber_those_of_one() -> None:
+    labels = [f"label {number}" for number in range(200)]
+    calls = [{"x": pd.Series(some, dtype="category")} for some in (labels[:100], labels[100:])]
+    assert stored(*calls).to_pandas()["x"].tolist() == labels
+
+
 def test_masks_are_tensors_too() -> None:
     masks = np.arange(12).reshape(3, 2, 2) % 5 == 0
     assert np.array_equal(to_batch(stored({"x": masks})[1:], "numpy")["x"], masks[1:])
@@ -96,7 +122,8 @@ def test_a_file_with_many_failed_rows_can_be_read() -> None:
 def test_numpy_batches_are_those_of_ray_data() -> None:
     from ray.data.block import BlockAccessor
 
-    table = TABLE.drop_columns(["vector", "category"])  # ours are a matrix, and keep their gaps
+    # Ours are a matrix, keep their gaps, and are not rounded.
+    table = TABLE.drop_columns(["vector", "category", "gaps"]).append_column("small", [[1, None]])
     theirs, ours = BlockAccessor.for_block(table).to_batch_format("numpy"), to_batch(table, "numpy")
     assert repr(ours) == repr(theirs)
 
@@ -142,6 +169,10 @@ class Tensor:
     ("columns", "values"),
     [
         ([np.array(["a", "bc"])], ["a", "bc"]),
+        ([np.array(["a\0b"])], ["a\0b"]),
+        ([np.array([b"\0a", b"a\0b"])], [b"\0a", b"a\0b"]),
+        ([np.array([[b"a\0b"]])], [[b"a\0b"]]),
+        ([[np.array(["2026-01-02"], "M8[D]")]], [[date(2026, 1, 2)]]),
         ([np.arange(4).reshape(2, 2).T], [[0, 2], [1, 3]]),
         ([np.ones((1, 1)), np.ones((1, 2))], [[1], [1, 1]]),
         ([np.ones((1, 1, 1)), np.ones((1, 2, 1))], [[[1]], [[1], [1]]]),

@@ -22,7 +22,7 @@ def unify(schemas: Iterable[pa.Schema]) -> pa.Schema:
     """
     types: dict[str, pa.DataType] = {}
     for schema in schemas:
-        for name, kind in zip(schema.names, schema.types, strict=True):
+        for name, kind in zip(schema.names, map(_with_wide_index, schema.types), strict=True):
             before = types.setdefault(name, kind)
             if before != kind:
                 types[name] = _common(name, before, kind)
@@ -59,6 +59,13 @@ def _column(table: pa.Table, field: pa.Field) -> pa.ChunkedArray | pa.Array:
             f"the column {field.name!r} has the type {column.type} here, and {field.type} in the "
             f"output ({error}): {_ADVICE}"
         ) from None
+
+
+def _with_wide_index(kind: pa.DataType) -> pa.DataType:
+    """An index of pandas fits the categories of one call, and a file has those of many."""
+    if pa.types.is_dictionary(kind) and kind.index_type.bit_width < 32:
+        return pa.dictionary(pa.int32(), kind.value_type, kind.ordered)
+    return kind
 
 
 def _common(name: str, before: pa.DataType, kind: pa.DataType) -> pa.DataType:

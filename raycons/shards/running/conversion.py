@@ -17,6 +17,8 @@ from raycons.shards.running.ray_tensors import ragged_tensors
 
 BatchFormat = Literal["numpy", "pandas", "pyarrow"]
 
+EXACT_IN_FLOAT = 2**53
+
 
 def to_batch(table: pa.Table, batch_format: BatchFormat, *, is_writable: bool = False) -> Any:
     """The rows for one call. What shares the table's memory is read-only, or `is_writable` copies.
@@ -66,6 +68,10 @@ def _to_numpy(table: pa.Table, name: str, *, is_writable: bool) -> np.ndarray[An
     array = column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()
     if pa.types.is_dictionary(array.type):
         array = array.dictionary_decode()
+    if _would_be_rounded(array):
+        ids = np.fromiter(array.fill_null(0).to_numpy(), object, len(array))
+        ids[array.is_null().to_numpy(zero_copy_only=False)] = None
+        return ids
     found = _as_tensor(array)
     if found is None:
         found = array.to_numpy(zero_copy_only=False)
@@ -97,6 +103,14 @@ def _as_tensor(array: pa.Array) -> np.ndarray[Any, Any] | None:
     if len(shape) == 1 or pa.types.is_nested(values.type) or _has_gaps_in_ids(array):
         return None
     return np.reshape(values.to_numpy(zero_copy_only=False), shape)
+
+
+def _would_be_rounded(array: pa.Array | pa.ChunkedArray) -> bool:
+    """Whether it has integers that become floats for a missing value, and are too large for it."""
+    if not (pa.types.is_integer(array.type) and 0 < array.null_count < len(array)):
+        return False
+    numbers = array.drop_null().to_numpy()
+    return max(-int(numbers.min()), int(numbers.max())) > EXACT_IN_FLOAT
 
 
 def _has_gaps_in_ids(array: pa.Array) -> bool:
@@ -138,6 +152,8 @@ def _to_pandas(table: pa.Table, *, is_writable: bool) -> Any:
             frame[name] = [*_to_numpy(table, name, is_writable=is_writable)]
         elif (ragged := ragged_tensors(table, name)) is not None:
             frame[name] = ragged
+        elif _would_be_rounded(table[name]):
+            frame[name] = _to_numpy(table, name, is_writable=is_writable)
     return frame
 
 
@@ -210,6 +226,8 @@ def _as_numpy(values: Any) -> np.ndarray[Any, Any]:
 def _from_numpy(values: np.ndarray[Any, Any]) -> pa.Array:
     # Arrow would share the memory, and a function may fill one buffer again in each call.
     values = _copied(values)
+    if values.dtype.kind in "SU":  # Arrow would end each value at its first zero byte
+        values = values.astype(object)
     if values.ndim == 1:
         return pa.array(values)
     if not values.size:
@@ -238,6 +256,8 @@ def _nested(cell: Any) -> Any:
     cell = _as_numpy(cell)
     if cell.shape == (0,) and cell.dtype == np.float64:  # numpy's type for what has none
         return []
+    if cell.dtype == "datetime64[D]":  # which Arrow does not take inside a list
+        return cell.tolist()
     return cell[()] if cell.ndim < 2 else [*map(_nested, cell)]
 
 
@@ -250,10 +270,10 @@ def _as_given(name: str, column: Any, given: pa.Table) -> Any:
     with suppress(pa.ArrowException):
         if pa.types.is_integer(before.type) and before.null_count and column.type == pa.float64():
             floats = column.to_numpy(zero_copy_only=False)
-            if np.array_equal(floats, before.to_numpy(), equal_nan=True):
-                return before  # floats do not hold large ids exactly
+            if _would_be_rounded(before):  # the function got integers, and has made these floats
+                return column
             return pa.array(floats, from_pandas=True).cast(before.type)
         if pa.types.is_timestamp(before.type) and column.type == pa.timestamp(before.type.unit):
-            if (zoned := column.cast(before.type)).to_pylist() == before.to_pylist():
-                return zoned
+            if np.isin(column.drop_null().to_numpy(), before.drop_null().to_numpy()).all():
+                return column.cast(before.type)
     return column
