@@ -270,3 +270,15 @@ def test_an_open_quote_and_an_endless_line_do_not_fill_the_memory(
     assert bad.startswith("line 2: the quote") and len(good) == 100
     with pytest.raises(FileDamaged, match="the line at byte 8 has more than"):
         read(write(tmp_path / "a.csv", "a,b\n1,2\n" + "x" * 999))
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        'id,text\r\r\n1,a\r\r\n2,"b\nc"\r\r\n',  # `csv.writer` on Windows, without newline=""
+        '\ufeffid,text\n1,a\n\ufeffid,text\n2,"b\nc"\n',  # two files of Excel, after `cat`
+    ],
+)
+def test_line_ends_and_headers_from_windows_are_no_values(tmp_path: Path, content: str) -> None:
+    rows = read(write(tmp_path / "a.csv", content))
+    assert rows == [{"id": 1, "text": "a"}, {"id": 2, "text": "b\nc"}]

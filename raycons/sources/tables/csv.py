@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import functools
 from collections.abc import Iterator, Sequence
 
@@ -38,7 +39,7 @@ class CsvFile:
         self.has_decimal_comma = header.dialect.delimiter == b";"
         self._blank = b" \t\r" + header.dialect.delimiter
         # Files that were joined with `cat` repeat it. With one column, it may be a value.
-        self._repeated = header.record if len(self.names) > 1 else None
+        self._repeated = (header.record, codecs.BOM_UTF8 + header.record) if self.names[1:] else ()
 
     @classmethod
     def open(cls, file: File, text: Text) -> CsvFile | None:
@@ -66,7 +67,7 @@ class CsvFile:
 
     def is_row(self, record: bytes) -> bool:
         """See Syntax. A spreadsheet saves an empty row as its delimiters."""
-        return bool(record.lstrip(self._blank)) and record != self._repeated
+        return bool(record.lstrip(self._blank)) and record not in self._repeated
 
     def parser(self, types: Types, columns: Sequence[str] | None) -> CsvParser:
         """The parser for these columns. Those without a type get it from the file's first rows."""

@@ -34,7 +34,7 @@ class Dialect:
         spaces = b" *+" * is_spaced
         # Repeated groups are atomic: before Python 3.11.5, `(?:...)*+` keeps a failed last round.
         inside = rb'[^"]*+(?>""[^"]*+)*+'
-        field = rb'%b(?:"%b" *+\r?|(?!")[^%b\n]*+)' % (spaces, inside, between)
+        field = rb'%b(?:"%b" *+\r*+|(?!")[^%b\n]*+)' % (spaces, inside, between)
         leading = b"(?>%b%b)*+" % (field, between)
         self._record = re.compile(leading + field + b"\n")
         self._records = re.compile(b"(?>%b)*+" % self._record.pattern)
@@ -75,7 +75,7 @@ class Dialect:
 
     def fields(self, record: bytes) -> list[bytes]:
         """The values of a record; raises Malformed. Between tabs, a stray quote is just text."""
-        record = record.removesuffix(b"\r")
+        record = record.rstrip(b"\r")  # `csv.writer` on Windows may write two
         if b'"' not in record and not self.is_spaced:
             return record.split(self.delimiter)
         found: list[bytes] = []
