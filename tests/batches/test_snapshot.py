@@ -160,6 +160,45 @@ CHANGES: dict[str, Files] = {
         "a": "import importlib\nK = importlib.import_module('b').K",
         "b": "K = X",
     },
+    "import_module with a package": {
+        "main": "import importlib\nf = lambda: importlib.import_module('.a', 'p').K",
+        "p/a": "import importlib\nK = importlib.import_module('.c', package='p.q').K",
+        "p/q/c": "K = X",
+    },
+    "star of a package": {
+        "main": LAZY,
+        "a": "from p import *\ndef g(): return b.K",
+        "p/__init__": "__all__ = ['b']",
+        "p/b": "K = X",
+    },
+    "lazy package": {
+        "main": "import p\nf = lambda: p.g()",
+        "p/__init__": "def __getattr__(name):\n from .b import g\n return g",
+        "p/b": "def g(): return X",
+    },
+    "chosen by its name": {
+        "main": "import p.a\nf = lambda name='g': getattr(p.a, name)()",
+        "p/a": "def g(): return X",
+    },
+    "read by its name": {"main": "import a\na.K = X\nf = lambda: getattr(a, 'K', 0)", "a": READS},
+    "singledispatch": {
+        "main": "import a\nf = lambda: a.g(0)",
+        "a": "import functools\n@functools.singledispatch\ndef g(x): return 0\n"
+        "@g.register(int)\ndef _(x): return X",
+    },
+    "through a parameter": {
+        "main": "import a\ndef setup(s): s.k = X\nsetup(a.settings)\nf = a.g",
+        "a": SETTINGS,
+    },
+    "through an alias": {
+        "main": "import a\ndef setup():\n m = a\n m.K = X\nsetup()\nf = a.g",
+        "a": COMPUTED,
+    },
+    "through a getter": {
+        "main": "import a\na.get().k = X\nf = a.g",
+        "a": SETTINGS + "    def get(): return settings",
+    },
+    "by another import": {"main": "import a, b\nf = a.g", "a": COMPUTED, "b": "import a\na.K = X"},
     "assigned literal": {"main": "import a\na.K = X\nf = a.g", "a": READS},
     "read by the program": {"main": "import a\na.K = X\nf = lambda: a.K", "a": READS},
     "setattr": {"main": "import a\nsetattr(a, 'K', X)\nf = a.g", "a": READS},
@@ -248,6 +287,20 @@ NO_CHANGES: dict[str, Files] = {
         "main": LAZY,
         "a": READS + "\nif __name__ == '__main__':\n import b",
         "b": "X",
+    },
+    "the same attribute of another object": {
+        "main": "import a\ndef setup(s): s.T = s\nf = a.g",
+        "a": "import time\nT = time.time()\ndef g(): return T and 0",
+    },
+    "what it counts through a parameter": {
+        "main": "from a import g as f\nif X == 1: f()",
+        "a": "class S: pass\ns = S()\ns.n = 0\ndef h(t): t.n += 1\ndef g(): return h(s) or 0",
+    },
+    "what an import assigns in each worker": {
+        "main": "import a, b\nf = a.g",
+        "a": "import b, c\ndef g(): return c.T and 0",
+        "b": "import c, time\nc.T = time.time()",
+        "c": "T = int()",
     },
     "whether it was imported": {"main": "if X == 1: import a\n" + LAZY, "a": READS},
     "variable that it does not read": {"main": "import a\na.L = X\nf = a.g", "a": READS},

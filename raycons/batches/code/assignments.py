@@ -20,17 +20,19 @@ from pathlib import PurePath
 from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
+from raycons.batches.code.imports import absolute_names, imported_modules
 from raycons.batches.code.instructions import ANY_ATTRIBUTE, analyze_code
 from raycons.batches.code.module_source import (
     definitions,
     is_user_class,
     is_user_module,
     literals,
+    top_level_code,
     written_by_import,
 )
 from raycons.batches.code.module_text import compiled, python_text
 from raycons.batches.code.reach import Reach
-from raycons.batches.code.side_effects import PastWrites, SideEffects, variables_of
+from raycons.batches.code.side_effects import PastWrites, SideEffects, values_read, variables_of
 from raycons.serialization.classes import needs_definition
 from raycons.serialization.origins import MAIN, module_of
 
@@ -144,6 +146,8 @@ class AssignmentFinder:
     def _may_write(self, holder: object, name: str, value: Any) -> bool:
         if self._program.has(holder, name) or self._program.changes(value):
             return True
+        if self._program.has_by_alias(holder, name) and _is_plain(value):
+            return not self._reach.written.has_by_alias(holder, name)
         is_special = name.startswith("__")
         return self._program.has(holder, ANY_ATTRIBUTE) and not is_special and _is_plain(value)
 
@@ -152,6 +156,8 @@ class AssignmentFinder:
         """What the running functions and a notebook's cells write, and the functions they name."""
         found, seen = PastWrites(), set[FunctionType]()
         waiting = [(*each, 0) for each in _running_code()]
+        with suppress(Exception):  # somebody may be editing a module
+            waiting += [(*each, {}, 0) for each in self._imports_of_program()]
         for code, outer, inner, depth in waiting:  # the loop appends to it
             with suppress(Exception):  # the program's objects may raise anything
                 found.add_code(code, outer, inner)
@@ -160,6 +166,19 @@ class AssignmentFinder:
                 waiting += [(f.__code__, f.__globals__, {}, depth + 1) for f in named - seen]
                 seen |= named
         return found
+
+    def _imports_of_program(self) -> Iterator[tuple[CodeType, dict[str, Any]]]:
+        """The code and variables of the own modules that the program imports, and no worker."""
+        names = {
+            name
+            for code, outer, _ in _running_code()
+            for name in absolute_names(analyze_code(code).imports, outer.get("__package__"))
+            if name not in self._reach.modules and is_user_module(sys.modules.get(name))
+        }
+        of_workers = imported_modules(self._reach.modules | self._reach.imports) if names else {}
+        for name in sorted(names - of_workers.keys()):
+            module = sys.modules[name]
+            yield top_level_code(python_text(module.__spec__)), vars(module)
 
 
 def _state(holder: object) -> dict[str, Any]:
@@ -238,9 +257,6 @@ def _is_of_program(variables: Mapping[str, Any]) -> bool:
 
 
 def _named_functions(code: CodeType, variables: Mapping[str, Any]) -> Iterator[FunctionType]:
-    for path in analyze_code(code).reads:
-        value = variables.get(path[0])
-        for name in path[1:]:
-            value = inspect.getattr_static(value, name, None)
+    for value in values_read(code, variables):
         if type(value) is FunctionType and _is_of_program(value.__globals__):
             yield value

@@ -10,7 +10,7 @@ from functools import lru_cache
 from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import resolve_name
 
-from raycons.batches.code.module_source import is_user_path, parsed
+from raycons.batches.code.module_source import is_user_path, literals, parsed
 from raycons.batches.code.module_text import loaded_spec, python_text
 from raycons.serialization.origins import MAIN
 
@@ -29,6 +29,9 @@ def imported_modules(names: Iterable[str]) -> dict[str, ModuleSpec]:
             if spec is not None:
                 inside = package if spec.submodule_search_locations is None else name
                 waiting.extend(absolute_names(_imports(python_text(spec)), inside))
+                if inside == name:  # `import *` loads the modules that a package lists
+                    listed = literals(python_text(spec)).get(("__all__",)) or ()
+                    waiting.extend(absolute_names((f".{each}" for each in listed), name))
         return found[name]
 
     waiting = [*names]
@@ -89,7 +92,11 @@ def _imports(text: bytes) -> frozenset[str]:
                 found.add(origin)
                 found.update(f"{origin}{'.' * bool(module)}{each.name}" for each in aliases)
             case ast.Call(ast.Name(name) | ast.Attribute(_, name), [ast.Constant(str(first)), *_]):
-                found.update([first] if name in IMPORT_FUNCTIONS else [])
+                if name in IMPORT_FUNCTIONS:
+                    found.add(first)
+                    for each in (*node.args[1:], *(each.value for each in node.keywords)):
+                        if isinstance(each, ast.Constant) and isinstance(each.value, str):
+                            found.update(absolute_names([first], each.value))
             case ast.If(test, _, otherwise) if _is_never_true(test):
                 nodes += otherwise
                 continue

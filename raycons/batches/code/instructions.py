@@ -160,6 +160,8 @@ def _indirect_mutations(steps: Sequence[dis.Instruction]) -> Iterator[Mutation]:
     """
     updated = {each.path for each in _mutations(steps) if each.is_update}
     for at, step in enumerate(steps):
+        if step.opname == "STORE_ATTR" and steps[at - 1].opname.startswith("CALL"):
+            yield Mutation(("", step.argval), is_assignment=True)  # no variable has the object
         if not step.opname.startswith(_VARIABLE_LOADS):
             continue
         path, end = _path(steps, at)

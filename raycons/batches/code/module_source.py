@@ -18,7 +18,7 @@ from functools import lru_cache
 from importlib.machinery import PathFinder
 from importlib.util import resolve_name
 from pathlib import Path
-from types import ModuleType
+from types import CodeType, ModuleType
 from typing import Any, NamedTuple
 
 from raycons.batches.code.module_text import python_text
@@ -159,6 +159,12 @@ def written_by_import(text: bytes) -> frozenset[str]:
         running += [defined.pop(name) for name in names & defined.keys()]
         found.update(_targets(nodes) if isinstance(node, _DEFINITIONS) else ())
     return frozenset(found)
+
+
+@lru_cache(maxsize=256)
+def top_level_code(text: bytes) -> CodeType:
+    """What the import of a module runs, without its `def` and `class`."""
+    return compile(ast.Module([*_statements(parsed(text))], []), "<import>", "exec")
 
 
 def source_of_import(name: str, package: str | None) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
@@ -13,7 +14,7 @@ from raycons.batches.code.imports import IMPORT_FUNCTIONS, absolute_names
 from raycons.batches.code.instructions import analyze_code
 from raycons.batches.code.module_source import is_user_module
 from raycons.batches.code.module_text import loaded_spec
-from raycons.batches.code.side_effects import SideEffects
+from raycons.batches.code.side_effects import SideEffects, values_read, variables_of
 from raycons.serialization.origins import MAIN
 
 
@@ -26,8 +27,9 @@ class Reach:
     variables: set[tuple[str, str]] = field(default_factory=set)  # each after its module
     functions: set[FunctionType] = field(default_factory=set)  # also of the main program
     classes: dict[int, type] = field(default_factory=dict)  # by id: a metaclass may have no hash
-    imports: set[str] = field(default_factory=set)  # in the bodies of functions
-    attributes: set[str] = field(default_factory=set)  # that those functions name
+    imports: set[str] = field(default_factory=set)  # modules that count with their whole text
+    attributes: set[str] = field(default_factory=set)  # that the functions which import name
+    overloads: dict[FunctionType, Any] = field(default_factory=dict)  # of each `singledispatch`
 
 
 class Tracer(Hasher):
@@ -45,12 +47,22 @@ class Tracer(Hasher):
     def _function(self, function: FunctionType) -> Iterable[Any]:
         module, reach = function.__globals__.get("__name__", MAIN), self._reach
         if not self._add_module(module) and module != MAIN and module in sys.modules:
+            if module == "functools" and is_user_module(inspect.getmodule(function)):
+                reach.overloads[function] = vars(function).get("registry")
             return super()._function(function)  # of an installed package
         reach.functions.add(function)
         found = analyze_code(function.__code__)
         names = {*found.imports}
         if IMPORT_FUNCTIONS & (found.attributes | found.globals):
-            names.update(_strings(function.__code__))
+            names |= (strings := {*_strings(function.__code__)})
+            relative = [each for each in strings if each.startswith(".")]
+            names.update(name for each in strings for name in absolute_names(relative, each))
+        if "getattr" in found.globals:  # it may choose any part of a module
+            variables = variables_of(function.__code__, function.__globals__, {})
+            read = values_read(function.__code__, variables)
+            if modules := {each.__name__ for each in read if is_user_module(each)}:
+                names |= modules
+                reach.attributes.update(_strings(function.__code__))
         if names:
             reach.imports.update(absolute_names(names, function.__globals__.get("__package__")))
             reach.attributes.update(found.attributes, (each.rpartition(".")[2] for each in names))
@@ -64,6 +76,8 @@ class Tracer(Hasher):
     def _used_part(self, value: Any, attributes: frozenset[str]) -> Any:
         if is_user_module(value):
             self._add_module(value.__name__)
+            if "__getattr__" in vars(value):  # it imports its parts on demand
+                self._reach.imports.add(value.__name__)
         return super()._used_part(value, attributes)
 
     def _global(self, module: str, name: str, attributes: frozenset[str]) -> Any:

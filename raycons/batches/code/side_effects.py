@@ -9,7 +9,7 @@ from __future__ import annotations
 import inspect
 import sys
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property, partialmethod
 from numbers import Number
@@ -32,6 +32,8 @@ class SideEffects:
         # By the id of their holder, which stays alive so that no other object gets it.
         self._written: dict[tuple[int, object], object] = {}
         self._methods: dict[tuple[int, str], object] = {}  # that were added, likewise
+        self._aliased: set[str] = set()  # attributes that it assigns in objects that are unknown
+        self._passed: dict[int, object] = {}  # the objects that it uses as a whole, by their ids
 
     def __bool__(self) -> bool:
         return bool(self._written)
@@ -39,6 +41,10 @@ class SideEffects:
     def has(self, holder: object, key: object = _ALL) -> bool:
         """Whether the code writes this item or attribute; without a key, any of them."""
         return (id(holder), key) in self._written
+
+    def has_by_alias(self, holder: object, name: str) -> bool:
+        """Whether the code passes this object on, and assigns such an attribute in some object."""
+        return name in self._aliased and id(holder) in self._passed
 
     def changes(self, container: object) -> bool:
         """Whether the code changes any content of this container."""
@@ -70,6 +76,9 @@ class SideEffects:
         for write in (*found.writes, *found.indirect_writes):
             name = write.path[0]
             self._add(write, outer if name in found.globals else None, name, variables.get(name))
+            if write.is_assignment and name not in ("self", "cls", *variables):
+                self._aliased.update(write.path[1:] if len(write.path) == 2 else ())
+        self._passed.update((id(each), each) for each in values_read(code, variables))
         for path in found.reads:
             self._add_call(variables.get(path[0]), path[1:])
 
@@ -137,6 +146,15 @@ def variables_of(code: CodeType, outer: dict[str, Any], inner: Mapping[str, Any]
         variables.setdefault(first, sys.modules.get(first))
         variables.setdefault(last, inspect.getattr_static(sys.modules.get(package), last, None))
     return variables | dict(inner)
+
+
+def values_read(code: CodeType, variables: Mapping[str, Any]) -> Iterator[Any]:
+    """The value of each `a.b.c` in the code; None if it is unknown."""
+    for path in analyze_code(code).reads:
+        value = variables.get(path[0])
+        for name in path[1:]:
+            value = inspect.getattr_static(value, name, None)
+        yield value
 
 
 def _class_of(value: Any) -> type:

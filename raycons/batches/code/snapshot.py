@@ -48,7 +48,7 @@ def take_snapshot(code: Any) -> CodeSnapshot:
         _enter_loaded(tracer, imported, reach.attributes)
         edited = [name for name in sorted(reach.modules) if _is_edited(name, reach)]
         assignments = finder.find(edited)
-        tracer.digest(assignments)  # an assigned function reaches further
+        tracer.digest([assignments, *reach.overloads.values()])  # these functions reach further
     edited = [name for name in edited if name not in imported]  # which count by their text anyway
     imported |= imported_modules(edited)
     warnings = [
@@ -67,10 +67,11 @@ def take_snapshot(code: Any) -> CodeSnapshot:
                 f"cannot be stored: {error}. Assign it in the function, or in __init__ of a class"
             )
     texts = {name: normalized(python_text(spec)) for name, spec in imported.items()}
+    overloads = sorted(map(tracer.digest, [*reach.overloads.values()]))
     return CodeSnapshot(
         digest,
         data_fingerprint(code),
-        tracer.digest([texts, values]).hex(),
+        tracer.digest([texts, values, *overloads]).hex(),
         ModuleContents(imported, stored, [*values.values()]),
         warnings,
     )
