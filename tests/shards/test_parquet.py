@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from pathlib import Path
 
 import numpy as np
@@ -16,6 +17,14 @@ GROUP_BYTES = 4 << 20
 POOL = pa.proxy_memory_pool(pa.default_memory_pool())  # has to outlive the buffers that it gives
 
 
+class MeasuredFile(io.FileIO):
+    longest_read = 0
+
+    def read(self, size: int = -1) -> bytes:
+        self.longest_read = max(self.longest_read, size)
+        return super().read(size)
+
+
 def test_joining_parts_takes_little_more_memory_than_a_row_group(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -28,9 +37,10 @@ def test_joining_parts_takes_little_more_memory_than_a_row_group(
     schema = codec.unify([], [table])
     pa.set_memory_pool(POOL)
     try:
-        with (tmp_path / "part").open("rb") as part, (tmp_path / "joined").open("wb") as sink:
+        with MeasuredFile(tmp_path / "part") as part, (tmp_path / "joined").open("wb") as sink:
             codec.write(sink, [part], [], schema, {})
     finally:
         pa.set_memory_pool(usual)
     assert GROUP_BYTES < POOL.max_memory() < 3 * GROUP_BYTES
+    assert part.longest_read < GROUP_BYTES // 2  # these bytes are not in the pool
     assert pq.read_table(tmp_path / "joined")["vector"].equals(table["vector"])

@@ -139,7 +139,8 @@ def _dense_vectors(table: pa.Table) -> list[str]:
 
 def _read(stream: IO[bytes]) -> Iterator[pa.Table]:
     """The rows, in small tables: decoding a row group at once takes several times its size."""
-    file = pq.ParquetFile(stream, pre_buffer=False)
+    # Without a buffer, Arrow reads a whole column at once. malloc keeps that much for each thread.
+    file = pq.ParquetFile(stream, pre_buffer=False, buffer_size=READ_BYTES)
     for number in range(file.num_row_groups):
         group = file.metadata.row_group(number)
         rows = max(1, READ_BYTES * group.num_rows // max(group.total_byte_size, 1))
