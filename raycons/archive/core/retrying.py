@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 from raycons.archive.core.contract import Bucket, Listed, Runtime, Unreachable
+from raycons.backoff import doubled
 from raycons.errors import ArchiveError
 
 T = TypeVar("T")
@@ -74,7 +75,7 @@ class Retrying:
                     self._verdict = f"{error}; the start has tried for {now - began:.0f} s"
                     raise ArchiveError.timed_out(self._verdict) from None
                 await self._runtime.sleep(min(pause_s, left_s))
-                pause_s = min(2 * pause_s, MAX_PAUSE_S)
+                pause_s = doubled(pause_s, MAX_PAUSE_S)
             else:
                 self.blocked_reason = ""
                 return answer
