@@ -190,6 +190,15 @@ CHANGES: dict[str, Files] = {
         "main": "import a\ndef setup(s): s.k = X\nsetup(a.settings)\nf = a.g",
         "a": SETTINGS,
     },
+    "setattr through a parameter": {
+        "main": "import a\ndef setup(s, key): setattr(s, key, X)\nsetup(a.settings, 'k')\nf = a.g",
+        "a": SETTINGS,
+    },
+    "by argparse": {
+        "main": "import a, argparse\np = argparse.ArgumentParser()\np.add_argument('k', type=int)\n"
+        "p.parse_args([str(X)], namespace=a.settings)\nf = a.g",
+        "a": SETTINGS,
+    },
     "through an alias": {
         "main": "import a\ndef setup():\n m = a\n m.K = X\nsetup()\nf = a.g",
         "a": COMPUTED,

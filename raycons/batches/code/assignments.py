@@ -146,10 +146,11 @@ class AssignmentFinder:
     def _may_write(self, holder: object, name: str, value: Any) -> bool:
         if self._program.has(holder, name) or self._program.changes(value):
             return True
-        if self._program.has_by_alias(holder, name) and _is_plain(value):
-            return not self._reach.written.has_by_alias(holder, name)
-        is_special = name.startswith("__")
-        return self._program.has(holder, ANY_ATTRIBUTE) and not is_special and _is_plain(value)
+        if name.startswith("__"):
+            return False
+        program, function = self._program, self._reach.written
+        by_alias = program.has_by_alias(holder, name) and not function.has_by_alias(holder, name)
+        return (by_alias or program.has(holder, ANY_ATTRIBUTE)) and _is_plain(value)
 
     @cached_property
     def _program(self) -> SideEffects:

@@ -17,12 +17,13 @@ from types import CellType, CodeType, FunctionType
 from typing import Any
 
 from raycons.batches.code.imports import absolute_names
-from raycons.batches.code.instructions import Mutation, Path, analyze_code
+from raycons.batches.code.instructions import ANY_ATTRIBUTE, Mutation, Path, analyze_code
 from raycons.batches.code.module_source import is_user_class
 
 METHODS = (FunctionType, staticmethod, classmethod, property, cached_property, partialmethod)
 
 _ALL = object()  # stands for every key of a container
+_PARSERS = frozenset({"parse_args", "parse_known_args"})  # argparse fills their `namespace=`
 
 
 class SideEffects:
@@ -44,7 +45,7 @@ class SideEffects:
 
     def has_by_alias(self, holder: object, name: str) -> bool:
         """Whether the code passes this object on, and assigns such an attribute in some object."""
-        return name in self._aliased and id(holder) in self._passed
+        return id(holder) in self._passed and not self._aliased.isdisjoint((name, ANY_ATTRIBUTE))
 
     def changes(self, container: object) -> bool:
         """Whether the code changes any content of this container."""
@@ -78,6 +79,8 @@ class SideEffects:
             self._add(write, outer if name in found.globals else None, name, variables.get(name))
             if write.is_assignment and name not in ("self", "cls", *variables):
                 self._aliased.update(write.path[1:] if len(write.path) == 2 else ())
+        if found.attributes & _PARSERS and "namespace" in _keywords(code):
+            self._aliased.add(ANY_ATTRIBUTE)
         self._passed.update((id(each), each) for each in values_read(code, variables))
         for path in found.reads:
             self._add_call(variables.get(path[0]), path[1:])
@@ -155,6 +158,11 @@ def values_read(code: CodeType, variables: Mapping[str, Any]) -> Iterator[Any]:
         for name in path[1:]:
             value = inspect.getattr_static(value, name, None)
         yield value
+
+
+def _keywords(code: CodeType) -> list[object]:
+    """The names of the keyword arguments in the code's calls, among other constants."""
+    return [name for each in code.co_consts if type(each) is tuple for name in each]
 
 
 def _class_of(value: Any) -> type:
