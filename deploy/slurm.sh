@@ -29,6 +29,7 @@ RAY_AUTH_TOKEN="$(random 32)"  # other users of the network must not join
 export RAY_TMPDIR RAYCONS_HOME="$RAY_TMPDIR/raycons" RAY_AUTH_MODE=token RAY_AUTH_TOKEN
 export RAY_worker_niceness=0 RAY_event_stats=0
 export RAY_GRACEFUL_SHUTDOWN_DRAIN_TIMEOUT_S=0  # Ray would wait as long as SLURM waits before SIGKILL
+export RAYCONS_EXIT_NOTICE=0  # Ray ends after the program, which must not say that its batches go on
 unset RAY_ADDRESS
 
 allow_open_files() { ulimit -Sn 65536 2> /dev/null || ulimit -Sn "$(ulimit -Hn)"; }

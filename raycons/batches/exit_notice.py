@@ -30,6 +30,7 @@ from raycons.member.runtime.lookup import started_ray_here
 
 T = TypeVar("T")
 
+NOTICE_VARIABLE = "RAYCONS_EXIT_NOTICE"  # 0 in a script that ends Ray after the program
 MAX_BATCHES = 20  # the latest ones
 ANSWER_S = 1.0  # `ray job stop` kills a program after three seconds
 
@@ -92,7 +93,7 @@ def _at_exit() -> None:
         return
     if started_ray_here():
         _note_end_of_ray()
-    else:
+    elif os.environ.get(NOTICE_VARIABLE) != "0":
         _print_all()
 
 

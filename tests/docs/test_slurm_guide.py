@@ -69,7 +69,7 @@ def test_the_job_of_the_guide_goes_on_after_its_time_limit(
     grep = command("grep")[:-1]
     shown = re.findall(grep[-1].replace("(", "(?:") + " .*", PAGE, re.MULTILINE)
     logged = slurm.run(*grep, log.name)
-    assert len(shown) == 7
+    assert len(shown) == 6 and "--cancel" not in logged
     for line in shown:
         words = re.split(r"/home/|, \d+ a second", line)[0]  # without paths, times and rates
         assert words in logged
