@@ -236,7 +236,7 @@ def format_progress(progress: Progress) -> str:
         parts.append(f"waits: {printable(progress.trouble)}")
     elif progress.retry_errors:
         parts.append(f"mostly after {printable(shortened(progress.retry_errors[0].error, 80))}")
-    if progress.output:  # last: a narrow terminal leaves it out
+    elif progress.output:  # last: a narrow terminal leaves it out
         parts.append(f"to {printable(progress.output)}")
     return ", ".join(parts)
 

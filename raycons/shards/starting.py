@@ -91,7 +91,10 @@ def prepare(given: Arguments, job: Job) -> Prepared:
         check_visible([spec.output], spec)
     step = LastStep(spec.output, work.record.id, work.record.run)
     last_step = b"" if work.is_complete else pickle.dumps(step)
-    return Prepared(replace(spec, rows=_count(work), last_step=last_step), job.code, work)
+    rows = _count(work)
+    kept_rows = sum(each.done for each in work.kept.values()) - rows.done
+    spec = replace(spec, rows=rows, kept_rows=kept_rows, last_step=last_step)
+    return Prepared(spec, job.code, work)
 
 
 async def start_job(

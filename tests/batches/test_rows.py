@@ -31,6 +31,19 @@ def test_the_sums_have_the_last_count_of_each_selected_unit() -> None:
     assert sums.counts == RowCounts(1040, 3, 1400)
 
 
+def test_rows_that_get_another_try_no_longer_count_as_failed() -> None:
+    sums = RowSums(replace(SPEC, source="mended"), SELECTION)
+    sums.take(2, UnitRows(399, 1, True, SPEC.tries), 0.0)
+    assert sums.counts == RowCounts(1399, 0, 1400)
+
+
+def test_the_good_rows_beside_a_failed_one_count_before_their_unit_reports() -> None:
+    sums = RowSums(replace(SPEC, kept_rows=399), SELECTION)
+    assert sums.counts.done == 1399
+    sums.take(2, UnitRows(400, 0, True, SPEC.tries), 0.0)
+    assert sums.counts.done == 1400
+
+
 def test_an_estimate_follows_the_units_that_have_ended() -> None:
     sums = RowSums(replace(SPEC, rows=RowCounts(1000, 0, 1000, is_estimate=True)), SELECTION)
     sums.take(2, UnitRows(7, 0, False, SPEC.tries), 0.0)

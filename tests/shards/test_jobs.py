@@ -213,6 +213,15 @@ def test_failed_rows_stand_until_a_retry_also_in_a_new_cluster(job: Job) -> None
     assert (calls, column(job.out)) == ([[1, 6]], [*range(8)])
 
 
+def test_a_mended_job_counts_its_good_rows_from_the_start(job: Job) -> None:
+    bad.update({1, 6})
+    job.run(picky)
+    with pytest.warns(RuntimeWarning, match="kept"):
+        started = job.start(copy)
+    assert started.progress()[:3] in [(6, 0, 8), (8, 0, 8)]
+    started.watch(timeout=60)
+
+
 def test_failed_rows_are_not_denied_where_the_output_is_not_seen(job: Job) -> None:
     good = job.start(copy, name="good", output=job.out.with_name("good"))
     good.watch(timeout=60)

@@ -65,7 +65,9 @@ class RowSums:
 
     def _add(self, rows: UnitRows, sign: int) -> None:
         self.done += sign * rows.done
-        self._failed += sign * rows.failed
+        # Failures of other tries are about to run again; after the retry of a group, only some.
+        if rows.tried_in == self._tries or self._spec.retried_groups:
+            self._failed += sign * rows.failed
         self._ended_units += sign * rows.is_last
         self._ended_rows += sign * rows.is_last * (rows.done + rows.failed)
         if rows.tried_in == self._tries:
@@ -77,7 +79,7 @@ class RowSums:
     def counts(self) -> RowCounts:
         """With the rows that were done before the batch had units for the others."""
         before = self._spec.rows
-        done, total = before.done + self.done, before.total
+        done, total = before.done + max(self.done, self._spec.kept_rows), before.total
         if before.is_estimate and self._ended_units:
             total = before.done + self._ended_rows * self._selection.total // self._ended_units
         return RowCounts(done, self._failed, max(total, done + self._failed), before.is_estimate)

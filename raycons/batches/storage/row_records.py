@@ -94,7 +94,7 @@ class RowRecords:
                 )
                 if round == spec.round if totals.has_ended else last_step == spec.last_step:
                     return totals  # type: ignore[no-any-return]
-        return RowTotals(spec.rows)
+        return RowTotals(spec.rows._replace(done=spec.rows.done + spec.kept_rows))
 
     async def awaits_last_step(self, spec: BatchSpec) -> bool:
         """Whether the batch has a last step, which has not ended under this spec."""

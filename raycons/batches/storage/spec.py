@@ -58,6 +58,7 @@ class BatchSpec(msgspec.Struct, frozen=True):
     # Each unit of `map_batches` has many rows; see `running.rows` and `running.row_unit`.
     output: str = ""  # the address of the results; "": they are in the cluster
     rows: RowCounts = RowCounts()  # at the start; those that are done belong to no selected unit
+    kept_rows: int = 0  # done at the start, in units that are selected for their failed rows
     last_step: bytes = b""  # pickled; other bytes at each start
     # The ids of groups of failed rows with a later `retry` than `retried`, each with its revision.
     retried_groups: tuple[tuple[str, int], ...] = ()
