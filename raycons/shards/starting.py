@@ -102,7 +102,9 @@ async def start_job(
 ) -> tuple[str, BatchSpec]:
     """Store the batch, and have it run; returns its identity and spec."""
     spec, code, work = prepared
-    inputs = [ShardInput(shard, work.record.id) for shard in work.shards]
+    # Those with failed rows first: until they report, the progress only knows `kept_rows` of them.
+    shards = sorted(work.shards, key=lambda each: file_name(each) not in work.kept)
+    inputs = [ShardInput(shard, work.record.id) for shard in shards]
     options = StartOptions(_key, given.if_changed, detached=given.detached)
     starting = await begin_storing_inputs(client, cluster, spec, code, inputs, options)
     try:

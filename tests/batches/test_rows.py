@@ -22,30 +22,34 @@ from tests.batches.in_memory import create_batch, in_memory_client, results
 
 SPEC = BatchSpec("a", 4, output="/out", rows=RowCounts(1000, 0, 1400))
 SELECTION = UnitSelection([(2, 4)])
+MISSING = {0: 0b111100}
 
 
 def test_the_sums_have_the_last_count_of_each_selected_unit() -> None:
-    sums = RowSums(SPEC, SELECTION)
+    sums = RowSums(SPEC, SELECTION, MISSING)
     for unit, done, failed in [(0, 99, 9), (2, 50, 0), (3, 10, 1), (2, 30, 2)]:
         sums.take(unit, UnitRows(done, failed, False, SPEC.tries), 0.0)
     assert sums.counts == RowCounts(1040, 3, 1400)
 
 
 def test_rows_that_get_another_try_no_longer_count_as_failed() -> None:
-    sums = RowSums(replace(SPEC, source="mended"), SELECTION)
-    sums.take(2, UnitRows(399, 1, True, SPEC.tries), 0.0)
-    assert sums.counts == RowCounts(1399, 0, 1400)
+    sums = RowSums(replace(SPEC, source="edited"), SELECTION, {0: 1 << 2})
+    sums.take(2, UnitRows(199, 1, True, SPEC.tries), 0.0)
+    sums.take(3, UnitRows(190, 10, True, SPEC.tries), 0.0)  # its result stands
+    assert sums.counts == RowCounts(1389, 10, 1400)
 
 
 def test_the_good_rows_beside_a_failed_one_count_before_their_unit_reports() -> None:
-    sums = RowSums(replace(SPEC, kept_rows=399), SELECTION)
+    sums = RowSums(replace(SPEC, kept_rows=399), SELECTION, MISSING)
     assert sums.counts.done == 1399
     sums.take(2, UnitRows(400, 0, True, SPEC.tries), 0.0)
     assert sums.counts.done == 1400
 
 
 def test_an_estimate_follows_the_units_that_have_ended() -> None:
-    sums = RowSums(replace(SPEC, rows=RowCounts(1000, 0, 1000, is_estimate=True)), SELECTION)
+    sums = RowSums(
+        replace(SPEC, rows=RowCounts(1000, 0, 1000, is_estimate=True)), SELECTION, MISSING
+    )
     sums.take(2, UnitRows(7, 0, False, SPEC.tries), 0.0)
     assert sums.counts.total == 1007
     sums.take(3, UnitRows(48, 2, True, SPEC.tries), 0.0)
@@ -64,7 +68,7 @@ def test_an_estimate_follows_the_units_that_have_ended() -> None:
     ],
 )
 def test_which_failures_pause_a_batch(spec: BatchSpec, rows: UnitRows, words: str) -> None:
-    sums = RowSums(spec, SELECTION)
+    sums = RowSums(spec, SELECTION, MISSING)
     sums.take(2, rows, 0.0)
     reason = sums.reason_to_pause(FIRST_FAILURES_S)
     assert words in reason and bool(reason) == bool(words)

@@ -222,6 +222,15 @@ def test_a_mended_job_counts_its_good_rows_from_the_start(job: Job) -> None:
     started.watch(timeout=60)
 
 
+def test_mended_rows_run_before_new_files_also_in_a_new_cluster(job: Job) -> None:
+    bad.update({1, 6})
+    job.run(picky)
+    write_ids(job.source / "0.parquet", [8])
+    with memory_cluster() as job.cluster, pytest.warns(RuntimeWarning, match="kept"):
+        job.run(copy, parallel=1)
+    assert calls == [[1, 6], [8]]
+
+
 def test_failed_rows_are_not_denied_where_the_output_is_not_seen(job: Job) -> None:
     good = job.start(copy, name="good", output=job.out.with_name("good"))
     good.watch(timeout=60)

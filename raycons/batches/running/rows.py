@@ -10,9 +10,11 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
+
+from msgspec.structs import replace
 
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.retries import RetryTracker
@@ -37,8 +39,11 @@ FIRST_FAILURES, FIRST_FAILURES_S = 10, 5.0
 class RowSums:
     """The sums of the selected units' rows under one spec, without clock and I/O."""
 
-    def __init__(self, spec: BatchSpec, selection: UnitSelection) -> None:
-        self._spec, self._selection = spec, selection
+    def __init__(
+        self, spec: BatchSpec, selection: UnitSelection, missing: Mapping[int, int]
+    ) -> None:
+        """`missing` has the sets of the units that are about to run, by page."""
+        self._spec, self._selection, self._missing = spec, selection, missing
         self._tries = spec.tries
         self._units: dict[int, UnitRows] = {}
         self.done = self._failed = 0
@@ -52,6 +57,8 @@ class RowSums:
         """A unit has these rows now."""
         if not self._selection.units_in(unit // PAGE) >> unit % PAGE & 1:
             return
+        if rows.tried_in != self._tries and self._missing.get(unit // PAGE, 0) >> unit % PAGE & 1:
+            rows = replace(rows, failed=0, is_last=False)  # its next report has those that stay
         if unit in self._units:
             self._add(self._units[unit], -1)
         self._units[unit] = rows
@@ -65,9 +72,7 @@ class RowSums:
 
     def _add(self, rows: UnitRows, sign: int) -> None:
         self.done += sign * rows.done
-        # Failures of other tries are about to run again; after the retry of a group, only some.
-        if rows.tried_in == self._tries or self._spec.retried_groups:
-            self._failed += sign * rows.failed
+        self._failed += sign * rows.failed
         self._ended_units += sign * rows.is_last
         self._ended_rows += sign * rows.is_last * (rows.done + rows.failed)
         if rows.tried_in == self._tries:
@@ -114,21 +119,26 @@ class RowScheduler:
 
     @contextmanager
     def supervising(
-        self, spec: BatchSpec, selection: UnitSelection, retries: RetryTracker
+        self,
+        spec: BatchSpec,
+        selection: UnitSelection,
+        missing: Mapping[int, int],
+        retries: RetryTracker,
     ) -> Iterator[None]:
         """During the block, store the sums, and pause the batch if they say so."""
-        task = asyncio.create_task(self._keep_supervising(spec, selection, retries))
+        new_sums = partial(RowSums, spec, selection, dict(missing))
+        task = asyncio.create_task(self._keep_supervising(spec, new_sums, retries))
         try:
             yield
         finally:
             task.cancel()
 
     async def _keep_supervising(
-        self, spec: BatchSpec, selection: UnitSelection, retries: RetryTracker
+        self, spec: BatchSpec, new_sums: Callable[[], RowSums], retries: RetryTracker
     ) -> None:
         while spec.has_rows:
             with suppress(RayconsError):  # the runs report it, too
-                await self._supervise(spec, RowSums(spec, selection), retries)
+                await self._supervise(spec, new_sums(), retries)
             await asyncio.sleep(EVERY_S)
 
     async def _supervise(self, spec: BatchSpec, sums: RowSums, retries: RetryTracker) -> None:

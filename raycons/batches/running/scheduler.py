@@ -180,7 +180,7 @@ class BatchScheduler:
                 await self._put_throughput(Throughput(durations=self._durations))
                 await self._timeline.record_end(spec, selection)
                 return
-            with self._rows.supervising(spec, selection, self._retries):
+            with self._rows.supervising(spec, selection, missing, self._retries):
                 await self._dispatch_runs(planner, spec)
 
     async def _finish(self, spec: BatchSpec) -> None:
