@@ -94,17 +94,14 @@ def protocols(bench: Bench) -> Rows:
                 (it[name].operations_per_second, it["Raft"].operations_per_second) for it in turns
             )
             of_loads.append([ours / rafts for ours, rafts in rates])
-    yield (
-        "times Raft",
-        "writes",
-        "reads",
-        "writes of one client",
-        "failover, median and longest, ms",
-    )
-    for name, option in options.items():
-        times = bench(FailoverReport, f"{FAILOVER} {option}").failover_ms
+    failovers = {
+        name: bench(FailoverReport, f"{FAILOVER} {option}").failover_ms.p50
+        for name, option in options.items()
+    }
+    yield "times Raft", "writes", "reads", "writes of one client", "time of a failover"
+    for name in options:
         shares = (ranged(spread(each, 2)) for each in ratios[name])
-        yield name, *shares, f"{number(times.p50)} and {number(times.max)}"
+        yield name, *shares, number(failovers[name] / failovers["Raft"])
 
 
 def elections(bench: Bench) -> Rows:

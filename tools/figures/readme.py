@@ -55,13 +55,11 @@ def headline(manual: str) -> Rows:
 
     inputs = cell("maps", ("100,000",), "a second")
     lone = cell("processes", ("write", "1"), "median, ms")
-    failover = cell("protocols", ("Raft",), "failover, median and longest, ms")
     yield "what is measured", "figure"
     yield "inputs of `cluster.map`, with a function that does nothing", f"{inputs} a second"
     yield "writes by 16 processes", compared("processes", "write", "16")
     yield "writes by 64 coroutines of one process", compared("coroutines", "write", "64")
     yield "a single write, median", f"{lone} ms"
-    yield "from `kill -9` of the leader to the next write, median", f"{failover} ms"
 
 
 TABLES: tuple[Callable[[str], Rows], ...] = (beside_ray_data, headline)
