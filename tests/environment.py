@@ -48,6 +48,12 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     os.environ.update(environment)
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup() -> None:
+    """A member that an earlier test ran in this process has narrowed the umask."""
+    os.umask(0o022)
+
+
 @pytest.hookimpl(trylast=True)  # after the fixtures have ended
 def pytest_sessionfinish(session: pytest.Session) -> None:
     if session.testsfailed and (session.config.stash[_ROOT] / "ray").exists():
