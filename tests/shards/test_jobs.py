@@ -97,6 +97,7 @@ def test_the_tensors_of_ray_data_have_their_shapes(job: Job, batch_format: str) 
         named = {"ARROW:extension:name": f"ray.data.{extension}"}
         return pa.field(name, kind, metadata=named | {"ARROW:extension:metadata": metadata})
 
+    pytest.importorskip(batch_format)  # `make lower-bounds` has no pandas, like the extra "data"
     flat = pa.large_list(pa.int64())
     ragged = pa.struct({"data": flat, "shape": pa.list_(pa.int64())})
     fields = [field("x", flat, "arrow_tensor_v2", b"[2, 3]")]

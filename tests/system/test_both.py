@@ -223,6 +223,7 @@ def test_a_plain_sync_stands_in_only_where_the_full_one_is_not_offered(
     assert plain == [99] * synced
 
 
+@pytest.mark.skipif(psutil.version_info < (7, 1), reason="this psutil ignores steps of the clock")
 def test_a_process_keeps_its_start_time_when_the_clock_of_a_mac_is_set(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
