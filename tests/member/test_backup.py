@@ -106,6 +106,13 @@ def test_a_copy_that_nobody_continues_is_closed() -> None:
     assert not ask(world, 1, 7, 1).records
 
 
+def test_a_complete_copy_keeps_only_its_last_piece() -> None:
+    world = filled()
+    pieces = copied(world, 1, 7)
+    assert not world.nodes[1].store._views
+    assert ask(world, 1, 7, len(pieces) - 1) == pieces[-1]
+
+
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 def test_a_group_begins_with_the_copied_state(protocol: str) -> None:
     old = filled()

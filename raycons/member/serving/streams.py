@@ -72,6 +72,8 @@ class SnapshotStream:
         self._last = EncodedChunk(sequence, data, self.pieces.is_exhausted)
         self.pieces.read()  # read the next one while this one is sent
         self.size_bytes += len(data)
+        if self._last.final:
+            self.close()  # an open view keeps deleted data on the disk
         return self._last
 
     def close(self) -> None:
