@@ -22,6 +22,7 @@ from raycons.archive.running.actor import archiver_name
 from raycons.client import syncing
 from raycons.config import MIB
 from raycons.member.runtime.naming import NAMESPACE
+from raycons.system.processes import has_ended
 from tests.archive.on_ray.losses import away, kill_everything, lose_everything
 from tests.cluster.cluster_factory import ClusterFactory
 from tests.cluster.test_metrics import published
@@ -228,7 +229,9 @@ def test_a_restarted_archiver_and_new_members_go_on_with_the_run(
     cluster.remove_member(1)
     cluster.kv().put("b", b"2")
     cluster.sync()
+    pid = cluster.status().replica(new).pid
     ray.kill(ray.get_actor(f"{cluster.name}/replica-{new}", NAMESPACE), no_restart=False)
+    eventually(lambda: has_ended(pid))  # `ray.kill` does not wait
     cluster.kv().put("c", b"3", timeout=30)
     cluster.sync()
     assert cluster.status().archive.run == 1
