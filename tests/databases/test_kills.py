@@ -102,11 +102,6 @@ def test_anybody_dies_after_any_step(
 
 @pytest.mark.long
 def test_everybody_dies_at_random(cluster: Cluster, bank: Bank, tmp_path: Path) -> None:
-    kill_at_random(cluster, bank, tmp_path, seconds=7)
-
-
-@pytest.mark.long
-def test_everybody_dies_at_random_for_longer(cluster: Cluster, bank: Bank, tmp_path: Path) -> None:
     kill_at_random(cluster, bank, tmp_path, seconds=120)
 
 
