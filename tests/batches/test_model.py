@@ -267,6 +267,7 @@ def test_programs_change_a_batch_while_processes_die(seed: int) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)
 def test_many_stories() -> None:
     first = random.SystemRandom().randrange(1 << 40)
     for seed in range(first, first + 300):
