@@ -118,6 +118,7 @@ def test_nodes_are_killed_only_where_they_were_started_for_it() -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
+@pytest.mark.alone  # on busy cores, nodes return too slowly for ten faults in its time
 def test_three_nodes_survive_many_faults(sandbox: Sandbox) -> None:
     told = ("--faults", ",".join(KINDS), "--seed", str(SEED), "--format", "json")
     done = sandbox.run("chaos", "--nodes", "3", "--minutes", str(MINUTES), *told, timeout_s=500)
