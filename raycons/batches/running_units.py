@@ -58,8 +58,9 @@ async def running_units(
     if spec.is_growing:  # new units run before they are selected
         selection = selection.joined(await records.scheduled(await records.read_full_spec()))
     for run in throughput.silent:
-        if run.number not in statuses or statuses[run.number].has_waiting:  # else it has spoken
-            statuses[run.number] = await _stand_in(records, run)
+        number = int(run.number)
+        if number not in statuses or statuses[number].has_waiting:  # else it has spoken
+            statuses[number] = await _stand_in(records, run)
     calls = sorted(
         (began_at, status.page * PAGE + offset, number)
         for number, status in statuses.items()

@@ -18,7 +18,9 @@ import pytest
 
 import raycons
 from raycons import BadArgument, BatchPaused, GiveUp, OutputUnreachable, RetryAfter, RowsFailed
+from raycons.batches.storage import plans
 from raycons.kv.handle import AsyncKv
+from raycons.machines.restored import SKIPPED_REVISIONS
 from tests.batches.in_memory import Killed
 from tests.shards.files import column, write_ids
 from tests.shards.in_memory import memory_cluster
@@ -212,6 +214,13 @@ def test_failed_rows_stand_until_a_retry_also_in_a_new_cluster(job: Job) -> None
         started.watch(timeout=60)
         assert started.retry() == 2 and started.watch(timeout=60)[:3] == (8, 0, 8)
     assert (calls, column(job.out)) == ([[1, 6]], [*range(8)])
+
+
+def test_a_job_runs_with_the_revisions_of_a_cluster_that_was_often_restored(
+    job: Job, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(plans, "RUNS_PER_PLANNER", 5 * SKIPPED_REVISIONS * plans.RUNS_PER_PLANNER)
+    assert not job.run(copy) and column(job.out) == [*range(8)]
 
 
 def test_a_mended_job_counts_its_good_rows_from_the_start(job: Job) -> None:

@@ -109,7 +109,9 @@ class LiveRuns:
                     [*status.raised, *status.postponed]
                 )
                 units, since = to_bytes(run.units & ~gone), epoch_s - age_s
-                found.append(SilentRun(number, run.page, units, {**run.tries}, since, *start[1:]))
+                found.append(
+                    SilentRun(str(number), run.page, units, {**run.tries}, since, *start[1:])
+                )
         return found[:MAX_UNHEARD]
 
     def with_durations(self, ended: Durations) -> Durations:

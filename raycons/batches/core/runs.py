@@ -90,7 +90,7 @@ class RunStart(NamedTuple):
 class SilentRun(msgspec.Struct, frozen=True, array_like=True):
     """A run whose worker cannot say which units run, because one of them holds the GIL."""
 
-    number: int
+    number: int | str  # written as text, because it can be too large for the integers of msgpack
     page: int
     units: bytes  # one of which runs; see `bitmaps.to_bytes`
     tries: dict[int, int]  # see `Run`

@@ -85,7 +85,7 @@ class RowUnit(Unit):
     ) -> None:
         """Report its rows so far; see `UnitRows`."""
         tries, error = self._checkpoints.spec.tries, error[-ERROR_CHARS:]
-        rows = UnitRows(done, failed, is_last, tries, error, self.run, retried or {}, busy_s)
+        rows = UnitRows(done, failed, is_last, tries, error, str(self.run), retried or {}, busy_s)
         if is_last and not failed:  # no pause depends on it
             self._checkpoints.last_rows[self._unit] = rows
         else:

@@ -24,7 +24,7 @@ class UnitRows(msgspec.Struct, frozen=True, array_like=True):
     is_last: bool  # whether the unit has no more rows
     tried_in: bytes  # see `BatchSpec.tries`; failures of other tries are about to run again
     error: str = ""  # the traceback of a call that has failed
-    run: int = 0  # the number of the run that `retried` is of
+    run: int | str = 0  # the number of the run that `retried` is of; as in `SilentRun`
     retried: RetryCounts = {}  # rows
     busy_s: float | None = None  # for how long its oldest call has run; None: no call runs
 
