@@ -22,6 +22,7 @@ from raycons.api.lifecycle import start_cluster
 from raycons.cluster import host_count, hosts, joining, lifecycle, listing, member_actors
 from raycons.cluster.runtime import connecting, tokens
 from raycons.cluster.settings import ClusterSettings
+from raycons.member.runtime.lookup import ray_connection_id
 
 
 class Inits:
@@ -339,3 +340,12 @@ def test_a_ray_that_keeps_silent_does_not_keep_a_program_from_ending(
         with pytest.raises(errors.Unavailable):
             asyncio.run(question)
     assert daemons == 4 * [True]
+
+
+def test_a_ray_that_another_thread_is_leaving_is_no_connection(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with monkeypatch.context() as patch:
+        leaving = SimpleNamespace(core_worker=object(), node=None)
+        patch.setattr(ray._private.worker, "global_worker", leaving)
+        assert ray_connection_id() == b""

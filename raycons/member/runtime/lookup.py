@@ -58,9 +58,10 @@ def ray_connection_id() -> bytes:
     import ray
 
     worker: Any = ray._private.worker.global_worker
-    if not hasattr(worker, "core_worker"):
+    try:  # one of the two alone may come again
+        return bytes(worker.node.cluster_id.binary() + worker.worker_id)
+    except AttributeError:  # also while another thread joins or leaves Ray
         return b""
-    return bytes(worker.node.cluster_id.binary() + worker.worker_id)  # one alone may come again
 
 
 def started_ray_here() -> bool:
