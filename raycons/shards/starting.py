@@ -102,7 +102,7 @@ async def start_job(
 ) -> tuple[str, BatchSpec]:
     """Store the batch, and have it run; returns its identity and spec."""
     spec, code, work = prepared
-    # Those with failed rows first: until they report, the progress only knows `kept_rows` of them.
+    # Shards with failed rows go first, or the progress would rest at `kept_rows` while others run.
     shards = sorted(work.shards, key=lambda each: file_name(each) not in work.kept)
     inputs = [ShardInput(shard, work.record.id) for shard in shards]
     options = StartOptions(_key, given.if_changed, detached=given.detached)

@@ -58,9 +58,9 @@ def ray_connection_id() -> bytes:
     import ray
 
     worker: Any = ray._private.worker.global_worker
-    try:  # one of the two alone may come again
+    try:  # both ids, because a later connection may reuse either
         return bytes(worker.node.cluster_id.binary() + worker.worker_id)
-    except AttributeError:  # also while another thread joins or leaves Ray
+    except AttributeError:  # not connected, or another thread is joining or leaving Ray
         return b""
 
 
