@@ -8,7 +8,7 @@ pip: # the project's dependencies, but for what Ray brings
   - cronsim>=2.7
   - h11>=0.16
   - hpack>=4.0
-  - msgspec>=0.19
+  - msgspec>=0.23
   - numpy>=1.26
   - platformdirs>=4.0
   - protobuf>=4.25 # Ray brings it, but accepts older ones

@@ -18,7 +18,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from hashlib import blake2b
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 import msgspec
 
@@ -134,21 +134,14 @@ class _Versioned(msgspec.Struct):
     format: int
 
 
-# Made at the import: msgspec crashes if several threads are the first to decode a type.
-_DECODERS: dict[type, msgspec.json.Decoder[Any]] = {
-    kind: msgspec.json.Decoder(kind) for kind in (_Versioned, Footer, OutputRecord, Success)
-}
-
-
 def decode(data: bytes, kind: type[T], where: str) -> T:
     """Read a record; raises StoreFormatMismatch for a newer one, and msgspec.DecodeError."""
-    found = _DECODERS[_Versioned].decode(data).format
+    found = msgspec.json.decode(data, type=_Versioned).format
     if found > FORMAT:
         raise StoreFormatMismatch(
             f"{where} has format {found}, and this raycons reads up to {FORMAT}: upgrade it"
         )
-    record: T = _DECODERS[kind].decode(data)
-    return record
+    return msgspec.json.decode(data, type=kind)
 
 
 def file_name(shard: Shard) -> str:

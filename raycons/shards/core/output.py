@@ -69,9 +69,6 @@ class Summary(msgspec.Struct, frozen=True):
         return cls(piece.tag, footer.input, done, failed, footer.code, piece.schema)
 
 
-_decode_index = msgspec.msgpack.Decoder(dict[str, Summary]).decode
-
-
 class Output:
     """One output folder. Its methods block, and raise OutputUnreachable."""
 
@@ -172,7 +169,7 @@ class Output:
     def _indexed(self) -> dict[str, Summary]:
         with suppress(zlib.error, msgspec.DecodeError):  # it is only a cache
             data = zlib.decompress(self.read(INDEX)[0])
-            return _decode_index(data)
+            return msgspec.msgpack.decode(data, type=dict[str, Summary])
         return {}
 
     def write_index(self) -> None:
