@@ -102,7 +102,7 @@ async def start_job(
 ) -> tuple[str, BatchSpec]:
     """Store the batch, and have it run; returns its identity and spec."""
     spec, code, work = prepared
-    # Shards with failed rows go first, or the progress would rest at `kept_rows` while others run.
+    # Shards with failed rows go first: they show soonest whether the code is mended.
     shards = sorted(work.shards, key=lambda each: file_name(each) not in work.kept)
     inputs = [ShardInput(shard, work.record.id) for shard in shards]
     options = StartOptions(_key, given.if_changed, detached=given.detached)
@@ -114,11 +114,21 @@ async def start_job(
         id, spec = await starting.end()
     finally:
         await starting.close()
+    if spec.kept_rows:
+        await _count_kept_rows(BatchRecords(client, id), work)
     if work.earlier:
         await _release_failures(
             client, id, spec, has_other_schema=work.earlier.schema != work.record.schema
         )
     return id, spec
+
+
+async def _count_kept_rows(records: BatchRecords, work: Work) -> None:
+    """Tell a new cluster how many good rows each shard with failed rows has."""
+    ends, kept = await unit_ends(records), work.kept
+    await records.rows.put_initial(
+        {unit: kept[name].done for name, (unit, _) in ends.items() if name in kept}
+    )
 
 
 async def _release_failures(

@@ -46,7 +46,7 @@ class RowSums:
         self._spec, self._selection, self._missing = spec, selection, missing
         self._tries = spec.tries
         self._units: dict[int, UnitRows] = {}
-        self.done = self._failed = 0
+        self._done = self._failed = 0
         self._ended_units = self._ended_rows = 0
         self._failures = 0  # of the present code, since the last `retry`
         self._failed_calls = 0  # those of them in units whose function has failed
@@ -71,7 +71,7 @@ class RowSums:
         return self._units.get(unit) or UnitRows(0, 0, False, b"")
 
     def _add(self, rows: UnitRows, sign: int) -> None:
-        self.done += sign * rows.done
+        self._done += sign * rows.done
         self._failed += sign * rows.failed
         self._ended_units += sign * rows.is_last
         self._ended_rows += sign * rows.is_last * (rows.done + rows.failed)
@@ -84,7 +84,7 @@ class RowSums:
     def counts(self) -> RowCounts:
         """With the rows that were done before the batch had units for the others."""
         before = self._spec.rows
-        done, total = before.done + max(self.done, self._spec.kept_rows), before.total
+        done, total = before.done + max(self._done, self._spec.kept_rows), before.total
         if before.is_estimate and self._ended_units:
             total = before.done + self._ended_rows * self._selection.total // self._ended_units
         return RowCounts(done, self._failed, max(total, done + self._failed), before.is_estimate)
@@ -97,7 +97,7 @@ class RowSums:
                 f"{self._failures:,} rows have failed, and max_failed is {limit:,}: failed() has "
                 "the errors, and retry() goes on"
             )
-        if limit or self.done or now - self._failing_since < FIRST_FAILURES_S:
+        if limit or self._done or now - self._failing_since < FIRST_FAILURES_S:
             return ""
         culprit = "inputs" if self._error.startswith(FileDamaged.__name__) else "function"
         return (
@@ -157,17 +157,14 @@ class RowScheduler:
         for unit, rows in counted.items():
             sums.take(unit, rows, time.monotonic())
         following = asyncio.create_task(records.rows.follow(revision, take))
-        rate, done, stored = RateMeter(time.monotonic()), sums.done, None
+        rate, done, stored = RateMeter(time.monotonic()), sums.counts.done, None
         try:
             while not following.done():
-                now = time.monotonic()
-                if sums.done > done:  # rows that are repeated after a death count once
-                    rate.record(sums.done - done, now)
-                    done = sums.done
-                totals, reason = (
-                    RowTotals(sums.counts, rate.units_per_s(now)),
-                    sums.reason_to_pause(now),
-                )
+                now, counts = time.monotonic(), sums.counts
+                if counts.done > done:  # rows that are repeated after a death count once
+                    rate.record(counts.done - done, now)
+                    done = counts.done
+                totals, reason = RowTotals(counts, rate.units_per_s(now)), sums.reason_to_pause(now)
                 if totals != stored:
                     await records.rows.put_totals(spec, stored := totals)
                 if reason:

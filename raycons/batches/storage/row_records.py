@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -13,7 +14,9 @@ from raycons.batches.storage.encoding import unit_of_key
 from raycons.batches.storage.keys import BatchKeys
 from raycons.batches.storage.spec import BatchSpec, RowCounts
 from raycons.errors import Compacted
-from raycons.kv.transactions import Step
+from raycons.kv.transactions import Condition, Step
+
+UNITS_AT_ONCE = 1000
 
 
 class UnitRows(msgspec.Struct, frozen=True, array_like=True):
@@ -64,6 +67,25 @@ class RowRecords:
     def addition(self, unit: int, rows: UnitRows) -> Step:
         """The step of a transaction that stores the counts of a unit."""
         return self._kv.op.put(self._keys.unit_key("rows", unit), msgspec.msgpack.encode(rows))
+
+    async def put_initial(self, done: Mapping[int, int]) -> None:
+        """Store the rows that units had done before this batch, unless they have counts."""
+        kv, keys, units = self._kv, self._keys, [*done]
+
+        async def put(unit: int) -> None:
+            is_new = kv.key(keys.unit_key("rows", unit)).version == 0
+            step = self.addition(unit, UnitRows(done[unit], 0, False, b""))
+            await kv.txn().when(kv.key(keys.owner).version > 0, is_new).then(step).commit()
+
+        for first in range(0, len(units), UNITS_AT_ONCE):
+            await asyncio.gather(*map(put, units[first : first + UNITS_AT_ONCE]))
+
+    async def delete(self, units: Sequence[int], condition: Condition) -> None:
+        """Delete the counts of these units, if the condition holds."""
+        steps = [self._kv.op.delete(self._keys.unit_key("rows", unit)) for unit in units]
+        for first in range(0, len(steps), UNITS_AT_ONCE):
+            txn = self._kv.txn().when(condition)
+            await txn.then(*steps[first : first + UNITS_AT_ONCE]).commit()
 
     async def all(self) -> tuple[int, dict[int, UnitRows]]:
         """The counts of all units, after the revision at which they were read."""

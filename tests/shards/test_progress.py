@@ -1,0 +1,51 @@
+"""What a later run of a job counts, while it runs."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from raycons import BatchPaused
+from tests.shards.files import write_ids
+from tests.shards.in_memory import memory_cluster
+from tests.shards.jobs import Job, bad, copy, picky, slow_after_failures
+from tests.waiting import eventually
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def three_files(job: Job) -> None:
+    """One runs before the file in which `slow_after_failures` waits, and one after it."""
+    write_ids(job.source / "0.parquet", range(10, 20))
+    write_ids(job.source / "z.parquet", range(20, 30))
+
+
+def test_a_redo_counts_from_zero_and_pauses_if_nothing_succeeds(
+    job: Job, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raycons.batches.running.rows.FIRST_FAILURES_S", 0.0)
+    job.run(copy)
+    bad.update(range(30))
+    started = job.start(partial(slow_after_failures, job.source), if_changed="redo", parallel=1)
+    try:
+        with pytest.raises(BatchPaused, match="its first 10 rows have all failed"):
+            started.watch(timeout=20)
+        assert started.progress().done == 0
+    finally:
+        (job.source / "_go").touch()
+
+
+def test_each_mended_row_counts_at_once_also_in_a_new_cluster(job: Job) -> None:
+    bad.update({10, 2, 20})
+    job.run(picky)
+    bad.clear()
+    with memory_cluster() as job.cluster:
+        with pytest.warns(RuntimeWarning, match="kept"):
+            started = job.start(partial(slow_after_failures, job.source), parallel=1)
+        try:
+            eventually(lambda: started.progress()[:3] == (26, 0, 28))
+        finally:
+            (job.source / "_go").touch()
+        assert started.watch(timeout=60)[:3] == (28, 0, 28)
