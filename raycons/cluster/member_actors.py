@@ -87,7 +87,7 @@ class MemberActors:
         self.cluster_spec = cluster_spec
         self.cautions = cautions
         self._handles: dict[PeerId, Any] = {}
-        self._joined = b""  # the connection to Ray with which the handles were found
+        self._joined: bytes | None = None  # the connection to Ray with which the handles were found
 
     @property
     def ids(self) -> list[PeerId]:
@@ -101,7 +101,7 @@ class MemberActors:
 
     def forget_old_ray(self) -> None:
         """Forget the actors if they belong to a Ray that this process has left."""
-        if self._joined and self._joined != ray_connection_id():
+        if self._joined not in (None, ray_connection_id()):
             self._handles.clear()
 
     async def look_up(self, ids: Iterable[PeerId]) -> None:

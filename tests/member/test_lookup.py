@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import ray
@@ -12,7 +13,7 @@ import ray
 from raycons import errors
 from raycons.api.handle import connect_cluster
 from raycons.api.lifecycle import stop_cluster
-from raycons.cluster import connection, hosts
+from raycons.cluster import connection, hosts, member_actors
 from raycons.cluster.connection import ClusterLocator, find_live_members, has_supervisor
 from raycons.cluster.member_actors import ClusterSpec, MemberActors
 from raycons.cluster.settings import ClusterSettings
@@ -116,3 +117,14 @@ def test_members_in_a_ray_that_goes_on_may_come_back(
     with pytest.raises(errors.Unavailable) as raised:
         asyncio.run(reach.find_addresses())
     assert isinstance(raised.value, errors.Unreachable) == started_here
+
+
+def test_actors_that_were_found_while_leaving_ray_are_forgotten_in_the_next_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    actors = MemberActors(CLUSTER_SPEC)
+    monkeypatch.setattr(member_actors, "ray_connection_id", lambda: b"")
+    actors.add({1: Mock()})
+    monkeypatch.setattr(member_actors, "ray_connection_id", lambda: b"the next one")
+    actors.forget_old_ray()
+    assert actors.ids == []
