@@ -12,6 +12,7 @@ actor that owns a transport has four async methods, which only forward:
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -303,6 +304,7 @@ class ActorClientTransport:
             greeting=greeting,
         )
         self.counters = self._common.counters
+        self.counters.level = logging.INFO  # the errors of operations give the reason
         self._lines: dict[PeerId, ActorChannel] = {}
         # why each member that was reported lost is unreachable
         self._reasons: dict[PeerId, str] = {}
