@@ -331,9 +331,6 @@ async def _finish(records: BatchRecords, state: _VersionState, previous: CodeVer
         # A `retry` may have split a record meanwhile, whose parts were then passed over.
         if _outdated_units(listed, await records.results.pages(), redone):
             return
-    if state.record.redo and state.description.has_rows:
-        counted = await _stale_row_counts(records, state.description, redone)
-        await records.rows.delete(counted, records.has_code(state.revision))
     listed = [_without(_without_failures(each), redone.pages) for each in listed]
     listed = [each for each in listed if each.pages]
     data = zlib.compress(msgspec.msgpack.encode(listed))
@@ -368,19 +365,6 @@ async def _stale_checkpoints(
         async for unit, checkpoint in records.checkpoints.scan()
         if selection.units_in(unit // PAGE) >> unit % PAGE & 1
         and not msgspec.msgpack.decode(checkpoint.version, type=CodeVersion).matches(wanted)
-    ]
-
-
-async def _stale_row_counts(
-    records: BatchRecords, spec: BatchSpec, selection: UnitSelection
-) -> list[int]:
-    """The selected units without a result that have counted their rows in an earlier try."""
-    pages, (_, counted) = await records.results.pages(), await records.rows.all()
-    missing = selection.without({page: each.recorded for page, each in pages.items()})
-    return [
-        unit
-        for unit, rows in counted.items()
-        if missing.get(unit // PAGE, 0) >> unit % PAGE & 1 and rows.tried_in != spec.tries
     ]
 
 

@@ -4,6 +4,7 @@ handle       the job for asyncio
 blocking     the same for blocking code
 arguments    checks the arguments of `map_batches`
 starting     prepares the output folder, and starts the batch
+counting     corrects the counts of rows at a start
 failures     lists the failed rows
 core/        the decisions, without clock and I/O
 output/      the output folder: Parquet, in a folder or a bucket

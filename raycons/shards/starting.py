@@ -32,6 +32,7 @@ from raycons.shards.core.runs import (
     describe_other_code,
     vanished_inputs,
 )
+from raycons.shards.counting import count_kept_rows, forget_discarded_rows
 from raycons.shards.output import map_in_threads, open_output
 from raycons.shards.running.last_step import LastStep, unit_ends
 from raycons.shards.running.worker import ShardInput
@@ -102,6 +103,8 @@ async def start_job(
 ) -> tuple[str, BatchSpec]:
     """Store the batch, and have it run; returns its identity and spec."""
     spec, code, work = prepared
+    if given.if_changed == "redo":
+        await forget_discarded_rows(client, work)
     # Shards with failed rows go first: they show soonest whether the code is mended.
     shards = sorted(work.shards, key=lambda each: file_name(each) not in work.kept)
     inputs = [ShardInput(shard, work.record.id) for shard in shards]
@@ -115,20 +118,12 @@ async def start_job(
     finally:
         await starting.close()
     if spec.kept_rows:
-        await _count_kept_rows(BatchRecords(client, id), work)
+        await count_kept_rows(BatchRecords(client, id), spec, work)
     if work.earlier:
         await _release_failures(
             client, id, spec, has_other_schema=work.earlier.schema != work.record.schema
         )
     return id, spec
-
-
-async def _count_kept_rows(records: BatchRecords, work: Work) -> None:
-    """Tell a new cluster how many good rows each shard with failed rows has."""
-    ends, kept = await unit_ends(records), work.kept
-    await records.rows.put_initial(
-        {unit: kept[name].done for name, (unit, _) in ends.items() if name in kept}
-    )
 
 
 async def _release_failures(

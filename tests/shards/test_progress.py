@@ -9,7 +9,7 @@ import pytest
 from raycons import BatchPaused
 from tests.shards.files import write_ids
 from tests.shards.in_memory import memory_cluster
-from tests.shards.jobs import Job, bad, copy, picky, slow_after_failures
+from tests.shards.jobs import Job, bad, picky, slow_after_failures
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.slow
@@ -22,13 +22,20 @@ def three_files(job: Job) -> None:
     write_ids(job.source / "z.parquet", range(20, 30))
 
 
+@pytest.mark.parametrize("before", ["complete", "with failed rows", "mended"])
 def test_a_redo_counts_from_zero_and_pauses_if_nothing_succeeds(
-    job: Job, monkeypatch: pytest.MonkeyPatch
+    job: Job, before: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("raycons.batches.running.rows.FIRST_FAILURES_S", 0.0)
-    job.run(copy)
+    function = partial(slow_after_failures, job.source)
+    bad.update(() if before == "complete" else {10, 3, 20})
+    job.run(picky)
+    if before == "mended":
+        bad.clear()
+        with pytest.warns(RuntimeWarning, match="kept"):
+            job.run(function)
     bad.update(range(30))
-    started = job.start(partial(slow_after_failures, job.source), if_changed="redo", parallel=1)
+    started = job.start(function, if_changed="redo", parallel=1)
     try:
         with pytest.raises(BatchPaused, match="its first 10 rows have all failed"):
             started.watch(timeout=20)

@@ -14,7 +14,7 @@ from raycons.batches.storage.encoding import unit_of_key
 from raycons.batches.storage.keys import BatchKeys
 from raycons.batches.storage.spec import BatchSpec, RowCounts
 from raycons.errors import Compacted
-from raycons.kv.transactions import Condition, Step
+from raycons.kv.transactions import Step
 
 UNITS_AT_ONCE = 1000
 
@@ -80,12 +80,11 @@ class RowRecords:
         for first in range(0, len(units), UNITS_AT_ONCE):
             await asyncio.gather(*map(put, units[first : first + UNITS_AT_ONCE]))
 
-    async def delete(self, units: Sequence[int], condition: Condition) -> None:
-        """Delete the counts of these units, if the condition holds."""
+    async def delete(self, units: Sequence[int]) -> None:
+        """Delete the counts of these units."""
         steps = [self._kv.op.delete(self._keys.unit_key("rows", unit)) for unit in units]
         for first in range(0, len(steps), UNITS_AT_ONCE):
-            txn = self._kv.txn().when(condition)
-            await txn.then(*steps[first : first + UNITS_AT_ONCE]).commit()
+            await self._keys.write(steps[first : first + UNITS_AT_ONCE])
 
     async def all(self) -> tuple[int, dict[int, UnitRows]]:
         """The counts of all units, after the revision at which they were read."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeVar
@@ -64,18 +64,24 @@ async def unit_ends(records: BatchRecords) -> dict[str, tuple[int, UnitEnd]]:
     errors = await first_errors(records, selection, selection.total)
     failed = {selection.units[each.number]: each for each in errors}
     found = {}
-    for page, units in sorted(selection.pages.items()):
+    for unit, shard in (await read_shards(records, selection.pages)).items():
+        if (error := failed.get(unit)) is None:
+            end = UnitEnd()
+        elif error.error.startswith(f"{RowsFailed.__name__}:"):
+            end = UnitEnd(has_failed_rows=True)
+        else:
+            end = UnitEnd(failure=FailedRow(shard.file.path, None, error.error, error.traceback))
+        found[file_name(shard)] = unit, end
+    return found
+
+
+async def read_shards(records: BatchRecords, pages: Mapping[int, int]) -> dict[int, Shard]:
+    """The shard of each unit in these sets, which are given by page."""
+    found = {}
+    for page, units in sorted(pages.items()):
         first = page * PAGE
         inputs = await records.inputs.between(first, first + units.bit_length())
         for unit, packed in enumerate(inputs, first):
             if units >> unit - first & 1:
-                shard: Shard = loads(await records.unpack(packed)).shard
-                if (error := failed.get(unit)) is None:
-                    end = UnitEnd()
-                elif error.error.startswith(f"{RowsFailed.__name__}:"):
-                    end = UnitEnd(has_failed_rows=True)
-                else:
-                    row = FailedRow(shard.file.path, None, error.error, error.traceback)
-                    end = UnitEnd(failure=row)
-                found[file_name(shard)] = unit, end
+                found[unit] = loads(await records.unpack(packed)).shard
     return found
