@@ -62,6 +62,8 @@ def start() -> LocalRay:
                 *(f"--port={port}", f"--node-ip-address={host}", "--include-dashboard=false"),
                 "--disable-usage-stats",
                 "--dashboard-agent-listen-port=0",  # its fixed one may be among those drawn
+                # Any free port, as with `ray.init`. Two Rays on a host would both begin at 10002.
+                *("--min-worker-port=0", "--max-worker-port=0"),
             ],
             stdin=subprocess.DEVNULL,
             stdout=output,
