@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
 from collections.abc import Iterable
 from itertools import groupby, islice
 from typing import NamedTuple
 
-from raycons.batches.core.bitmaps import PAGE, lowest_bits, offsets_of
+from raycons.batches.core.bitmaps import PAGE, bitmaps_by_page, lowest_bits, offsets_of
 from raycons.batches.core.error_index import GroupSums
 from raycons.batches.core.execution import ResultRecord
 from raycons.batches.storage.indexing import errors_by_page
@@ -60,10 +59,8 @@ async def failed_units(
     start: int = 0,
 ) -> dict[int, int]:
     """The sets of the units that `first_errors` would list, by page; a `limit` of 0: all."""
-    found: defaultdict[int, int] = defaultdict(int)
-    for unit in await _first_failed(records, selection, limit or selection.total, group, start):
-        found[unit // PAGE] |= 1 << unit % PAGE
-    return found
+    units = await _first_failed(records, selection, limit or selection.total, group, start)
+    return bitmaps_by_page(units)
 
 
 def position_after(unit: object) -> int:

@@ -14,7 +14,14 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from raycons.batches.core.bitmaps import PAGE, bitmap_ranges, from_bytes, range_bitmap, to_bytes
+from raycons.batches.core.bitmaps import (
+    PAGE,
+    bitmap_ranges,
+    bitmaps_by_page,
+    from_bytes,
+    range_bitmap,
+    to_bytes,
+)
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.execution import ResultRecord, StoreResults, UnitResult
 from raycons.batches.storage.catalogue import BatchCatalog
@@ -158,9 +165,7 @@ async def _clear_page(records: BatchRecords, page: int, units: int, until: int) 
 
 async def release_units(batches: BatchCatalog, records: BatchRecords, units: Iterable[int]) -> None:
     """Have these units run again, whatever their results are."""
-    by_page: defaultdict[int, int] = defaultdict(int)
-    for unit in units:
-        by_page[unit // PAGE] |= 1 << unit % PAGE
+    by_page = bitmaps_by_page(units)
     condition = records.has_code((await records.code_record())[0])
     for page, released in by_page.items():
         await remove_results(records, page, released, condition)

@@ -5,10 +5,9 @@ The counts give the progress, and decide about an early pause. The output does n
 
 from __future__ import annotations
 
-from collections import defaultdict
 from contextlib import suppress
 
-from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.bitmaps import bitmaps_by_page
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
@@ -24,11 +23,10 @@ async def forget_discarded_rows(client: AsyncClient, work: Work) -> None:
     names = {*map(file_name, work.shards)} - work.kept.keys()
     if not names or (found := await BatchCatalog(client).find(work.record.job)) is None:
         return
-    records, counted = BatchRecords(client, found[0]), defaultdict[int, int](int)
+    records = BatchRecords(client, found[0])
     with suppress(BatchDeleted):  # the start then makes a new one
-        for unit in (await records.rows.all())[1]:
-            counted[unit // PAGE] |= 1 << unit % PAGE
-        shards = await read_shards(records, counted)
+        _, counted = await records.rows.all()
+        shards = await read_shards(records, bitmaps_by_page(counted))
         await records.rows.delete([unit for unit in shards if file_name(shards[unit]) in names])
 
 

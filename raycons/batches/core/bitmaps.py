@@ -7,6 +7,7 @@ A set of 1,000 units has 125 bytes, and set operations are those of integers:
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 PAGE = 1000  # units; part of the format of stored batches
@@ -64,6 +65,14 @@ def offsets_of(units: int) -> list[int]:
 def bitmap_of(offsets: Iterable[int]) -> int:
     """The set of these units, which all differ."""
     return sum(1 << offset for offset in offsets)
+
+
+def bitmaps_by_page(units: Iterable[int]) -> dict[int, int]:
+    """The sets of these units of a batch, by page."""
+    found: defaultdict[int, int] = defaultdict(int)
+    for unit in units:
+        found[unit // PAGE] |= 1 << unit % PAGE
+    return found
 
 
 def to_bytes(units: int) -> bytes:
