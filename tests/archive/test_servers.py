@@ -109,8 +109,9 @@ def test_a_job_over_files_continues_from_its_archive(
     assert "continued from the archive" in second.stderr
 
     stored = {each["path"]: store.get(each["path"]).bytes() for each in store.list().collect()}
-    [output] = [stored[name] for name in stored if re.fullmatch(r"out/[^/]*\.parquet", name)]
-    assert pq.read_table(pa.BufferReader(bytes(output)))["n"].to_pylist() == [*range(0, 200, 2)]
+    names = sorted(name for name in stored if re.fullmatch(r"out/[^/]*\.parquet", name))
+    output = pa.concat_tables(pq.read_table(pa.BufferReader(bytes(stored[name]))) for name in names)
+    assert output["n"].to_pylist() == [*range(0, 200, 2)]
     secret = os.environ.get("AWS_SECRET_ACCESS_KEY") or re.findall("Key=(.*?);", str(place[1]))[0]
     files = [each for each in sandbox.root.rglob("*") if each.suffix in (".log", ".out", ".err")]
     logs = [each.read_bytes() for each in files if each.is_file()]

@@ -31,9 +31,12 @@ batch = cluster.map("all", work, range(TOTAL), parallel=3)
 def ran():
     return [*map(str.split, diary.open())] if diary.exists() else []
 
+def done():
+    return batch.progress(timeout=120).done  # the node may die before the killed leader is back
+
 def go_on(more):
-    before = batch.progress().done
-    eventually(lambda: batch.progress().done >= before + more, 120, f"{more} more units")
+    before = done()
+    eventually(lambda: done() >= before + more, 120, f"{more} more units")
 
 go_on(100)
 os.kill(int(ran()[-1][1]), signal.SIGKILL)  # a worker
