@@ -20,7 +20,7 @@ from raycons import errors
 from raycons.api.handle import AsyncCluster
 from raycons.api.lifecycle import start_cluster
 from raycons.cluster import host_count, hosts, joining, lifecycle, listing, member_actors
-from raycons.cluster.runtime import connecting, tokens
+from raycons.cluster.runtime import connecting, heads, tokens
 from raycons.cluster.settings import ClusterSettings
 from raycons.member.runtime.lookup import ray_connection_id
 
@@ -217,6 +217,25 @@ def test_a_program_leaves_a_ray_that_has_ended(
     assert [call["address"] for call in started.calls] == ["127.0.0.1:6379", "local"]
     connecting.join_ray("prod")  # the user's own, or one that this process started, is never left
     assert len(started.calls) == 2
+
+
+@pytest.mark.parametrize("head_exits", [True, False])
+def test_a_program_that_lost_its_node_rejoins_only_a_head_that_stays(
+    alone: None, monkeypatch: pytest.MonkeyPatch, head_exits: bool
+) -> None:
+    started, head = Started(monkeypatch), "127.0.0.1:6379"
+    answers = iter([True] * 3)  # one for the first join, and two after the node has ended
+    monkeypatch.setattr(heads, "is_alive", lambda at: at == head and next(answers, not head_exits))
+    monkeypatch.setattr(heads, "SHUTDOWN_S", 60.0 if head_exits else 0.0)
+    monkeypatch.setattr(connecting, "joined_head", lambda: head)
+    monkeypatch.setattr(
+        connecting, "address_to_join", lambda *_: head if heads.is_alive(head) else None
+    )
+    monkeypatch.setattr(connecting.os, "getppid", lambda: 7)
+    connecting.join_ray("prod")
+    monkeypatch.setattr(connecting, "is_node_gone", lambda: True)
+    connecting.join_or_start_ray("prod")
+    assert [call["address"] for call in started.calls] == [head, "local" if head_exits else head]
 
 
 def test_a_program_that_joins_outlasts_an_absent_head(

@@ -17,7 +17,7 @@ from typing import Any
 
 from raycons.cluster.naming import running_clusters, running_members
 from raycons.cluster.runtime.addresses import address_to_join, is_long_lived, is_node_gone
-from raycons.cluster.runtime.heads import is_responsive, joined_head
+from raycons.cluster.runtime.heads import is_responsive, joined_head, wait_for_exit
 from raycons.cluster.runtime.private_ray import note_private_ray
 from raycons.cluster.runtime.sigterm import native_handler_restored, sigterm_kept_from_init
 from raycons.cluster.runtime.tokens import (
@@ -181,7 +181,10 @@ def _is_connected() -> bool:
                 "when it disconnects"
             )
         log.info("event=ray-left")
+        head = joined_head()
         _shutdown()
+        # Ray stops its node before its head, and `ray.init` hangs if the head exits meanwhile.
+        wait_for_exit(head)
     return bool(ray.is_initialized())
 
 

@@ -26,6 +26,8 @@ from raycons.transport.tls import ray_tls_contexts
 HEAD_S = 0.6  # for a head that runs; its host accepts the connection, however busy it is
 CONNECT_S = 2.0  # a head that has not accepted a connection by then does not exist
 REPLY_TIMEOUT_S = 10.0  # a busy head may need some seconds; Ray itself waits longer
+SHUTDOWN_S = 5.0  # a head that outlives a node for this long is not shutting down
+POLL_S = 0.1
 
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _QUESTION = b"/ray.rpc.NodeInfoGcsService/GetClusterId"
@@ -83,6 +85,13 @@ def is_alive(head: str) -> bool:
     """Whether anything accepts a connection at the address of a head."""
     host, _, port = head.rpartition(":")
     return accepts_connections(host.strip("[]"), int(port) if port.isdecimal() else 0, HEAD_S)
+
+
+def wait_for_exit(head: str) -> None:
+    """Wait until a head that may be shutting down has exited, for at most `SHUTDOWN_S`."""
+    deadline = time.monotonic() + SHUTDOWN_S
+    while is_alive(head) and time.monotonic() < deadline:
+        time.sleep(POLL_S)
 
 
 def is_responsive(head: str, within_s: float) -> bool:
