@@ -11,10 +11,11 @@ from rich.table import Table
 
 from raycons.cli.output import stderr, text
 from raycons.lab.bench.suite.progress import STEP, ShowStep, progress_bar
+from raycons.lab.bench.suite.statistics import POOLED_FAMILIES
 from raycons.lab.bench.suite.summary import CaseSummary, SuiteSummary
 
 COLUMNS = {"operations_per_second": "operations/s", "p50_ms": "p50 ms", "p99_ms": "p99 ms"}
-ELECTION_COLUMNS = {"p50_ms": "failover p50 ms", "p99_ms": "failover p99 ms"}
+ELECTION_COLUMNS = {"p50_ms": "failover p50 ms", "max_ms": "failover max ms"}
 
 
 def suite_progress(total: int) -> contextlib.AbstractContextManager[ShowStep]:
@@ -39,8 +40,8 @@ def job_progress() -> Iterator[Callable[[str], None]]:
 
 def render_summary(summary: SuiteSummary) -> RenderableType:
     """Every case with its spread, and the reasons of failures."""
-    elections = [case for case in summary.cases if case.family == "election"]
-    others = [case for case in summary.cases if case.family != "election"]
+    elections = [case for case in summary.cases if case.family in POOLED_FAMILIES]
+    others = [case for case in summary.cases if case.family not in POOLED_FAMILIES]
     failures = [f"{case.name} failed: {case.problem}" for case in summary.cases if case.problem]
     groups = (others, COLUMNS), (elections, ELECTION_COLUMNS)
     return Group(*(_table(cases, columns) for cases, columns in groups if cases), *failures)

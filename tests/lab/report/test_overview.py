@@ -97,6 +97,8 @@ def test_the_terminal_lists_failovers_separately(rounds: int, tmp_path: Path) ->
     console.print(render_summary(summarize_suite(ResultStore(tmp_path))))
     loads, failovers = console.export_text().split("failover p50 ms")
     assert "kill-" in failovers and "kill-" not in loads
+    rows = [line.split("│")[2:-1] for line in failovers.splitlines() if "kill-" in line]
+    assert all(cell.strip()[:1].isdigit() for p50, longest in rows for cell in (p50, longest))
     assert (" to " in loads) == (" to " in failovers) == (rounds > 1)
 
 
