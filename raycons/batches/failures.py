@@ -69,7 +69,7 @@ async def retry_failures(
     await finish_retry(batches, records)
     pages = await records.results.pages()
     count = sum((each.failed & selection.pages.get(n, 0)).bit_count() for n, each in pages.items())
-    if count or await _may_have_failed_rows(records):
+    if count or await _may_have_failed_attempts(records):
         until = await records.revision()
         # First of all: the scheduler goes on with the release if this program ends in it.
         await batches.update(
@@ -140,10 +140,10 @@ def _redone(revision: int) -> Callable[[BatchSpec], BatchSpec]:
     return lambda now: msgspec.structs.replace(now, redone=max(now.redone, revision))
 
 
-async def _may_have_failed_rows(records: BatchRecords) -> bool:
-    """Units that have not ended may have some."""
+async def _may_have_failed_attempts(records: BatchRecords) -> bool:
+    """Unfinished units may have failed rows, or errors that paused the job as an outage."""
     _, spec = await records.read_spec()
-    return await records.rows.awaits_last_step(spec)
+    return bool(spec.paused) or await records.rows.awaits_last_step(spec)
 
 
 async def clear_failures(records: BatchRecords, until: int) -> None:

@@ -11,7 +11,6 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, inputs_replaced_error
 from raycons.errors import BatchCancelled
-from raycons.formatting import printable
 
 log = logging.getLogger(__name__)
 
@@ -48,9 +47,7 @@ class LivenessCheck:
         progress = await progress_of(self._records, self.selection, is_reading=spec.is_open)
         blocked_reason = progress.trouble
         if blocked_reason and blocked_reason != self._blocked_reason:
-            log.warning(
-                "event=batch-waits batch=%s reason=%s", printable(spec.name), blocked_reason
-            )
+            log.warning("raycons: job %r is waiting: %s", spec.name, blocked_reason)
         self._blocked_reason = blocked_reason
 
     async def _check_spec(self, spec: BatchSpec) -> None:

@@ -12,6 +12,7 @@ from raycons.batches import failures as module
 from raycons.batches.core.bitmaps import range_bitmap
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.failures import clear_failures, list_failures, retry_failures
+from raycons.batches.pauses import pause
 from raycons.batches.reading import OrderedReader
 from raycons.batches.running.scheduler import BatchScheduler
 from raycons.batches.storage.catalogue import BatchCatalog
@@ -66,6 +67,21 @@ def test_failed_units_run_again_and_no_others() -> None:
         ]
     assert {number for number, times in ran.items() if times == 2} == again
     assert len(ran) == TOTAL
+
+
+@pytest.mark.parametrize("paused", ["", "an outage has lasted for 15 minutes"])
+def test_a_retry_without_failures_forgets_successes_only_in_a_paused_job(paused: str) -> None:
+    async def forgets(client: AsyncClient) -> bool:
+        records = BatchRecords(client, id)
+        _, before = await records.read_spec()
+        await pause(client, id, before, paused)
+        assert await retry(client, id) == 0
+        _, after = await records.read_spec()
+        return after.generation != before.generation
+
+    with in_memory_client() as client:
+        id = create_batch(client, "counts", count, range(TOTAL))
+        assert client.run(forgets) == bool(paused)
 
 
 def test_failures_are_those_of_the_present_inputs() -> None:

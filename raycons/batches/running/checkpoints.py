@@ -100,7 +100,7 @@ class _Attempt(NotPicklable):
 
     @property
     def number(self) -> int:
-        """Its number in the batch, from 0, which never changes.
+        """The unit's number in the job, starting at 0. It never changes.
 
         It is the position of its input in the list. With `key=`, new and edited inputs get the
         next numbers instead.

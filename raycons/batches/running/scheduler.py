@@ -460,8 +460,10 @@ class BatchScheduler:
         self._telling = asyncio.create_task(self._put_throughput(throughput))
 
     async def _put_throughput(self, throughput: Throughput) -> None:
-        throughput = replace(throughput, succeeded_with=self._succeeded_with)
         with suppress(RayconsError):  # the next one may succeed
+            if not self._has_planned:
+                self._succeeded_with = (await self._records.throughput()).succeeded_with
+            throughput = replace(throughput, succeeded_with=self._succeeded_with)
             await self._records.put_throughput(throughput)
 
     async def _next_event(self, timeout_s: float | None) -> None:
