@@ -183,6 +183,7 @@ def test_the_metadata_of_the_inputs_reaches_each_file(job: Job) -> None:
 
 
 def test_a_conflict_of_types_names_its_input_and_schema_ends_it(job: Job) -> None:
+    assert not job.run(copy)  # shards overlap, and the first one to finish sets the types
     write(job.source / "b.parquet", id=["8", "nine"])
     (error,) = job.run(copy).values()
     assert "b.parquet: the column 'id' has the type string here, and int64 in other" in error
@@ -230,6 +231,7 @@ def test_a_row_that_yields_two_types_fails_alone(job: Job) -> None:
 
 def test_a_mended_input_ends_the_conflict_that_it_has_caused_for_others(job: Job) -> None:
     write(job.source / "a.parquet", id=["zero"])
+    assert not job.run(copy)  # sets the types
     write(job.source / "b.parquet", id=[1])
     assert "b.parquet: the column 'id'" in job.run(copy)[None]
     write(job.source / "a.parquet", id=[0])
@@ -237,10 +239,11 @@ def test_a_mended_input_ends_the_conflict_that_it_has_caused_for_others(job: Job
 
 
 def test_a_conflict_that_only_the_end_shows_pauses_the_job(job: Job) -> None:
+    assert not job.run(picky)  # sets the types, without `late`
     write(job.source / "b.parquet", id=[8], late=[1])
     write(job.source / "c.parquet", id=[9], late=["one"])
     with pytest.raises(BatchPaused, match=r"c\.parquet: the column 'late' has the type string"):
-        job.run(lambda batch: batch)
+        job.run(picky)
 
 
 def test_an_output_without_rows_has_its_columns(job: Job) -> None:
