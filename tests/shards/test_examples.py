@@ -65,13 +65,13 @@ def test_a_folder_is_embedded_and_then_only_its_new_file(sandbox: Sandbox, tmp_p
     inputs.mkdir()
     texts = ["The screen is too dark.", "One charge gets me through two days.", "It came late."]
     assert nearest("may", texts, "Does the battery last?") == texts[1]
-    (first,) = output.glob("*.parquet")
-    written = first.stat().st_mtime_ns
+    written = {file: file.stat().st_mtime_ns for file in output.glob("*.parquet")}
     new = ["The speakers are loud and clear."]
     assert nearest("june", new, "How is the sound?") == new[0]
     rows = pq.read_table(output).to_pylist()
     assert sorted(row["text"] for row in rows) == sorted([*texts, *new])
-    assert {len(row["vector"]) for row in rows} == {384} and first.stat().st_mtime_ns == written
+    assert {len(row["vector"]) for row in rows} == {384}
+    assert written and {file: file.stat().st_mtime_ns for file in written} == written
 
 
 def test_each_prompt_has_one_answer_after_the_model_has_crashed(
