@@ -80,8 +80,20 @@ def starts(bench: Bench) -> Rows:
         yield each.situation, *map(ranged, (each.raycons_s, each.ray_alone_s, each.added_s))
 
 
+def _etcd_rate(bench: Bench, turn: int) -> float:
+    report = bench(PeerReport, "compare --peers etcd --clients 64 --seconds 2 --rounds 1", turn)
+    [rows] = loads(report).values()
+    rate = rows["etcd"].operations_per_second
+    assert rate is not None
+    return rate.median
+
+
+def _etcd_failovers(bench: Bench) -> Sequence[str]:
+    return printed("kill: # ms\npause: # ms", bench(str, "pytest -qs benchmarks/etcd_failover.py"))
+
+
 def protocols(bench: Bench) -> Rows:
-    """The other protocols, in turns with Raft."""
+    """The other protocols and etcd, in turns with Raft."""
     options = {
         "Raft": "--protocol raft",
         "MultiPaxos": "--protocol multipaxos",
@@ -90,13 +102,13 @@ def protocols(bench: Bench) -> Rows:
         "Raft with `--replicas 7`": "--replicas 7",
         "Raft with `--transport actor`": "--transport actor",
     }
-    turns = [
-        {
-            name: bench(ClusterLoadReport, f"write --clients 64 --seconds 2 {option}", turn)
-            for name, option in options.items()
-        }
-        for turn in (1, 2, 3)
-    ]
+    write = "write --clients 64 --seconds 2"
+    turns, etcd_rates = [], []
+    for n in (1, 2, 3):
+        etcd_rates.append(_etcd_rate(bench, n))
+        turns.append(
+            {name: bench(ClusterLoadReport, f"{write} {it}", n) for name, it in options.items()}
+        )
     costs = "messages per write", "CPU time per write, µs"
     yield (
         "protocol",
@@ -120,22 +132,19 @@ def protocols(bench: Bench) -> Rows:
             number(failover_ms),
             number(failover_ms / raft_ms),
         )
+    pairs = zip(etcd_rates, turns, strict=True)
+    ratio = ranged(spread([rate / turn["Raft"].operations_per_second for rate, turn in pairs], 2))
+    etcd_ms = float(_etcd_failovers(bench)[0].replace(",", ""))
+    failover = number(etcd_ms), number(etcd_ms / raft_ms)
+    yield "etcd", median(spread(etcd_rates)), ratio, "", "", *failover
 
 
 def etcd(bench: Bench) -> Rows:
     """Raft and etcd, at the same election timeouts."""
-    report = bench(PeerReport, "compare --peers etcd --clients 64 --seconds 2 --rounds 3")
-    [rows] = loads(report).values()
-    ours = [
-        number(bench(FailoverReport, f"failover --fault {fault} --trials 10").failover_ms.p50)
-        for fault in ("kill", "pause")
-    ]
-    theirs = printed(
-        "kill: # ms\npause: # ms", bench(str, "pytest -qs benchmarks/etcd_failover.py")
-    )
-    yield "system", "writes per second", "failover after a kill, ms", "after a pause, ms"
-    yield OURS, ranged(rows[OURS].operations_per_second), *ours
-    yield "etcd", ranged(rows["etcd"].operations_per_second), *theirs
+    faults = f"{FAILOVER} --protocol raft", "failover --fault pause --trials 10"
+    yield "system", "failover after a kill, ms", "after a pause, ms"
+    yield OURS, *(number(bench(FailoverReport, each).failover_ms.p50) for each in faults)
+    yield "etcd", *_etcd_failovers(bench)
 
 
 def elections(bench: Bench) -> Rows:

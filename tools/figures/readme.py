@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 
 from tools.figures.cells import Rows
 from tools.figures.pages import markdown, read_table, with_table
@@ -27,14 +26,9 @@ def protocols(manual: str) -> Rows:
         "MultiPaxos": "MultiPaxos",
         "MultiPaxos with separate roles (ten actors)": "MultiPaxos with `--roles 2,3,3`",
         "CASPaxos (no leader; the clients' member is killed)": "CASPaxos",
+        "etcd": "etcd",
     }.items():
         yield label, *(figure(manual, "protocols", (row,), column) for column in (rate, failover))
-    for label, row in {
-        "etcd, in a second run": "etcd",
-        "Raft, in that run": "raycons, Raft",
-    }.items():
-        cell = partial(figure, manual, "etcd", (row,))
-        yield label, cell(rate), cell("failover after a kill, ms")
 
 
 TABLES: tuple[Callable[[str], Rows], ...] = (protocols,)
