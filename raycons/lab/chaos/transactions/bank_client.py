@@ -28,7 +28,9 @@ KV_WRITE_SUFFIX = "+"  # ends their ids
 SHARE_WITH_KV_WRITE = 0.25
 ACCOUNTS = 50  # in each database; few enough that transfers wait for each other's locks
 THREADS = 4
-PAUSE_S = 0.1  # after an error
+# The pause after an error doubles until a transfer commits. Each new connection is a process of
+# PostgreSQL, and hundreds per second would keep a Ray on the same host from starting.
+PAUSE_S, MAX_PAUSE_S = 0.1, 1.0
 
 Connection = psycopg.Connection[Any]
 
@@ -78,6 +80,7 @@ def _transfer(left: Connection, right: Connection, id: str, account: int, amount
 
 
 def _keep_transferring(order: ClientConfig, journal: int, random: Random) -> None:
+    pause_s = PAUSE_S
     while True:
         with contextlib.suppress(psycopg.OperationalError), contextlib.ExitStack() as opened:
             left, right = (
@@ -89,12 +92,14 @@ def _keep_transferring(order: ClientConfig, journal: int, random: Random) -> Non
                 id = uuid.uuid4().hex + KV_WRITE_SUFFIX * (random.random() < SHARE_WITH_KV_WRITE)
                 try:
                     _transfer(left, right, id, random.randrange(ACCOUNTS), random.randint(1, 100))
+                    pause_s = PAUSE_S
                 except Exception as error:  # noqa: BLE001 - the proofs judge it
                     reply = outcome_of(error)
                     if reply is TransferOutcome.UNEXPECTED:
                         traceback.print_exc()
                 os.write(journal, f"{id} {reply}\n".encode())
-        time.sleep(PAUSE_S)
+        time.sleep(pause_s)
+        pause_s = min(2 * pause_s, MAX_PAUSE_S)
 
 
 def main() -> None:
