@@ -12,6 +12,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import aiohttp
+import httpx
 import pytest
 import requests
 
@@ -57,11 +58,12 @@ def with_urllib(url: str, timeout: float) -> None:
 
 
 def with_httpx(url: str, timeout: float) -> None:
-    pytest.importorskip("httpx").get(url, timeout=timeout, trust_env=False).raise_for_status()
+    httpx.get(url, timeout=timeout, trust_env=False).raise_for_status()
 
 
 def with_openai(url: str, timeout: float) -> None:
-    openai = pytest.importorskip("openai")
+    import openai  # slow to import
+
     direct = openai.DefaultHttpxClient(trust_env=False)
     with openai.OpenAI(api_key="test", base_url=url, max_retries=0, http_client=direct) as client:
         client.models.list(timeout=timeout)
