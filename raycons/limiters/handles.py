@@ -52,7 +52,7 @@ class _Limiter:
         if n > self._burst:
             raise BadArgument(
                 f"{n} permits of {self.name!r} are never available at once, only {self._burst}; "
-                "take them in parts, or set a higher limit or burst"
+                "acquire fewer at a time, or set a higher limit or burst"
             )
         seconds = timeout_seconds(
             timeout, "the seconds to wait, 0 to try once, or None to wait for this call's turn"

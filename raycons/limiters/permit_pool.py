@@ -320,7 +320,7 @@ class PermitPool:
         return errors.BadArgument(
             f"{permits} permits of {decode_name(self._name)!r} are never available at once while "
             f"another limit or burst of {limit} applies to this name, until a window after its "
-            "last use; take them in parts, or use another name"
+            "last use; acquire fewer at a time, or use another name"
         )
 
     def fail(self, error: Exception) -> list[PermitWaiter]:

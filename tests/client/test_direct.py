@@ -108,7 +108,7 @@ def test_a_busy_thread_needs_no_loop(
         assert kv.add("a", 3) == 15
         assert kv.compare_and_swap("a", expect=b"15", value=b"x")
         assert kv.txn().when(kv.key("a").value == b"x").then(kv.op.put("b", b"")).commit().succeeded
-        with pytest.raises(errors.Refused, match="number"):
+        with pytest.raises(errors.Refused, match="not an integer"):
             kv.add("a")
         with pytest.raises(errors.FutureRevision):
             kv.get_entry("a", revision=10**6)

@@ -91,7 +91,7 @@ async def test_append(kv: AsyncKv[bytes], cluster: Cluster) -> None:
         kv.append("full", b"x"),
         kv.txn().then(kv.op.put("a", b""), kv.op.append("full", b"x")).commit(),
     ):
-        with pytest.raises(errors.ValueTooLarge, match=r"'full'.*1048576 that are allowed.*key"):
+        with pytest.raises(errors.ValueTooLarge, match=r"'full'.*exceed the limit of 1048576.*key"):
             await beyond
     assert await kv.get("a") == b"one, two!"
 
@@ -470,7 +470,7 @@ async def test_transactions_of_one_turn_may_read_more_than_an_answer_holds(
     reads = (kv.txn().then(kv.op.get("a"), kv.op.append("n", b".")) for _ in range(20))
     read = await asyncio.gather(*(one.commit() for one in reads))
     assert all(len(one.results[0].value) == 2**20 for one in read)
-    with pytest.raises(errors.Refused, match="read fewer keys in it"):
+    with pytest.raises(errors.Refused, match=r"the limit is \d+.*outside the transaction"):
         await kv.txn().then(kv.op.append("n", b"."), *[kv.op.get("a")] * 20).commit()
     assert await kv.get("n") == b"." * 20
 

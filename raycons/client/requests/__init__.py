@@ -9,6 +9,7 @@ routing             selects the member, and backs off
 follower_reads      reads that any member may answer
 replies             handles the members' messages
 outcome             selects the error of a failed operation
+wording             rewords the messages that replicas store
 receivers           passes an outcome to its caller
 direct_calls        first attempts that a thread sends by itself
 session             the numbers that deduplicate commands

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 
 from raycons import errors
 from raycons.client.requests.calls import Call, ReadBatch
+from raycons.client.requests.wording import reworded
 from raycons.machines.kv.commands import Failed, FailureCode
 from raycons.machines.kv.formats import COORDINATION
 from raycons.member.protocol import NO_LOG, RefusalCode, Refused
@@ -179,35 +180,36 @@ def to_exception(result: Failed | Exception) -> Exception:
 
 def failure_to_exception(failure: Failed) -> Exception:
     """The exception for an operation that the key-value state machine refused."""
+    message = reworded(failure.message)
     match failure.reason:
         case FailureCode.COMPACTED:
             return errors.Compacted(
-                f"{failure.message or f'it was compacted; the oldest is {failure.bound}'}:"
+                f"{message or f'it was compacted; the oldest is {failure.bound}'}:"
                 f" read at revision {failure.bound} or later, or without `revision` for the current"
                 " state"
             )
         case FailureCode.FUTURE_REVISION:
             return errors.FutureRevision(
-                f"{failure.message or f'it has not happened yet; the newest is {failure.bound}'}: "
+                f"{message or f'it has not happened yet; the newest is {failure.bound}'}: "
                 f"expected at most {failure.bound}; a read without `revision` returns the current "
                 "state"
             )
         case FailureCode.TOO_LARGE:
-            return errors.ValueTooLarge(failure.message)
+            return errors.ValueTooLarge(message)
         case FailureCode.ANSWER_TOO_LARGE:
-            return errors.Refused(failure.message)
+            return errors.Refused(message)
         case FailureCode.UNSUPPORTED:
-            return errors.Unsupported(failure.message)
+            return errors.Unsupported(message)
         case FailureCode.NOT_HELD:
-            return errors.LockLost(failure.message)
+            return errors.LockLost(message)
         case FailureCode.LEASE_ENDED:
-            return errors.LeaseEnded(failure.message)
+            return errors.LeaseEnded(message)
         case FailureCode.NOT_A_NUMBER:
-            return errors.Refused(failure.message)
+            return errors.Refused(message)
         case FailureCode.FORGOTTEN:
             return session_expired_error()
         case _:
-            return errors.BadArgument(failure.message or "the operation is not valid")
+            return errors.BadArgument(message or "the operation is not valid")
 
 
 def _code_name(code: int) -> str:

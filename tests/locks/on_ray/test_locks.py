@@ -176,7 +176,7 @@ def test_a_counter_counts_each_addition_once(cluster: Cluster) -> None:
     kv = cluster.kv()
     assert [kv.add("counter"), kv.add("counter", 9), kv.add("counter", -20)] == [1, 10, -10]
     kv.put("text", b"ten")
-    with pytest.raises(errors.Refused, match="holds no number"):
+    with pytest.raises(errors.Refused, match="is not an integer"):
         kv.add("text")
 
 
@@ -294,7 +294,7 @@ def test_a_lock_guards_writes_to_its_own_cluster_only(
 def test_a_semaphore_has_one_capacity(cluster: Cluster) -> None:
     with (
         cluster.semaphore("llm", 10),
-        pytest.raises(raycons.BadArgument, match="capacity of 10, not 5"),
+        pytest.raises(raycons.BadArgument, match="capacity of 10, not 5; the capacity can't"),
     ):
         cluster.semaphore("llm", 5).acquire()
 
