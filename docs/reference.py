@@ -36,7 +36,7 @@ _HANDLES = frozenset(
     """.split()  # noqa: SIM905
 )
 
-_FORMER_NAMES = ("Batch", "FileBatch")
+_FORMER_NAMES = ("Batch", "FileBatch", "BatchCancelled", "BatchDeleted", "BatchPaused")
 
 # Members of handles that only other parts of raycons use.
 _INNER_MEMBERS = frozenset(

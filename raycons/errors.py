@@ -20,6 +20,7 @@ import queue
 from contextlib import suppress
 from typing import Any, Self, cast
 
+from raycons.compatibility.classes import Relocated
 from raycons.compatibility.constructors import LateConstructor, former_class
 from raycons.formatting import brief, shortened
 from raycons.numeric import real_number
@@ -243,22 +244,28 @@ class BadValueType(BadArgument, TypeError):
     """The handle's codec cannot encode a value; without a codec, values must be bytes."""
 
 
-class BatchCancelled(BadArgument):
+class JobCancelled(BadArgument, metaclass=Relocated):
     """The job was cancelled, so no more results will arrive. Call `retry` to resume it."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return former_class("raycons.batches.description:Cancelled"), self.args, vars(self)
 
 
-class BatchPaused(BadArgument):
+class JobPaused(BadArgument, metaclass=Relocated):
     """The job is paused until you rerun `map` or call `retry`; see the message and the cause."""
 
 
-class BatchDeleted(BadArgument):
+class JobDeleted(BadArgument, metaclass=Relocated):
     """The job and its results were deleted."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return former_class("raycons.batches.description:Deleted"), self.args, vars(self)
+
+
+# The former names.
+BatchCancelled = JobCancelled
+BatchDeleted = JobDeleted
+BatchPaused = JobPaused
 
 
 class BadHistory(BadArgument):

@@ -70,10 +70,17 @@ def test_former_names_work() -> None:
     assert repr(length) == "Length(name='a', free=1, taken=2, failed=3)"
 
 
+@pytest.mark.parametrize("state", ["Cancelled", "Deleted", "Paused"])
+def test_the_former_name_catches_the_error_of_a_job(state: str) -> None:
+    with pytest.raises(getattr(raycons, f"Batch{state}")) as caught:
+        raise getattr(raycons, f"Job{state}")("why")
+    assert traceback.format_exception_only(caught.value) == [f"raycons.errors.Job{state}: why\n"]
+
+
 def test_renamed_classes_are_pickled_with_their_former_names() -> None:
     item = raycons.FailedItem("a", 2)
     item.error = "KeyError"
-    for value in (item, raycons.BatchCancelled("a"), raycons.BatchDeleted("a")):
+    for value in (item, raycons.JobCancelled("a"), raycons.JobDeleted("a"), raycons.JobPaused("a")):
         pickled = pickle.dumps(value)
         assert type(value).__name__.encode() not in pickled
         assert repr(pickle.loads(pickled)) == repr(copy.copy(value)) == repr(value)

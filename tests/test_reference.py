@@ -23,7 +23,8 @@ def test_the_reference_is_built(tmp_path: Path) -> None:
     page = (tmp_path / "raycons.html").read_text()
     missing = {name for name in raycons.__all__ if f'id="{name}"' not in page}
     # Former names are omitted, and the two modules have pages of their own.
-    assert missing <= {"__version__", "Batch", "FileBatch", "errors", "trace"}
+    renamed = {"Batch", "FileBatch", "BatchCancelled", "BatchDeleted", "BatchPaused"}
+    assert missing <= {"__version__", *renamed, "errors", "trace"}
     for member in ("Kv.put", "Cluster.map", "Lock.lost", "Job.delete", "Transaction.kv"):
         assert f'id="{member}"' in page
     for former in ("Cluster.batch", "Job.forget", "Once.forget", "Queue.aside", "Length.aside"):

@@ -296,7 +296,7 @@ class AsyncCoordination:
         Raises:
             BadArgument: a job with this name has different inputs and there is no `key`; the code
                 has changed and `if_changed` is "raise"; or there are too many inputs.
-            BatchCancelled, BatchPaused: the job was cancelled or paused while its inputs were being
+            JobCancelled, JobPaused: the job was cancelled or paused while its inputs were being
                 read.
         """
         from raycons.batches.arguments import build_batch_spec, check_inputs, resource_options

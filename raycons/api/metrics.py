@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from raycons.client.shell import AsyncClient
 from raycons.cluster.member_actors import MemberActors
 from raycons.cluster.supervision.service import Service
-from raycons.errors import BatchDeleted, Closed, RayconsError
+from raycons.errors import Closed, JobDeleted, RayconsError
 from raycons.formatting import printable, shortened
 
 if TYPE_CHECKING:
@@ -156,7 +156,7 @@ class MetricsService(Service):
             try:
                 selection = self._selections[id] = await records.shared_selection(spec)
                 progress = await progress_of(records, selection, is_reading=spec.is_open)
-            except BatchDeleted:
+            except JobDeleted:
                 continue
             found[spec.name] = progress
             if progress.finished or progress.cancelled:

@@ -60,7 +60,7 @@ class Job(HasLength, NotPicklable, Generic[R], metaclass=Relocated):
     """A parallel map that keeps running after its program exits.
 
     `cluster.map` and `cluster.job` return it. Iterate over it to get the results. Iteration raises
-    BatchCancelled, BatchPaused or BatchDeleted if the next result will not arrive.
+    JobCancelled, JobPaused or JobDeleted if the next result will not arrive.
 
     Unless noted otherwise, a method's `timeout` is the number of seconds to wait for the cluster.
     With None, the client's default timeout applies to each request.

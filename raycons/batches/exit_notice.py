@@ -23,7 +23,7 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
 from raycons.cluster.runtime.connecting import in_worker
-from raycons.errors import BatchDeleted, RayconsError
+from raycons.errors import JobDeleted, RayconsError
 from raycons.exit_hooks import before_ray_ends, was_stopped
 from raycons.formatting import printable
 from raycons.member.runtime.lookup import started_ray_here
@@ -134,7 +134,7 @@ async def _is_unfinished(records: BatchRecords) -> bool:
     try:
         _, spec = await records.read_spec()
         return not spec.is_stopped and await records.has_work(spec)
-    except BatchDeleted:
+    except JobDeleted:
         return False
 
 

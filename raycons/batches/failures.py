@@ -28,7 +28,7 @@ from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import BatchRecords, inlined_value
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
-from raycons.errors import BadArgument, BatchDeleted
+from raycons.errors import BadArgument, JobDeleted
 from raycons.formatting import brief
 from raycons.kv.transactions import Condition
 from raycons.numeric import whole_number
@@ -113,7 +113,7 @@ async def retry_some(batches: BatchCatalog, records: BatchRecords, units: Mappin
         wish = msgspec.msgpack.encode({page: to_bytes(some) for page, some in failed.items()})
         packed = await records.pack(wish)
         while not await records.errors.begin_retry(packed):
-            await records.read_spec()  # raises BatchDeleted
+            await records.read_spec()  # raises JobDeleted
             await finish_retry(batches, records)
         await finish_retry(batches, records)
     return sum(some.bit_count() for some in failed.values())
@@ -126,7 +126,7 @@ async def finish_retry(batches: BatchCatalog, records: BatchRecords) -> None:
     until, packed = found
     await batches.update(records.id, _redone(until))  # first; see `summing`
     _, spec = await records.read_spec()
-    with suppress(BatchDeleted):  # another process was faster
+    with suppress(JobDeleted):  # another process was faster
         wish = msgspec.msgpack.decode(await records.unpack(packed), type=dict[int, bytes])
         for page, units in wish.items():
             if spec.retried:  # the failures that stay are stored again, and would be too new for it

@@ -110,7 +110,7 @@ class AsyncJob(TableMethods, NotPicklable, Generic[R], metaclass=Relocated):
     """A parallel map that keeps running after its program exits.
 
     `cluster.map` and `cluster.job` return it. Iterate over it to get the results. Iteration raises
-    BatchCancelled, BatchPaused or BatchDeleted if the next result will not arrive.
+    JobCancelled, JobPaused or JobDeleted if the next result will not arrive.
 
     Unless noted otherwise, a method's `timeout` is the number of seconds to wait for the cluster.
     With None, the client's default timeout applies to each request.
@@ -179,7 +179,7 @@ class AsyncJob(TableMethods, NotPicklable, Generic[R], metaclass=Relocated):
         """Return the numbers of done and failed units, the current rate and the time left.
 
         Raises:
-            BatchDeleted: the job was deleted.
+            JobDeleted: the job was deleted.
         """
         return await retry_until_timeout(self._progress, timeout)
 
@@ -189,9 +189,9 @@ class AsyncJob(TableMethods, NotPicklable, Generic[R], metaclass=Relocated):
         Outside a terminal or notebook, print progress lines to standard error instead.
 
         Raises:
-            BatchCancelled: the job was cancelled.
-            BatchPaused: the job is paused; the message says why.
-            BatchDeleted: the job was deleted.
+            JobCancelled: the job was cancelled.
+            JobPaused: the job is paused; the message says why.
+            JobDeleted: the job was deleted.
             BadArgument: the job was restarted with different inputs.
             TimeoutError: the job did not finish within `timeout` seconds. It keeps running.
         """

@@ -10,7 +10,7 @@ from raycons.batches.progress import progress_of
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, inputs_replaced_error
-from raycons.errors import BatchCancelled
+from raycons.errors import JobCancelled
 
 log = logging.getLogger(__name__)
 
@@ -31,7 +31,7 @@ class LivenessCheck:
         self._blocked_reason = ""  # that was logged
 
     async def check(self) -> None:
-        """Raise BatchDeleted, BatchCancelled, BatchPaused or InputsReplaced if no result comes.
+        """Raise JobDeleted, JobCancelled, JobPaused or InputsReplaced if no result comes.
 
         Logs why no unit can run, if there is a reason.
         """
@@ -62,9 +62,9 @@ class LivenessCheck:
 
 
 async def check_not_stopped(records: BatchRecords, spec: BatchSpec) -> None:
-    """Raise BatchCancelled or BatchPaused if no unit may run."""
+    """Raise JobCancelled or JobPaused if no unit may run."""
     if spec.is_cancelled:
-        raise BatchCancelled(
+        raise JobCancelled(
             f"job {spec.name!r} was cancelled: call retry() or rerun map() to resume"
         )
     if spec.paused:

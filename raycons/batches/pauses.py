@@ -18,7 +18,7 @@ from raycons.batches.storage.spec import BatchSpec
 from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
 from raycons.error_groups import example_of
-from raycons.errors import BatchPaused
+from raycons.errors import JobPaused
 
 
 async def pause(
@@ -26,7 +26,7 @@ async def pause(
 ) -> None:
     """Run no more units, unless the batch has other code than `spec` by now, or goes on anew.
 
-    `failure` is the error behind the reason, from `encode_failure`. Raises BatchDeleted.
+    `failure` is the error behind the reason, from `encode_failure`. Raises JobDeleted.
     """
 
     def paused(now: BatchSpec) -> BatchSpec:
@@ -55,9 +55,9 @@ def too_many_failures(spec: BatchSpec, count: int, error: str) -> str:
     )
 
 
-async def paused_error(records: BatchRecords, spec: BatchSpec) -> BatchPaused:
+async def paused_error(records: BatchRecords, spec: BatchSpec) -> JobPaused:
     """The error for a program that waits for a paused batch."""
-    error = BatchPaused(f"job {spec.name!r} is paused: {spec.paused}")
+    error = JobPaused(f"job {spec.name!r} is paused: {spec.paused}")
     if failure := await records.pause_failure(spec.paused):
         error.__cause__ = decode_failure(failure)
     return error

@@ -113,7 +113,7 @@ def while_reading(progress: Progress) -> Progress:
 async def progress_of(
     records: BatchRecords, selection: UnitSelection, *, is_reading: bool = False
 ) -> Progress:
-    """The progress of the selected units, which may be only the first ones; raises BatchDeleted."""
+    """The progress of the selected units, which may be only the first ones; raises JobDeleted."""
     progress = await _progress_of(records, selection)
     if not is_reading:
         return progress

@@ -38,7 +38,7 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.result_records import PageState
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, InputsReplaced
-from raycons.errors import BatchDeleted
+from raycons.errors import JobDeleted
 from raycons.kv.transactions import Condition, Step
 from raycons.serialization.bytecode import PYTHON
 
@@ -164,16 +164,16 @@ class Provenance:
 
     @classmethod
     async def read(cls, records: BatchRecords) -> Provenance:
-        """Finish a change, and read the record. Raises BatchDeleted."""
+        """Finish a change, and read the record. Raises JobDeleted."""
         while True:
             state = await _finished(records)
-            with suppress(BatchDeleted):  # another change has just replaced the list
+            with suppress(JobDeleted):  # another change has just replaced the list
                 return cls(records, state, await _earlier_results(records, state))
 
     @classmethod
     async def unless_changing(cls, records: BatchRecords) -> Provenance | None:
         """As `read`, but it writes nothing; None: a change has not ended."""
-        with suppress(BatchDeleted):  # or a change has just replaced the list
+        with suppress(JobDeleted):  # or a change has just replaced the list
             if (state := await _read(records)).record.previous is None:
                 return cls(records, state, await _earlier_results(records, state))
         return None
@@ -326,14 +326,14 @@ class CodeVersionFence:
 
 
 async def finish_code_change(records: BatchRecords) -> None:
-    """Finish the change of a batch's function, if one has begun. Raises BatchDeleted."""
+    """Finish the change of a batch's function, if one has begun. Raises JobDeleted."""
     await _finished(records)
 
 
 async def _finished(records: BatchRecords) -> _VersionState:
     while (state := await _read(records)).record.previous is not None:
         with suppress(
-            BatchDeleted, InputsReplaced
+            JobDeleted, InputsReplaced
         ):  # another process was faster; or `_read` raises it again
             await _finish(records, state, state.record.previous)
     return state

@@ -36,7 +36,7 @@ from raycons.batches.storage.records import BatchRecords, Throughput, inline_val
 from raycons.batches.storage.selection import UnitSelection, encode, encode_first
 from raycons.batches.storage.spec import BatchSpec, in_same_ray
 from raycons.client.shell import AsyncClient
-from raycons.errors import BadArgument, BatchDeleted
+from raycons.errors import BadArgument, JobDeleted
 
 
 class Publisher:
@@ -76,7 +76,7 @@ class Publisher:
         return spec if self.has_begun else None
 
     async def grow(self, records: BatchRecords, matcher: InputMatcher) -> None:
-        """Let the stored units run; raises BatchCancelled, BatchPaused and BatchDeleted."""
+        """Let the stored units run; raises JobCancelled, JobPaused and JobDeleted."""
         while not (self.has_begun or self._waits_for_end):
             await self._begin(records, matcher)
         if self.has_begun:
@@ -203,7 +203,7 @@ async def _with_inputs(records: BatchRecords, matcher: InputMatcher, spec: Batch
     if not spec.is_keyed:
         return spec
     units = encode(matcher.units)
-    with suppress(BatchDeleted):  # another program has replaced the selection, or the batch is gone
+    with suppress(JobDeleted):  # another program has replaced the selection, or the batch is gone
         if spec.selection and await records.unpack(spec.selection) == units:
             return spec
     return replace(spec, selection=await records.pack_separately(units))

@@ -82,7 +82,7 @@ class ResultReader(ABC):
     async def next(self) -> ResultList:
         """The next results, as soon as there are some; [] at the end.
 
-        Raises BatchDeleted, BatchCancelled or InputsReplaced if they will not come.
+        Raises JobDeleted, JobCancelled or InputsReplaced if they will not come.
         """
         if self._wanted is None:
             selection = await self._records.selection(self._spec)

@@ -18,7 +18,7 @@ from raycons.batches.storage.outcomes import decode_failure, decode_result, unre
 from raycons.batches.storage.records import BatchRecords, inline_value, inlined_value, is_inlined
 from raycons.batches.waiting import Waiter
 from raycons.client import long_waits
-from raycons.errors import BatchDeleted, Overloaded, Unavailable, Unreachable
+from raycons.errors import JobDeleted, Overloaded, Unavailable, Unreachable
 from raycons.serialization.arrays import RowLoader
 
 R = TypeVar("R")
@@ -136,7 +136,7 @@ class Results(AsyncIterator[R]):
             try:
                 data = await retry_until_leader(partial(self._records.get_large, result.data))
                 self._results[0] = unit, UnitResult(inline_value(data), result.failed)
-            except BatchDeleted:  # the batch, or only this result: another program has it run again
+            except JobDeleted:  # the batch, or only this result: another program has it run again
                 present = await retry_until_leader(partial(self._reading.next_result_of, unit))
                 if present == result:
                     raise

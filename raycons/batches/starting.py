@@ -49,7 +49,7 @@ from raycons.batches.storage.selection import UnitSelection, encode, encode_firs
 from raycons.batches.storage.spec import BatchSpec
 from raycons.batches.waiting import Waiter
 from raycons.client.shell import AsyncClient
-from raycons.errors import BatchDeleted, LeaseEnded, RayconsError
+from raycons.errors import JobDeleted, LeaseEnded, RayconsError
 from raycons.locks.lease import AsyncLease
 
 LEASE_S = 60.0  # a program that is silent for longer has to start again
@@ -296,7 +296,7 @@ class BatchStarter:
         name = self._wanted.name
         while found := await self._batches.find(name):
             records = BatchRecords(self._client, found[0])
-            with suppress(BatchDeleted):
+            with suppress(JobDeleted):
                 if self._key is not None:
                     await self._publisher.check_before_keys(records)
                     await add_keys(records, self._key, self._listed)

@@ -51,7 +51,7 @@ class ResultCounts(NamedTuple):
 async def count_results(
     records: BatchRecords, selection: UnitSelection, *, with_groups: bool = False
 ) -> ResultCounts:
-    """Count the results of the selected units; raises BatchDeleted.
+    """Count the results of the selected units; raises JobDeleted.
 
     `with_groups`: the summary must have the groups of its failures.
     """

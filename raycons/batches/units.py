@@ -44,7 +44,7 @@ class StoredUnit(NamedTuple):
 
 
 class UnitReader:
-    """Reads the units of one batch. Its methods raise BatchDeleted."""
+    """Reads the units of one batch. Its methods raise JobDeleted."""
 
     def __init__(self, batch: AsyncJob[Any]) -> None:
         self.batch = batch

@@ -71,11 +71,12 @@ class Finder:
             return None
         for finder in sys.meta_path:
             if not isinstance(finder, Finder) and (spec := finder.find_spec(name, path, target)):
-                spec.loader = _CompletingLoader(spec, self._complete)  # type: ignore[assignment]
+                spec.loader = _CompletingLoader(spec, self.complete)  # type: ignore[assignment]
                 return spec
         return None
 
-    def _complete(self, module: ModuleType) -> None:
+    def complete(self, module: ModuleType) -> None:
+        """Give a loaded module its former names, and its classes their released paths."""
         inner = module.__name__.removeprefix(_PREFIX)
         if inner in self._attributes:
             _offer(module, self._attributes[inner])
@@ -164,4 +165,6 @@ def _pickle_as(thing: Any, former: str) -> None:
 
 def install() -> None:
     """Put the hook first: a former module's name may also be that of a folder with old bytecode."""
-    sys.meta_path.insert(0, Finder())
+    finder = Finder()
+    sys.meta_path.insert(0, finder)
+    finder.complete(sys.modules[_PREFIX + "errors"])  # the package imports it before this hook

@@ -15,7 +15,7 @@ from raycons.aio import AsyncJob
 from raycons.dashboard.documents import BatchRow
 from raycons.dashboard.listings import retry_errors
 from raycons.dashboard.values import without_passwords
-from raycons.errors import BatchDeleted
+from raycons.errors import JobDeleted
 
 # In one round:
 MAX_NEW = 200  # batches that it has never read
@@ -61,7 +61,7 @@ class BatchSampler:
             return self.rows[batch.name]
         try:
             progress = await batch.progress(timeout=timeout_s)
-        except BatchDeleted:
+        except JobDeleted:
             return None
         if batch.name in self._last:
             before = self.rows[batch.name]

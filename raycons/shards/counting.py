@@ -12,7 +12,7 @@ from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
-from raycons.errors import BatchDeleted, RayconsError
+from raycons.errors import JobDeleted, RayconsError
 from raycons.shards.core.format import file_name
 from raycons.shards.core.runs import Work
 from raycons.shards.running.last_step import read_shards
@@ -24,7 +24,7 @@ async def forget_discarded_rows(client: AsyncClient, work: Work) -> None:
     if not names or (found := await BatchCatalog(client).find(work.record.job)) is None:
         return
     records = BatchRecords(client, found[0])
-    with suppress(BatchDeleted):  # the start then makes a new one
+    with suppress(JobDeleted):  # the start then makes a new one
         _, counted = await records.rows.all()
         shards = await read_shards(records, bitmaps_by_page(counted))
         await records.rows.delete([unit for unit in shards if file_name(shards[unit]) in names])

@@ -65,9 +65,9 @@ class AsyncFileJob(AsyncJob[None]):
 
         Raises:
             RowsFailed: some rows failed, and the rest were written. `errors="return"` disables it.
-            BatchCancelled: the job was cancelled.
-            BatchPaused: the job is paused; the message says why.
-            BatchDeleted: the job was deleted.
+            JobCancelled: the job was cancelled.
+            JobPaused: the job is paused; the message says why.
+            JobDeleted: the job was deleted.
             TimeoutError: the job did not finish within `timeout` seconds. It keeps running.
         """
         timeout = self._reader.timeout_s if timeout is None else timeout
@@ -84,7 +84,7 @@ class AsyncFileJob(AsyncJob[None]):
         Raises:
             RowsFailed: some rows failed. Use `errors="return"` or `wait=False` to get the rest.
             OutputUnreachable: this host cannot access the output.
-            BatchCancelled, BatchPaused: the job has stopped. Use `wait=False` for partial results.
+            JobCancelled, JobPaused: the job has stopped. Use `wait=False` for partial results.
             TimeoutError: the timeout expired. The job keeps running.
         """
         require_pandas()

@@ -24,7 +24,7 @@ from raycons.batches.storage.input_records import InputRecords
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
-from raycons.errors import BadArgument, BatchCancelled, BatchPaused
+from raycons.errors import BadArgument, JobCancelled, JobPaused
 from raycons.serialization.pickles import loads
 from tests.batches.in_memory import add_inputs, in_memory_client, serialized_function
 from tests.batches.test_scheduler import Threads
@@ -236,7 +236,7 @@ def test_other_code_that_may_be_refused_does_not_run_early() -> None:
 
 
 @pytest.mark.parametrize(
-    ("fields", "error"), [({"is_cancelled": True}, BatchCancelled), ({"paused": "!"}, BatchPaused)]
+    ("fields", "error"), [({"is_cancelled": True}, JobCancelled), ({"paused": "!"}, JobPaused)]
 )
 def test_later_inputs_do_not_undo_a_cancel_or_a_pause(fields: dict[str, Any], error: Any) -> None:
     async def story(scene: Scene) -> None:

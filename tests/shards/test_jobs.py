@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import raycons
-from raycons import BadArgument, BatchPaused, GiveUp, OutputUnreachable, RetryAfter, RowsFailed
+from raycons import BadArgument, GiveUp, JobPaused, OutputUnreachable, RetryAfter, RowsFailed
 from raycons.batches.storage import plans
 from raycons.kv.handle import AsyncKv
 from raycons.machines.restored import SKIPPED_REVISIONS
@@ -271,7 +271,7 @@ def test_failed_rows_are_not_denied_after_their_file_was_deleted(job: Job) -> No
 def test_max_failed_counts_rows_and_retry_reaches_an_unfinished_shard(job: Job) -> None:
     bad.update({0, 1})
     started = job.start(partial(slow_after_failures, job.source), batch_size=1, max_failed=2)
-    with pytest.raises(BatchPaused, match="2 rows have failed, and max_failed is 2"):
+    with pytest.raises(JobPaused, match="2 rows have failed, and max_failed is 2"):
         started.watch(timeout=60)
     assert [each.number for each in started.failed()] == [0, 1]
     bad.clear()
@@ -325,7 +325,7 @@ class Unloadable:
 
 def test_a_class_that_cannot_load_pauses_the_job(job: Job, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raycons.batches.running.scheduler.MIN_BACKOFF_S", 0.001)
-    with pytest.raises(BatchPaused, match=r"cannot be instantiated.*no such model"):
+    with pytest.raises(JobPaused, match=r"cannot be instantiated.*no such model"):
         job.run(Unloadable)
 
 

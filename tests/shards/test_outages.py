@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons import BatchPaused, GiveUp, RowsFailed
+from raycons import GiveUp, JobPaused, RowsFailed
 from tests.shards.files import column, write_ids
 from tests.shards.jobs import Batch, Job, bad, calls, copy, is_bad, note, slow_after_failures
 from tests.waiting import eventually
@@ -41,7 +41,7 @@ def test_a_long_outage_pauses_the_job_and_the_same_program_resumes_it(
     write_ids(job.source / "a.parquet", range(2000))
     bad.update(range(100, 2000))
     monkeypatch.setattr("raycons.batches.core.outages.MAX_OUTAGE_S", 0.05)
-    with pytest.raises(BatchPaused, match=r"an outage has lasted.*\n.*no service"):
+    with pytest.raises(JobPaused, match=r"an outage has lasted.*\n.*no service"):
         job.run(ask, batch_size=100)
     monkeypatch.setattr("raycons.batches.core.outages.MAX_OUTAGE_S", 900.0)
     started = job.start(ask, batch_size=100)
@@ -71,7 +71,7 @@ def test_retry_fails_new_rows_that_only_look_like_an_outage(
     write_ids(job.source / "b.parquet", range(8, 40))
     bad.update(range(8, 40))
     started = job.start(ask, batch_size=1)
-    with pytest.raises(BatchPaused, match=r"call retry\(\) instead"):
+    with pytest.raises(JobPaused, match=r"call retry\(\) instead"):
         started.watch(timeout=60)
 
     started.retry()
@@ -111,7 +111,7 @@ def refuse(folder: Path, batch: Batch) -> Batch:
 
 
 def test_a_pause_names_the_most_common_error(job: Job) -> None:
-    with pytest.raises(BatchPaused, match="most common error is GiveUp: wrong API key"):
+    with pytest.raises(JobPaused, match="most common error is GiveUp: wrong API key"):
         job.run(partial(refuse, job.source), batch_size=1, max_failed=4)
     (job.source / "_go").touch()
 

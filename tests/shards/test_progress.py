@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from raycons import BatchPaused
+from raycons import JobPaused
 from tests.shards.files import write_ids
 from tests.shards.in_memory import memory_cluster
 from tests.shards.jobs import Job, bad, picky, slow_after_failures
@@ -38,7 +38,7 @@ def test_a_redo_counts_from_zero_and_pauses_if_nothing_succeeds(
     bad.update(range(30))
     started = job.start(function, if_changed="redo", parallel=1)
     try:
-        with pytest.raises(BatchPaused, match=r"its first \d+ rows have all failed"):
+        with pytest.raises(JobPaused, match=r"its first \d+ rows have all failed"):
             started.watch(timeout=20)
         assert started.progress().done == 0
     finally:

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from raycons import BatchPaused
+from raycons import JobPaused
 from raycons.shards.core.attempt import Rules
 from raycons.sources.tables.reading import read_shard
 from raycons.sources.tables.shards import Shard
@@ -94,7 +94,7 @@ def test_files_with_only_malformed_lines_pause_the_job_but_one_does_not(
     started = job.start(copy)
     try:
         if pauses:
-            with pytest.raises(BatchPaused, match=r"(?s)Fix the inputs.*0\.jsonl.*invalid JSON"):
+            with pytest.raises(JobPaused, match=r"(?s)Fix the inputs.*0\.jsonl.*invalid JSON"):
                 started.watch(timeout=10)
         else:
             eventually(lambda: started.progress().failed == 1000)
@@ -115,7 +115,7 @@ def test_malformed_lines_count_before_their_shard_has_ended(
     monkeypatch.setattr("raycons.shards.running.worker.read_shard", read_without_end)
     (job.source / "0.jsonl").write_text("{'id': 1}\n" * 5)
     try:
-        with pytest.raises(BatchPaused, match="max_failed is 3"):
+        with pytest.raises(JobPaused, match="max_failed is 3"):
             job.start(copy, max_failed=3).watch(timeout=10)
     finally:
         go.set()
@@ -242,7 +242,7 @@ def test_a_conflict_that_only_the_end_shows_pauses_the_job(job: Job) -> None:
     assert not job.run(picky)  # sets the types, without `late`
     write(job.source / "b.parquet", id=[8], late=[1])
     write(job.source / "c.parquet", id=[9], late=["one"])
-    with pytest.raises(BatchPaused, match=r"c\.parquet: the column 'late' has the type string"):
+    with pytest.raises(JobPaused, match=r"c\.parquet: the column 'late' has the type string"):
         job.run(picky)
 
 

@@ -22,7 +22,7 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
-from raycons.errors import BadArgument, BatchDeleted, RayconsError
+from raycons.errors import BadArgument, JobDeleted, RayconsError
 from raycons.formatting import shortened
 
 log = logging.getLogger(__name__)
@@ -98,7 +98,7 @@ class Summaries:
         for id, spec in specs.items():
             # Only a change of its spec lets a finished batch run again.
             if id not in known or known[id].spec != spec or known[id].summary.state != "finished":
-                with contextlib.suppress(BatchDeleted, BadArgument):  # it has changed meanwhile
+                with contextlib.suppress(JobDeleted, BadArgument):  # it has changed meanwhile
                     known[id] = await self._read_batch(id, spec)
         found = [each.summary for each in known.values()]
         found.sort(key=lambda each: (each.state == "finished", each.name))

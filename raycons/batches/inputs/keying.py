@@ -41,7 +41,7 @@ class _KeyedRecord(NamedTuple):
 async def add_keys(
     records: BatchRecords, key: Callable[[Any], object], inputs: Iterable[Any] = ()
 ) -> None:
-    """Give each unit the key of its input, unless it has one. Raises BatchDeleted.
+    """Give each unit the key of its input, unless it has one. Raises JobDeleted.
 
     If `key` fails on a stored input or on one of the new `inputs`, or gives two the same key, this
     raises before it has changed anything: after a correction of `key`, no input would be known.

@@ -54,7 +54,7 @@ class Executor(Protocol):
     async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
         """Carry out a run; `alone`: in a process without other runs.
 
-        Raises WorkerDied, WorkerKilled, BatchDeleted, or what kept the run from beginning.
+        Raises WorkerDied, WorkerKilled, JobDeleted, or what kept the run from beginning.
         """
 
     async def finish(self, spec: BatchSpec) -> Ending:

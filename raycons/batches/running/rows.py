@@ -30,7 +30,7 @@ from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, RowCounts
 from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
-from raycons.errors import BadArgument, BatchDeleted, FileDamaged, RayconsError
+from raycons.errors import BadArgument, FileDamaged, JobDeleted, RayconsError
 
 EVERY_S = 0.5  # between two sums
 # Without `max_failed`, a batch pauses if so many calls have failed, and no row has succeeded in any
@@ -198,7 +198,7 @@ class RowScheduler:
         records = self._records
         try:
             done, failed, again = await last_step()
-        except BatchDeleted:
+        except JobDeleted:
             raise
         except BadArgument as error:  # no further try would mend it
             await retry_until_served(partial(pause, self._client, records.id, spec, str(error)))

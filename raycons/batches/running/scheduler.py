@@ -45,7 +45,7 @@ from raycons.batches.storage.spec import BatchSpec
 from raycons.batches.summing import Summarizer
 from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
-from raycons.errors import BatchDeleted, RayconsError
+from raycons.errors import JobDeleted, RayconsError
 from raycons.formatting import printable
 
 log = logging.getLogger(__name__)
@@ -118,7 +118,7 @@ class BatchScheduler:
                     if not spec.is_stopped:
                         await self._run_until_done(spec)
                         await self._finish(spec)
-                except BatchDeleted:
+                except JobDeleted:
                     break
                 except Exception as error:  # noqa: BLE001  the disks are full, for example
                     if self._spec is spec:  # otherwise the last step may have been ended for that
@@ -286,7 +286,7 @@ class BatchScheduler:
             else:
                 self.blocked_reason, self._pause_s, self._failed_inits = "", MIN_BACKOFF_S, 0
                 await self._take_report(planner, run, report)
-        except BatchDeleted:
+        except JobDeleted:
             self._is_deleted = True
         except InitFailed as error:
             await self._count_failed_init(spec, error)

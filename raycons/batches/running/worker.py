@@ -76,7 +76,7 @@ class _LoadedFunction(NamedTuple):
 class BatchWorker:
     """The part of one process in a batch.
 
-    It raises CannotRun, and BatchDeleted as soon as the batch is deleted. Several threads can
+    It raises CannotRun, and JobDeleted as soon as the batch is deleted. Several threads can
     carry out runs.
     """
 

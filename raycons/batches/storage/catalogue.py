@@ -20,7 +20,7 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.names import quoted
 from raycons.client.shell import AsyncClient
-from raycons.errors import BatchDeleted, Compacted
+from raycons.errors import Compacted, JobDeleted
 from raycons.kv.deferred import commit_uncounted
 from raycons.kv.fencing import LeaseLike
 from raycons.kv.handle import AsyncKv
@@ -59,7 +59,7 @@ class BatchCatalog:
         txn.then(kv.op.put(name, id), kv.op.put(MADE + id, msgspec.msgpack.encode(spec)))
         done = await txn.then(kv.op.delete(DRAFTS + id)).otherwise(kv.op.get(DRAFTS + id)).commit()
         if not done.succeeded and done.results[0] is None:
-            raise BatchDeleted(
+            raise JobDeleted(
                 "the program was unreachable for so long that its job was dropped: try again"
             )
         if done.succeeded:
@@ -79,7 +79,7 @@ class BatchCatalog:
         return (await txn.commit()).succeeded
 
     async def update(self, id: str, change: Callable[[BatchSpec], BatchSpec]) -> BatchSpec:
-        """Replace the spec of a batch by `change(spec)`; raises BatchDeleted."""
+        """Replace the spec of a batch by `change(spec)`; raises JobDeleted."""
         while True:
             revision, before = await BatchRecords(self._client, id).read_spec()
             changed = change(before)

@@ -42,7 +42,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from raycons.client.shell import AsyncClient
-from raycons.errors import BatchDeleted, Compacted
+from raycons.errors import Compacted, JobDeleted
 from raycons.kv.handle import AsyncKv
 from raycons.kv.transactions import Step
 
@@ -78,16 +78,16 @@ class BatchKeys:
         return self.data + f"{kind}/{unit:012d}".encode()
 
     async def write(self, steps: Iterable[Step]) -> int:
-        """Take these steps; returns the revision. Raises BatchDeleted."""
+        """Take these steps; returns the revision. Raises JobDeleted."""
         kv = self.kv
         done = await kv.txn().when(kv.key(self.owner).version > 0).then(*steps).commit()
         if not done.succeeded:
             raise self.deleted_error()
         return done.revision
 
-    def deleted_error(self) -> BatchDeleted:
+    def deleted_error(self) -> JobDeleted:
         """The error for data that is missing."""
-        return BatchDeleted(f"the job with ID {self.id} was deleted")
+        return JobDeleted(f"the job with ID {self.id} was deleted")
 
     async def wait_for_change(self, key: bytes, revision: int) -> bool:
         """Wait until a key changes after this revision; False: some seconds have passed without."""

@@ -28,7 +28,7 @@ from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, inputs_replaced_error
 from raycons.client.shell import AsyncClient
 from raycons.error_groups import ErrorGroup
-from raycons.errors import BatchDeleted, NoRoom
+from raycons.errors import JobDeleted, NoRoom
 from raycons.kv.parts import get_parts, put_parts
 from raycons.kv.transactions import Condition, Step
 
@@ -123,7 +123,7 @@ class BatchRecords:
     # --- the spec ---------------------------------------------------------------------------------
 
     async def read_spec(self) -> tuple[int, BatchSpec]:
-        """The spec, and the revision that has stored it. Raises BatchDeleted."""
+        """The spec, and the revision that has stored it. Raises JobDeleted."""
         entry = await self._kv.get_entry(self._keys.owner)
         if entry is None:
             raise self._keys.deleted_error()
@@ -146,19 +146,19 @@ class BatchRecords:
         return msgspec.structs.replace(spec, selection=inline_value(selection))
 
     async def _spec_and_value(self, part: Callable[[BatchSpec], bytes]) -> tuple[BatchSpec, bytes]:
-        """The spec, and the value that a part of it stands for. Raises BatchDeleted."""
+        """The spec, and the value that a part of it stands for. Raises JobDeleted."""
         while True:
             _, spec = await self.read_spec()
-            with suppress(BatchDeleted):  # another program has just replaced it
+            with suppress(JobDeleted):  # another program has just replaced it
                 return spec, await self.unpack(part(spec))
 
     async def selection(self, spec: BatchSpec) -> UnitSelection:
-        """The units of the inputs; raises BatchDeleted, and InputsReplaced after a change."""
+        """The units of the inputs; raises JobDeleted, and InputsReplaced after a change."""
         if not spec.is_keyed:
             return UnitSelection([(0, spec.total)])
         try:
             return UnitSelection.decode(await self.unpack(spec.selection))
-        except BatchDeleted:
+        except JobDeleted:
             _, present = await self.read_spec()
             raise inputs_replaced_error(present) from None
 

@@ -83,7 +83,7 @@ class ResultRecords:
     ) -> tuple[bool, PageState]:
         """Store results, and take the steps, if the page is still in the state `before`.
 
-        Returns whether it was and the conditions held, and the state now. Raises BatchDeleted.
+        Returns whether it was and the conditions held, and the state now. Raises JobDeleted.
         """
         kv, key = self._kv, self._page_key(page)
         txn = kv.txn().when(kv.key(self._keys.owner).version > 0, *conditions)

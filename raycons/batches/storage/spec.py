@@ -8,7 +8,7 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.batches.core.runs import RunOptions
-from raycons.errors import BadArgument, BatchCancelled, BatchDeleted
+from raycons.errors import BadArgument, JobCancelled, JobDeleted
 
 
 class RowCounts(NamedTuple):
@@ -137,8 +137,8 @@ def in_same_ray(job: str, other: str) -> bool:
 
 
 # The former names, which pickles use.
-Deleted = BatchDeleted
-Cancelled = BatchCancelled
+Deleted = JobDeleted
+Cancelled = JobCancelled
 
 
 def refusal(name: str, reason: str) -> BadArgument:

@@ -42,7 +42,7 @@ class InputCache:
         return self._last.inputs[unit - self._last.first]
 
     async def fetch(self, unit: int) -> bytes:
-        """The packed input of a unit. Raises BatchDeleted."""
+        """The packed input of a unit. Raises JobDeleted."""
         if (found := self.find(unit)) is not None:
             return found
         record = self._last = InputRecord(*await self._records.inputs.stored_with(unit))

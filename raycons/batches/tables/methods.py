@@ -54,7 +54,7 @@ class TableMethods(HasLength):
             timeout: the seconds allowed for waiting and reading the results, or None for no limit.
 
         Raises:
-            BatchCancelled, BatchPaused: the job has stopped. Use `wait=False` for partial results.
+            JobCancelled, JobPaused: the job has stopped. Use `wait=False` for partial results.
             TimeoutError: the timeout expired. The job keeps running.
         """
         from raycons.batches.tables.building import to_frame

@@ -20,7 +20,7 @@ from raycons.batches.results import retry_until_leader
 from raycons.batches.storage.outcomes import decode_result, type_and_message
 from raycons.batches.storage.records import BatchRecords, inlined_value
 from raycons.batches.storage.selection import UnitSelection
-from raycons.errors import BatchDeleted
+from raycons.errors import JobDeleted
 from raycons.serialization.unreadable import decode_or_unreadable
 
 CHUNK_BYTES = 1 << 20  # of pickles, after which the reader returns its rows
@@ -63,7 +63,7 @@ class StoredRow(NamedTuple):
 
 
 class RowReader:
-    """Reads the selected units that have a result or have failed. Raises BatchDeleted."""
+    """Reads the selected units that have a result or have failed. Raises JobDeleted."""
 
     def __init__(self, records: BatchRecords, selection: UnitSelection, *, is_keyed: bool) -> None:
         self._records = records
@@ -110,7 +110,7 @@ class RowReader:
         result = self._results[0].results[unit - self._results[0].first]
         try:
             outcome = inlined_value(result.data) or await self._unpack(result.data)
-        except BatchDeleted:
+        except JobDeleted:
             return None
         if unit >= self._first + len(self._inputs):
             await retry_until_leader(partial(self._fetch_inputs, unit))

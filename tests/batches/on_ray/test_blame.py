@@ -49,5 +49,5 @@ def test_a_pause_names_the_most_common_error(cluster: raycons.Cluster) -> None:
     def ask(number: int) -> None:
         raise raycons.GiveUp(f"wrong API key for {number}" if number else "too long")
 
-    with pytest.raises(raycons.BatchPaused, match="most common error is GiveUp: wrong API key"):
+    with pytest.raises(raycons.JobPaused, match="most common error is GiveUp: wrong API key"):
         cluster.map("refused", ask, range(5000), max_failed=5, parallel=1).watch(timeout=DEADLINE_S)

@@ -76,7 +76,7 @@ def test_a_mended_helper_gets_the_failed_units_of_a_paused_batch(
     (tmp_path / "division.py").write_text("def of(n): return 1 / n")
     start = partial(cluster.map, "inverses", invert, key=int, max_failed=1, parallel=1)
     assert start([2, 0]).watch().failed == 1
-    with pytest.raises(raycons.BatchPaused):
+    with pytest.raises(raycons.JobPaused):
         start([2, 0, 4]).watch()
     (tmp_path / "division.py").write_text("def of(n): return n and -1 / n")
     with pytest.warns(RuntimeWarning, match=r"computed 1 result\."):
@@ -200,7 +200,7 @@ def test_a_class_that_cannot_begin_pauses_its_batch_until_a_helper_is_mended(
             return number * self.weight
 
     batch = cluster.map("mended", Model, range(4))
-    with pytest.raises(raycons.BatchPaused, match=r"'mended' is paused: .*no such model") as raised:
+    with pytest.raises(raycons.JobPaused, match=r"'mended' is paused: .*no such model") as raised:
         list(batch)
     assert isinstance(raised.value.__cause__, KeyError)
     assert 'weights.py", line 2, in load' in "".join(traceback.format_exception(raised.value))

@@ -127,7 +127,7 @@ def test_a_death_after_a_new_checkpoint_costs_no_attempt(cluster: raycons.Cluste
 def test_a_batch_in_which_everything_fails_pauses(cluster: raycons.Cluster, tmp_path: Path) -> None:
     token = tmp_path / "token"
     batch = cluster.map("denied", lambda _: token.read_text(), range(5000), max_failed=10)
-    with pytest.raises(raycons.BatchPaused, match="have failed, and max_failed is 10"):
+    with pytest.raises(raycons.JobPaused, match="have failed, and max_failed is 10"):
         batch.watch(timeout=DEADLINE_S)
     assert 10 <= batch.progress().failed < 500
     token.write_text("secret")

@@ -28,7 +28,7 @@ from raycons.batches.storage.keys import DATA
 from raycons.batches.storage.result_records import ResultRecords
 from raycons.batches.tables import building, rows
 from raycons.batches.tables.destinations import Destination
-from raycons.errors import BadArgument, BatchCancelled, BatchDeleted, OutputUnreachable
+from raycons.errors import BadArgument, JobCancelled, JobDeleted, OutputUnreachable
 from raycons.kv.handle import AsyncKv
 from raycons.shards.blocking import FileBatch
 from tests.batches.tables.conftest import Maps, same
@@ -105,10 +105,10 @@ def test_an_unfinished_batch_is_awaited_unless_the_caller_declines(maps: Maps) -
     with pytest.raises(TimeoutError, match="keeps running"):
         batch.to_pandas(timeout=0.02)
     batch.cancel()
-    with pytest.raises(BatchCancelled):
+    with pytest.raises(JobCancelled):
         batch.to_pandas()
     batch.delete()
-    with pytest.raises(BatchDeleted):
+    with pytest.raises(JobDeleted):
         batch.to_pandas(wait=False)
 
 

@@ -179,7 +179,7 @@ def test_a_job_in_which_everything_fails_pauses_early(cluster: Cluster, tmp_path
 
     write_ids(source := tmp_path / "a.parquet", range(100_000))
     job = cluster.map_batches("typo", misspelled, source, output=tmp_path / "out", parallel=1)
-    with pytest.raises(raycons.BatchPaused, match=r'(?s)have all failed.*batch\["idd"\]'):
+    with pytest.raises(raycons.JobPaused, match=r'(?s)have all failed.*batch\["idd"\]'):
         job.watch(timeout=120)
     assert job.failed()[0][1:3] == (0, "KeyError: 'idd'")
     job.delete()
