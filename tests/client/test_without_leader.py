@@ -69,6 +69,16 @@ def test_a_late_report_of_a_loss_sends_no_write_to_a_second_proposer() -> None:
     assert driver.turn() == []
 
 
+def test_a_write_moves_once_the_member_that_it_probes_is_reported_lost() -> None:
+    driver = opened()
+    driver.put("a")
+    driver.turn()
+    [(probed, _)] = driver.tick(after=0.31)  # member 2 is silent
+    (other,) = {1, 3} - {probed}
+    driver.core.received(other, LeaderHint(0, other, (), NO_LOG, lost=probed), driver.now)
+    assert [member for member, _ in driver.turn()] == [other]
+
+
 def test_the_client_changes_members_after_a_loss_or_a_redirect() -> None:
     driver = opened()
     driver.put("a")

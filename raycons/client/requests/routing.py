@@ -130,7 +130,11 @@ class Router:
         is_lost = news.lost == before and [*self._reported_lost.values()].count(before) > 1
         served = news.term == 0 and self.reachable_leader != NO_MEMBER and not is_lost
         # The client may have noticed the loss first. A second proposer would duel with its probe.
-        if news.term == 0 and news.lost != NO_MEMBER and before == NO_MEMBER:
+        if (
+            news.term == 0
+            and news.lost not in (NO_MEMBER, self._asked_last)
+            and before == NO_MEMBER
+        ):
             served = self._asked_last in self.connected.keys() & self._silent_until.keys()
         # Accept "no leader" only with a newer term, or from the former leader itself.
         credible = news.term > self.term or news.leader != NO_MEMBER or sender == self.leader
