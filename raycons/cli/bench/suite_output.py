@@ -43,13 +43,16 @@ def render_summary(summary: SuiteSummary) -> RenderableType:
     elections = [case for case in summary.cases if case.family in POOLED_FAMILIES]
     others = [case for case in summary.cases if case.family not in POOLED_FAMILIES]
     failures = [f"{case.name} failed: {case.problem}" for case in summary.cases if case.problem]
-    groups = (others, COLUMNS), (elections, ELECTION_COLUMNS)
-    return Group(*(_table(cases, columns) for cases, columns in groups if cases), *failures)
+    groups = (others, COLUMNS, "median"), (elections, ELECTION_COLUMNS, "all trials")
+    tables = (_table(cases, columns, title) for cases, columns, title in groups if cases)
+    return Group(*tables, *failures)
 
 
-def _table(cases: list[CaseSummary], columns: dict[str, str]) -> Table:
+def _table(cases: list[CaseSummary], columns: dict[str, str], title: str) -> Table:
     repeated = any(case.rounds > 1 for case in cases)
-    table = Table(title="median (range of the rounds)" if repeated else None, title_justify="left")
+    table = Table(
+        title=f"{title} (range of the rounds)" if repeated else None, title_justify="left"
+    )
     table.add_column("case", overflow="fold")
     for column in columns.values():
         table.add_column(column, justify="right")
