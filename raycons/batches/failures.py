@@ -24,6 +24,7 @@ from raycons.batches.core.bitmaps import (
 )
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.execution import ResultRecord, StoreResults, UnitResult
+from raycons.batches.core.outages import is_service_outage
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import BatchRecords, inlined_value
 from raycons.batches.storage.selection import UnitSelection
@@ -137,13 +138,15 @@ async def finish_retry(batches: BatchCatalog, records: BatchRecords) -> None:
 
 
 def _redone(revision: int) -> Callable[[BatchSpec], BatchSpec]:
-    return lambda now: msgspec.structs.replace(now, redone=max(now.redone, revision))
+    return lambda now: msgspec.structs.replace(
+        now, redone=max(now.redone, revision), restarted=max(now.restarted, revision)
+    )
 
 
 async def _may_have_failed_attempts(records: BatchRecords) -> bool:
     """Unfinished units may have failed rows, or errors that paused the job as an outage."""
     _, spec = await records.read_spec()
-    return bool(spec.paused) or await records.rows.awaits_last_step(spec)
+    return is_service_outage(spec.paused) or await records.rows.awaits_last_step(spec)
 
 
 async def clear_failures(records: BatchRecords, until: int) -> None:
@@ -164,14 +167,17 @@ async def _clear_page(records: BatchRecords, page: int, units: int, until: int) 
             await _remove_from_record(records, page, record, revision, failed & units)
 
 
-async def release_units(batches: BatchCatalog, records: BatchRecords, units: Iterable[int]) -> None:
-    """Have these units run again, whatever their results are."""
+async def release_units(
+    batches: BatchCatalog, records: BatchRecords, units: Iterable[int], *, restarts: bool = True
+) -> None:
+    """Have these units run again, whatever their results are. See `BatchSpec.restarted`."""
     by_page = bitmaps_by_page(units)
     condition = records.has_code((await records.code_record())[0])
     for page, released in by_page.items():
         await remove_results(records, page, released, condition)
     revision = await records.revision()  # a new spec has the scheduler look for units again
-    await batches.update(records.id, lambda now: msgspec.structs.replace(now, redone=revision))
+    fields = dict.fromkeys(("redone", "restarted") if restarts else ("redone",), revision)
+    await batches.update(records.id, lambda now: msgspec.structs.replace(now, **fields))
 
 
 async def remove_results(

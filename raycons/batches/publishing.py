@@ -142,7 +142,7 @@ class Publisher:
         spec = self._wanted
         if before is not None:
             kept = ["total", "selection", "is_open", "ahead", "retried", "redone"]
-            kept += ["retried_groups"]
+            kept += ["retried_groups", "restarted"]
             kept += ["is_cancelled", "paused"] if self.has_begun else []
             kept += ["function", "program"] if before.code == spec.code else []
             spec = replace(spec, **{field: getattr(before, field) for field in kept})

@@ -165,7 +165,7 @@ async def _release_failures(
     elif (await count_results(records, selection)).failed:
         # A shard that has failed as a whole has no file, so a new cluster would run it, too.
         if units := [unit for unit, end in (await unit_ends(records)).values() if end.failure]:
-            await release_units(batches, records, units)
+            await release_units(batches, records, units, restarts=False)
 
 
 def report(prepared: Prepared) -> None:

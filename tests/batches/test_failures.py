@@ -11,6 +11,7 @@ import pytest
 from raycons.batches import failures as module
 from raycons.batches.core.bitmaps import range_bitmap
 from raycons.batches.core.done_bitmap import DoneBitmap
+from raycons.batches.core.outages import Outage
 from raycons.batches.failures import clear_failures, list_failures, retry_failures
 from raycons.batches.pauses import pause
 from raycons.batches.reading import OrderedReader
@@ -69,8 +70,11 @@ def test_failed_units_run_again_and_no_others() -> None:
     assert len(ran) == TOTAL
 
 
-@pytest.mark.parametrize("paused", ["", "an outage has lasted for 15 minutes"])
-def test_a_retry_without_failures_forgets_successes_only_in_a_paused_job(paused: str) -> None:
+@pytest.mark.parametrize("cause", ["none", "restore", "storage", "service"])
+def test_a_retry_without_failures_forgets_successes_only_after_a_service_outage(cause: str) -> None:
+    outage = Outage(0.0, "OSError", is_storage=cause == "storage", is_too_long=True)
+    paused = {"none": "", "restore": "it was restored"}.get(cause, outage.reason_to_pause)
+
     async def forgets(client: AsyncClient) -> bool:
         records = BatchRecords(client, id)
         _, before = await records.read_spec()
@@ -81,7 +85,7 @@ def test_a_retry_without_failures_forgets_successes_only_in_a_paused_job(paused:
 
     with in_memory_client() as client:
         id = create_batch(client, "counts", count, range(TOTAL))
-        assert client.run(forgets) == bool(paused)
+        assert client.run(forgets) == (cause == "service")
 
 
 def test_failures_are_those_of_the_present_inputs() -> None:

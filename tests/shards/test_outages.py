@@ -63,18 +63,33 @@ def test_a_second_run_that_begins_during_an_outage_waits(job: Job, file: str) ->
 
 
 @pytest.mark.slow
+def test_rereading_a_corrupt_file_does_not_hide_a_later_outage(job: Job) -> None:
+    start = partial(job.start, ask_during_short_outage, batch_size=1)
+    (job.source / "z.parquet").write_bytes(b"junk" * 10)
+    start().watch(timeout=60)
+    failed = start().watch(timeout=60).failed
+    write_ids(job.source / "b.parquet", range(8, 40))
+    bad.update(range(8, 40))
+
+    assert failed and start().watch(timeout=60).done == 40
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reruns", [False, True])
 def test_retry_fails_new_rows_that_only_look_like_an_outage(
-    job: Job, monkeypatch: pytest.MonkeyPatch
+    job: Job, monkeypatch: pytest.MonkeyPatch, reruns: bool
 ) -> None:
     monkeypatch.setattr("raycons.batches.core.outages.MAX_OUTAGE_S", 0.0)
     job.run(ask, batch_size=1)
     write_ids(job.source / "b.parquet", range(8, 40))
     bad.update(range(8, 40))
     started = job.start(ask, batch_size=1)
-    with pytest.raises(JobPaused, match=r"call retry\(\) instead"):
+    with pytest.raises(JobPaused, match=r"retry\(\) before the map"):
         started.watch(timeout=60)
 
     started.retry()
+    if reruns:
+        started = job.start(ask, batch_size=1)
 
     assert started.watch(timeout=60)[:3] == (8, 32, 40)
 

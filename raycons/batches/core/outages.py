@@ -15,6 +15,12 @@ LAST_PROBES = 8
 LONE_WRITER_S = 120.0  # for which a worker retries a write after that of another has succeeded
 REPORT_S = 5.0  # a result that is reported sooner may have been stored before the outage
 
+_STORAGE_ADVICE = "If a single file is unreadable, remove it from the inputs."
+_SERVICE_ADVICE = (
+    "If the service is up and the inputs cause the error, call cluster.job(name).retry() before "
+    "the map to let them fail."
+)
+
 
 @dataclass
 class Outage:
@@ -53,15 +59,16 @@ class Outage:
         """Why the batch should stop waiting; "": it should not."""
         if not self.is_too_long:
             return ""
-        advice = (
-            "if a single file is unreadable, remove it from the inputs"
-            if self.is_storage
-            else "if the inputs cause the error, call retry() instead"
-        )
+        advice = _STORAGE_ADVICE if self.is_storage else _SERVICE_ADVICE
         return (
             f"an outage has lasted for {MAX_OUTAGE_S / 60:g} minutes. Run the program again to "
-            f"resume; {advice}.\n{self.error}"
+            f"resume. {advice}\n{self.error}"
         )
+
+
+def is_service_outage(paused: str) -> bool:
+    """Whether this reason for a pause is an outage that the inputs may have caused."""
+    return _SERVICE_ADVICE in paused
 
 
 @dataclass

@@ -20,8 +20,8 @@ class RowCounts(NamedTuple):
     is_estimate: bool = False  # the total
 
 
-class BatchSpec(msgspec.Struct, frozen=True):
-    """A batch, apart from its data."""
+class BatchSpec(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A batch, apart from its data. Defaults are not stored, so they must never change."""
 
     name: str
     total: int  # inputs
@@ -64,6 +64,7 @@ class BatchSpec(msgspec.Struct, frozen=True):
     retried_groups: tuple[tuple[str, int], ...] = ()
     parameters: tuple[str, ...] = ()  # if `map` has got several iterables: a name for each
     variables: str = ""  # the id of the values that `env` has named; see `running.variables`
+    restarted: int = 0  # like `redone`, except when a run only rereads the files that failed
 
     def has_other_code(self, before: BatchSpec) -> bool:
         """Whether the function has changed since that spec."""
@@ -99,8 +100,8 @@ class BatchSpec(msgspec.Struct, frozen=True):
 
     @property
     def generation(self) -> bytes:
-        """A digest that changes whenever units may run again, but not with new inputs."""
-        return _digest(self.tries, self.redone)
+        """A digest that changes with the code, a redo or a `retry`, but not with new inputs."""
+        return _digest(self.tries, self.restarted)
 
     @property
     def round(self) -> bytes:
