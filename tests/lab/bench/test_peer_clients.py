@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from raycons.lab.bench.suite.peers import grpc_client, zookeeper_client
+from raycons.lab.bench.suite.peers import grpc_client, redis, zookeeper_client
 from raycons.lab.bench.suite.peers.grpc_client import (
     DATA,
     END_STREAM,
@@ -179,10 +179,20 @@ class Pipeline:
         return self.answers
 
 
+@pytest.mark.parametrize(
+    ("release", "names"), [("7.0.15", [b"WAIT"]), ("8.8.0", [b"WAIT", b"WAITAOF"])]
+)
+def test_a_replica_receives_a_write_before_it_is_asked_about_its_sync(
+    monkeypatch: pytest.MonkeyPatch, release: str, names: list[bytes]
+) -> None:
+    monkeypatch.setattr(redis, "version", lambda *_: release)
+    assert [command[0] for command in redis.wait_commands()] == names
+
+
 def test_writes_share_a_pipeline_and_its_wait_for_a_replica() -> None:
     async def run() -> None:
         pipeline: Any = Pipeline()
-        turns = PipelinePool([pipeline], ending=(b"WAIT",))
+        turns = PipelinePool([pipeline], ending=[(b"WAIT",)])
         first, second = turns.request((b"1",)), turns.request((b"2",))
         await asyncio.sleep(0)
         third = turns.request((b"3",))

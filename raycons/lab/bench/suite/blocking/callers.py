@@ -83,11 +83,13 @@ class RedisCaller:
         from redis import Redis
 
         self._server: Any = Redis(LOOPBACK, port)
-        self._wait = redis.wait_command()
+        self._waits = redis.wait_commands()
 
     def _durably(self, *command: bytes | str) -> Any:
         pipeline = self._server.pipeline(transaction=False)
-        answers = pipeline.execute_command(*command).execute_command(*self._wait).execute()
+        for each in (command, *self._waits):
+            pipeline.execute_command(*each)
+        answers = pipeline.execute()
         if error := redis.pipeline_error(answers, ended=True):
             raise error
         return answers[0]

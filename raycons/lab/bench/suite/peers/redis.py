@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING, Any, cast
 
 from raycons.lab.bench.suite.peers.contract import Client, Peer
@@ -82,9 +82,9 @@ class Connection(asyncio.Protocol):
 class PipelinePool:
     """Collects commands until a connection is free, and sends them in one pipeline."""
 
-    def __init__(self, connections: list[Connection], ending: Command | None = None) -> None:
+    def __init__(self, connections: list[Connection], ending: Sequence[Command] = ()) -> None:
         self._free = connections
-        self._ending = [] if ending is None else [ending]  # the command that waits for a replica
+        self._ending = [*ending]  # the commands that wait for a replica
         self._asked: list[tuple[Command, asyncio.Future[Any]]] = []
 
     def request(self, command: Command) -> asyncio.Future[Any]:
@@ -156,7 +156,7 @@ async def serve(processes: ProcessGroup, _: int) -> AsyncIterator[Client]:
     await processes.wait_until_ready(lambda: _replicas_online(ports[0]))
     connections = [await _dial(ports[0]) for _ in range(2 * CONNECTIONS)]
     try:
-        writes = PipelinePool(connections[:CONNECTIONS], ending=wait_command())
+        writes = PipelinePool(connections[:CONNECTIONS], ending=wait_commands())
         reads = PipelinePool(connections[CONNECTIONS:])
         yield Client(
             put=lambda key, value: writes.request((b"SET", key, value)),
@@ -197,12 +197,12 @@ async def _replicas_online(port: int) -> bool | None:
         connection.close()
 
 
-def wait_command() -> Command:
-    """The command that waits for one replica, and if this release can, for its sync."""
+def wait_commands() -> list[Command]:
+    """The commands that wait for one replica, and if this release can, for its sync."""
     known = tuple(map(int, version("redis-server", PACKAGE).split(".")))
-    return (
-        (b"WAITAOF", b"1", b"1", WAIT_MS) if known >= WAITAOF_VERSION else (b"WAIT", b"1", WAIT_MS)
-    )
+    received, synced = (b"WAIT", b"1", WAIT_MS), (b"WAITAOF", b"1", b"1", WAIT_MS)
+    # WAITAOF alone stalls for up to a second, until a replica's periodic acknowledgment.
+    return [received, synced] if known >= WAITAOF_VERSION else [received]
 
 
 REDIS = Peer(
