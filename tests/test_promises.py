@@ -66,6 +66,15 @@ def runs(folder: Path) -> list[tuple[int, int]]:
     return [(int(unit), int(pid)) for unit, pid in map(str.split, lines)]
 
 
+def kill_worker(folder: Path) -> bool:
+    """Kill the process of the latest call; False if it has exited already."""
+    try:
+        os.kill(runs(folder)[-1][1], signal.SIGKILL)
+    except ProcessLookupError:
+        return False
+    return True
+
+
 @pytest.mark.quick
 @pytest.mark.timeout(600)
 def test_a_map_goes_on_after_its_program_a_worker_the_leader_and_ray_are_killed(
@@ -88,7 +97,7 @@ def test_a_map_goes_on_after_its_program_a_worker_the_leader_and_ray_are_killed(
             first.wait_for(1)
             first.kill()
         goes_on("its program")
-        os.kill(runs(sandbox.root)[-1][1], signal.SIGKILL)
+        eventually(lambda: kill_worker(sandbox.root), within_s=TIMEOUT_S, what="a live worker")
         goes_on("a worker")
         kill_leader(sandbox, console)
         stored = goes_on("the leader")
