@@ -53,7 +53,9 @@ class LogRun(PhasedRun):
     def __init__(self, seed: int, scenario: Scenario | None = None, protocol: str = "raft") -> None:
         self.world = World(seed)
         self.scenario = scenario or draw_seed(seed, protocol)
-        self.network = Network(self.world, self.world.random("network"), self.scenario.weather)
+        self.network = Network(
+            self.world, self.world.random("network"), self.scenario.weather, self.scenario.rtt_s
+        )
         self.invariants = invariants_for(self.scenario.protocol)
         self.states = StateChecker()
         self._sharing = LockClientPool(self.world, self.network, self.scenario, self.invariants)

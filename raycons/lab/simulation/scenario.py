@@ -53,6 +53,7 @@ MEMBERSHIP_FAULTS = ("membership", "lost-disk", "bit-rot", "lost-fsync")
 # acknowledged.
 COLOCATED_ONLY_FAULTS = ("impostor", "lost-fsync")
 SHARE_OF_SEPARATE_ROLES = 0.25  # how many seeds of MultiPaxos have separate roles
+SHARE_OF_WIDE_AREA = 0.2  # how many seeds have distant members
 MAX_MEMBERS = 7
 SHARE_OF_FAULTS = 0.55  # the probability that a seed has a given kind
 # The operations of clients, with average weights; a seed changes each by up to a factor of five.
@@ -102,6 +103,7 @@ class Scenario(msgspec.Struct, frozen=True):
     levels: ReadLevelShares | None = None  # session reads, in some seeds
     long_share: float = 0.0  # of the operations, those that change all keys
     part_work: int = 5000  # of the parts in which members answer scans and watches
+    rtt_s: float = 0.0  # between the most distant members, also after the faults have ended
 
     @property
     def key_value(self) -> KeyValueSettings:
@@ -142,6 +144,13 @@ def draw_seed(seed: int, protocol: str = "raft") -> Scenario:
         long_share=long_share,
         part_work=part_work,
     )
+
+
+def draw_rtt(world: World) -> float:
+    """A seed's `rtt_s`; 0 for most seeds."""
+    random = world.random("distance")
+    is_wide = random.random() < SHARE_OF_WIDE_AREA
+    return random.choice([0.01, 0.05, 0.17, 0.3]) if is_wide else 0.0
 
 
 def draw(random: Random, protocol: str = "raft") -> Scenario:

@@ -82,9 +82,14 @@ class BlockMode(enum.Enum):
 class Network:
     """Carries messages between endpoints; see the head of this file."""
 
-    def __init__(self, world: World, random: Random, weather: NetworkConditions) -> None:
+    def __init__(
+        self, world: World, random: Random, weather: NetworkConditions, rtt_s: float = 0.0
+    ) -> None:
+        """`rtt_s`: the longest round trip that distance adds between two members, for good."""
         self._world = world
         self._random = random
+        self._rtt_s = rtt_s
+        self._distances: dict[Pair, float] = {}
         self._endpoints: dict[EndpointId, Endpoint] = {}
         self._last_arrival: dict[Link, float] = {}
         self._blocked: dict[Link, BlockMode] = {}
@@ -159,7 +164,7 @@ class Network:
         if link in self._blocked:
             self._half_open[link] = incarnation
         else:
-            delay_s = self._random.uniform(0.001, 0.015)
+            delay_s = self._random.uniform(0.001, 0.015) + self._distance_s(link)
             self._notices[_pair(*link)] = self._notices.get(_pair(*link), 0) + 1
             self._world.after(delay_s, self._on_peer_crash, (link, incarnation))
 
@@ -225,6 +230,8 @@ class Network:
         # As `expovariate` draws it, but faster: every message needs one.
         jitter_s = -log(1.0 - random.random()) * weather.jitter_s
         arrival = self._world.now + weather.delay_s + jitter_s
+        if self._rtt_s:
+            arrival += self._distance_s(link)
         if self._clogs:
             arrival += self._clogs.get(link, 0.0)
         between_members = link[0] > 0 and link[1] > 0
@@ -238,6 +245,15 @@ class Network:
         if repeats and type(message) not in FORWARDED:
             again = arrival + random.expovariate(0.1) * weather.jitter_s
             self._world.at(again, self._deliver, (link, incarnation, message))
+
+    def _distance_s(self, link: Link) -> float:
+        """The one-way delay between two members; some are closer to each other than the rest."""
+        pair = _pair(*link)
+        if not self._rtt_s or pair[0] < 0:
+            return 0.0
+        if pair not in self._distances:
+            self._distances[pair] = self._rtt_s / 2 * self._random.choice([0.1, 0.6, 1.0, 1.0])
+        return self._distances[pair]
 
     def _deliver(self, delivery: tuple[Link, int, Any]) -> None:
         link, incarnation, message = delivery
