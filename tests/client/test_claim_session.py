@@ -270,6 +270,25 @@ def test_a_holder_that_is_busy_for_long_keeps_its_lock(world: World) -> None:
     assert second.tokens
 
 
+def test_a_busy_holder_keeps_its_lock_if_a_renewal_timed_out_meanwhile(world: World) -> None:
+    first, second = lockers(world, 2)
+    first.deaf = True
+    world.run(TTL_S / 2)  # the answer to the first renewal is lost
+    first.hear()
+    first.work(5 * TTL_S)
+    world.run(TTL_S)
+    assert not first.losses
+    assert not second.tokens
+
+
+def test_a_holder_that_is_busy_until_just_before_the_expiry_keeps_its_lock(world: World) -> None:
+    first, second = lockers(world, 2)
+    first.work(TTL_S - DELAY_S - world.now)  # the next renewal is answered after the expiry
+    world.run(TTL_S)
+    assert not first.losses
+    assert not second.tokens
+
+
 def test_a_busy_holder_that_is_cut_off_is_replaced_and_notified(world: World) -> None:
     first, second = lockers(world, 2)
     first.cut_off = True

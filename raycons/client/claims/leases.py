@@ -71,6 +71,7 @@ class ClientLease:
         "in_doubt",
         "lost",
         "renew_at",
+        "resumed_at",
         "ttl_s",
     )
 
@@ -81,6 +82,7 @@ class ClientLease:
         self.ended = False
         self.given_back = False  # it ended with the program, whose last steps may still release it
         self.in_doubt = False  # its time has passed while the client did not run
+        self.resumed_at = -math.inf  # when the client last ran again after missing a renewal
         self.expires_at = -math.inf
         self.renewed(sent_at)
 
@@ -94,16 +96,22 @@ class ClientLease:
             self.renew_at = sent_at + self.ttl_s / RENEWALS
             self.in_doubt = False
 
+    def note_running(self, now: float) -> None:
+        """The client runs now. If a renewal is overdue by a whole interval, it did not before."""
+        if now >= self.renew_at + self.ttl_s / RENEWALS:
+            self.resumed_at = now
+
     def allow_late_renewal(self, now: float) -> bool:
         """Allow one more renewal, if the client did not run when it should have sent the last ones.
 
         Returns False if it did, or if it has asked before and got no answer.
         """
-        interval_s = self.ttl_s / RENEWALS
-        if self.in_doubt or now < self.renew_at + interval_s:
+        self.note_running(now)
+        until = self.resumed_at + self.ttl_s / RENEWALS
+        if self.in_doubt or now >= until:
             return False
         self.in_doubt = True
-        self.renew_at, self.expires_at = now, now + interval_s
+        self.renew_at, self.expires_at = now, until
         return True
 
 
@@ -233,6 +241,7 @@ class LeaseKeeper:
     def _renew(self, leases: list[ClientLease], now: float) -> None:
         timeout_s = min(lease.ttl_s for lease in leases) / RENEWALS
         for lease in leases:
+            lease.note_running(now)
             lease.renew_at = now + lease.ttl_s / RENEWALS
 
         def renewed(result: Any) -> None:
@@ -245,7 +254,8 @@ class LeaseKeeper:
                 elif isinstance(result, LeasesRenewed):
                     lease.renewed(now)
                 else:
-                    lease.renew_at = self._ports.now() + RETRY_S
+                    # Never postpone it: an overdue renewal shows that the client did not run.
+                    lease.renew_at = min(lease.renew_at, self._ports.now() + RETRY_S)
                     self._set_timer(lease.renew_at)
 
         self._ports.submit(RenewLeases(tuple(lease.id for lease in leases)), timeout_s, renewed)
