@@ -18,4 +18,5 @@ messages        the messages for snapshots, reads and leadership transfer
 reads           linearizable reads
 changes         changes of members, leader and format
 deferral        sends first to the followers that a commit needs
+round_trips     the measured round-trip times to the peers
 """

@@ -17,6 +17,7 @@ from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.replica_state import ReplicaState
 
 Change = Callable[[Configuration], Configuration]
+TRANSFER_ROUND_TRIPS = 4  # for the last entries to reach the successor, and for its election
 
 
 class ConfigurationChanges(ReplicaState):
@@ -51,7 +52,7 @@ class ConfigurationChanges(ReplicaState):
         """Start to hand leadership to `to` (0: the most caught-up successor).
 
         Returns None if the transfer started. The leader then refuses proposals until the transfer
-        succeeds or `transfer_timeout_s` has passed.
+        succeeds or times out.
         """
         if self.role != "leader":
             return self.not_leader()
@@ -67,7 +68,8 @@ class ConfigurationChanges(ReplicaState):
             return Refusal("no-such-member", self.id)
         self.transferee = to
         self.deferral.include_all()
-        self.transfer_deadline = now + self.settings.transfer_timeout_s
+        needed_s = TRANSFER_ROUND_TRIPS * self.round_trips.timeout_s(now, unknown_s=0.0)
+        self.transfer_deadline = now + max(self.settings.transfer_timeout_s, needed_s)
         self.request_campaign()
         return None
 

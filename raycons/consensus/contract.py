@@ -24,6 +24,7 @@ import msgspec
 from raycons.config import RaftSettings
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.quorum import Index, ReplicaId
+from raycons.consensus.round_trips import PeerRoundTrips
 
 Term = int
 WriteNumber = int
@@ -273,6 +274,7 @@ class Replica(Protocol):
     uncommitted_bytes: int  # of the entries that it has proposed as the leader
     incoming: int  # the snapshot that is being received; 0: none
     retired: bool
+    round_trips: PeerRoundTrips
 
     @property
     def ballot(self) -> str:
@@ -331,6 +333,9 @@ class Replica(Protocol):
 
     def replicated_time_us(self, now: float) -> int:
         """The replicated time; only a leader knows it exactly."""
+
+    def reply_timeout_s(self, now: float) -> float:
+        """How long a peer may take to answer."""
 
     def streams_to(self, peer: ReplicaId) -> bool:
         """Whether `peer` still needs a snapshot.

@@ -82,7 +82,7 @@ class ReplicaEvents(ConfigurationChanges, ReadRequests):
         if self.halted:
             return NEVER
         if self.role == "leader":
-            late = min(self.deferral.deadline, self.confirmations.due)
+            late = min(self.deferral.deadline, self.confirmations.due, self.read_round_due)
             deadline = min(self.heartbeat_due, self.beat_due, late)
         else:
             deadline = self.election_deadline

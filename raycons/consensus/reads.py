@@ -3,20 +3,30 @@
 A leader gathers reads until a heartbeat round confirms that it still leads. A follower asks its
 leader for the index to read at, and serves the read itself. Each protocol decides in its own
 `reads.py` when a round is confirmed, and when a lease holds.
+
+A read needs a round that was sent after it arrived. Waiting for the end of the previous round would
+cost a second round trip, so rounds overlap if they take long.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Collection
 from random import Random
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raycons.config import RaftSettings
-from raycons.consensus.contract import ReadContext, ReadFailed, ReadReady
+from raycons.consensus.contract import NEVER, ReadContext, ReadFailed, ReadReady
 from raycons.consensus.deferral import ConfirmationQuorum
 from raycons.consensus.messages import ReadIndex, ReadIndexReply
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.replica_state import ReplicaState
+
+MIN_ROUND_GAP_S = 0.002  # rounds that end sooner than this do not overlap, and gather more reads
+ROUNDS_PER_TRIP = 8  # under constant load; a read waits for at most one such part of a round trip
+MAX_ROUNDS = 64  # with reads, in flight
+# A lease needs the time at which a round was sent, so this must exceed the rounds in flight.
+REMEMBERED_ROUNDS = 4 * MAX_ROUNDS
 
 
 class Remote(NamedTuple):
@@ -32,6 +42,7 @@ class Round(NamedTuple):
     number: int
     read_at: Index
     reads: list[ReadContext | Remote]
+    sent_at: float
 
 
 class Asked(NamedTuple):
@@ -51,7 +62,8 @@ class ReadRequests(ReplicaState):
         self.waiting_reads: list[ReadContext | Remote] = []  # for the next round
         self.rounds: deque[Round] = deque()
         self.confirmations = ConfirmationQuorum(settings.thrift_s)
-        self.rounds_sent: deque[tuple[int, float]] = deque(maxlen=64)
+        self.read_round_due = NEVER  # when the waiting reads get a round, unless all others end
+        self.rounds_sent: deque[float] = deque(maxlen=REMEMBERED_ROUNDS)  # the last is `round`
         self.unasked_reads: list[ReadContext] = []  # the next drain asks the leader about them
         self.asked_reads: dict[int, Asked] = {}
         # Random, so that a late answer to a question from before a restart matches none of ours.
@@ -69,6 +81,31 @@ class ReadRequests(ReplicaState):
     def _read_as_leader(self, read: ReadContext | Remote, now: float) -> None:
         raise NotImplementedError
 
+    def begin_read_round(self, now: float) -> None:
+        """Start one round for all waiting reads, unless the previous one has only just started."""
+        self.read_round_due = NEVER
+        rounds = self.rounds
+        index = self.read_index()
+        if index is None or len(rounds) >= MAX_ROUNDS:
+            return
+        if rounds:
+            # Under constant load, the rounds in flight span one round trip.
+            span_s = rounds[-1].sent_at - rounds[0].sent_at
+            due = rounds[-1].sent_at + max(MIN_ROUND_GAP_S, span_s / ROUNDS_PER_TRIP)
+            if now < due:
+                self.read_round_due = due
+                return
+            # The end of an earlier round would cancel this one's fallback to all followers.
+            self.confirmations.include_all()
+        reads, self.waiting_reads = self.waiting_reads, []
+        rounds.append(Round(self.round + 1, index, reads, now))
+        self.send_heartbeats(now, self.confirmations.skipped(self.round + 1, now))
+        self._finish_rounds(now)  # a lone voter needs no answers
+
+    def read_index(self) -> Index | None:
+        """The index that includes all acknowledged writes; None: the leader cannot know it yet."""
+        raise NotImplementedError
+
     def ask_leader(self, now: float) -> None:
         """Ask the leader for one index for all reads since the last drain."""
         if not self.unasked_reads:
@@ -81,18 +118,24 @@ class ReadRequests(ReplicaState):
 
     def round_sent(self, now: float) -> None:
         """Record when a heartbeat round was sent: lease promises count from then."""
-        if self.lease_s:
-            self.rounds_sent.append((self.round, now))
+        self.rounds_sent.append(now)
+
+    def _sent_at(self, round: int) -> float | None:
+        age = self.round - round
+        return self.rounds_sent[-1 - age] if 0 <= age < len(self.rounds_sent) else None
+
+    def measure_round_trip(self, peer: ReplicaId, round: int, now: float) -> None:
+        """The peer's echo of this round has arrived."""
+        sent_at = self._sent_at(round)
+        if sent_at is not None:
+            self.round_trips.add(peer, sent_at, now)
 
     def round_confirmed(self, progress: Any, message: Any, now: float) -> None:
         """A follower confirmed a round; its promise, if any, counts from when that was sent."""
         progress.acked_round = max(progress.acked_round, message.round)
-        if message.promise_s:
-            for number, sent_at in reversed(self.rounds_sent):
-                if number == message.round:
-                    until = sent_at + message.promise_s * (1 - self.settings.lease_margin)
-                    progress.promised_until = max(progress.promised_until, until)
-                    break
+        if message.promise_s and (sent_at := self._sent_at(message.round)) is not None:
+            until = sent_at + message.promise_s * (1 - self.settings.lease_margin)
+            progress.promised_until = max(progress.promised_until, until)
         if self.rounds:
             self._finish_rounds(now)
 
@@ -134,7 +177,7 @@ class ReadRequests(ReplicaState):
             pending = [read for round in self.rounds for read in round.reads]
             pending += self.waiting_reads
             self.rounds.clear()
-            self.waiting_reads = []
+            self.waiting_reads, self.read_round_due = [], NEVER
         for read in pending:
             if isinstance(read, Remote):
                 self.reply(read.follower, ReadIndexReply(self.term, read.context, 0))
@@ -146,3 +189,8 @@ class ReadRequests(ReplicaState):
         for read in self.unasked_reads:
             self.emit(ReadFailed(read, "the leader changed"))
         self.unasked_reads = []
+
+    if TYPE_CHECKING:
+
+        def send_heartbeats(self, now: float, skipped: Collection[ReplicaId] = ()) -> None:
+            """Provided by each protocol."""

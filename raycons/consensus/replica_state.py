@@ -26,8 +26,11 @@ from raycons.consensus.contract import (
 from raycons.consensus.deferral import DeferredFollowers
 from raycons.consensus.messages import Retire
 from raycons.consensus.quorum import Index, ReplicaId
+from raycons.consensus.round_trips import PeerRoundTrips
 
 RoleName = Literal["follower", "pre-candidate", "candidate", "leader"]
+FIRST_FOLLOWER_TIMEOUTS = (1.05, 1.15)
+UNMEASURED_SHARE = 0.3  # of the election timeout: the wait for an answer over an unknown distance
 
 
 class ReplicaState:
@@ -39,12 +42,45 @@ class ReplicaState:
     # Slots, because CPython searches an object's dict before each method call if the dict has more
     # than 30 attributes.
     __slots__ = (
-        "_effects", "_persist_at", "_sends", "beat_due", "beat_round", "deferral", "durable_number",
-        "election_deadline", "halted", "hard_state_dirty", "hard_state_write", "heartbeat_due",
-        "id", "leader", "leader_connection_lost", "leader_heard_at", "leases_ended", "led_from_us",
-        "led_since", "newest_version", "progress", "promised_until", "quick_after", "quick_retry_s",
-        "random", "retired", "role", "round", "settings", "term", "term_start", "transfer_deadline",
-        "transferee", "uncommitted_bytes", "write_number",
+        "_effects",
+        "_persist_at",
+        "_sends",
+        "beat_due",
+        "beat_round",
+        "deferral",
+        "durable_number",
+        "election_deadline",
+        "halted",
+        "hard_state_dirty",
+        "hard_state_write",
+        "head_start_until",
+        "heartbeat_due",
+        "id",
+        "leader",
+        "leader_connection_lost",
+        "leader_heard_at",
+        "leases_ended",
+        "led_from_us",
+        "led_since",
+        "newest_version",
+        "progress",
+        "promised_until",
+        "quick_after",
+        "quick_retry_s",
+        "random",
+        "ranks_first",
+        "retired",
+        "role",
+        "round",
+        "round_trips",
+        "settings",
+        "term",
+        "term_start",
+        "transfer_deadline",
+        "transferee",
+        "uncommitted_bytes",
+        "write_number",
+        "yielded",
     )  # fmt: skip
 
     def __init__(
@@ -54,6 +90,7 @@ class ReplicaState:
         self.settings = settings
         self.random = random
         self.newest_version = 1  # the newest format that this release handles
+        self.round_trips = PeerRoundTrips(settings.election_timeout_s)
 
         self.term: Term = 0  # in Paxos, the highest ballot that this replica promised
         self.role: RoleName = "follower"
@@ -70,10 +107,13 @@ class ReplicaState:
         # Followers and candidates.
         self.leader_heard_at = -NEVER
         self.leader_connection_lost = False
+        self.ranks_first = False  # among the replicas that can succeed the leader
         self.quick_retry_s = 0.0  # how soon to campaign again after a quick campaign failed
         self.quick_after = 0.0  # no quick campaign before this time
         self.promised_until = 0.0  # no vote before this time: the leader's lease depends on it
         self.election_deadline = 0.0
+        self.head_start_until = 0.0  # until then, a candidate should have no rival
+        self.yielded = False  # during its own pre-vote, it granted one to a rival that ranks higher
 
         # Leaders.
         self.progress: dict[ReplicaId, Any] = {}
@@ -117,6 +157,12 @@ class ReplicaState:
         """Whether a lease forbids this replica to vote for others, and to campaign."""
         return now < self.promised_until
 
+    def reply_timeout_s(self, now: float) -> float:
+        """How long a peer may take to answer: from a heartbeat interval to an election timeout."""
+        settings = self.settings
+        timeout_s = self.round_trips.timeout_s(now, UNMEASURED_SHARE * settings.election_timeout_s)
+        return max(settings.heartbeat_interval_s, min(timeout_s, settings.election_timeout_s))
+
     # --- effects ----------------------------------------------------------------------------------
 
     def emit(self, effect: Effect) -> None:
@@ -149,6 +195,7 @@ class ReplicaState:
         changed = self.role != "follower" or self.leader != leader
         self.role, self.leader = "follower", leader
         if changed:
+            self.ranks_first = self.campaign_rank() == 0
             self.announce(reason)
             self.leader_changed()
 
@@ -156,14 +203,28 @@ class ReplicaState:
         """Report the current role to the driver, with the reason for the change."""
         self._effects.append(RoleChanged(self.role, self.term, self.leader, reason))
 
-    def schedule_quick_campaign(self, rank: int, now: float) -> None:
-        """Campaign soon after the connection to the leader dropped, later with a higher `rank`.
+    def campaign_rank(self) -> int:
+        """How many replicas should campaign before this one if the leader fails."""
+        return sum(id < self.id for id in self.configuration.proposers if id != self.leader)
+
+    def draw_election_timeouts(self, now: float) -> float:
+        """How many election timeouts to wait: a random number from 1 to 2 (Raft paper, 5.2).
+
+        Waiting for more than one only serves to keep candidates apart. So after a message from the
+        leader, the first follower waits just long enough for the others to miss the leader too.
+        """
+        if self.ranks_first and now == self.leader_heard_at:
+            return self.random.uniform(*FIRST_FOLLOWER_TIMEOUTS)
+        return 1 + self.random.random()
+
+    def schedule_quick_campaign(self, now: float) -> None:
+        """Campaign soon after the connection to the leader dropped, later with a higher rank.
 
         The ranks keep the followers from campaigning at the same moment. At most one such campaign
         starts in each election timeout: a peer that keeps closing its connection must not cause an
         election storm.
         """
-        stagger = self.settings.reconnect_stagger_s
+        stagger, rank = self.settings.reconnect_stagger_s, self.campaign_rank()
         self.quick_after = now + self.settings.election_timeout_s
         self.quick_retry_s = 2 * stagger
         self.election_deadline = min(
@@ -178,6 +239,24 @@ class ReplicaState:
         ):
             self.election_deadline = min(self.election_deadline, now + self.quick_retry_s)
             self.quick_retry_s = doubled(self.quick_retry_s, self.settings.election_timeout_s)
+
+    def begin_head_start(self, now: float, outranked: bool) -> None:
+        """A candidate got this replica's pre-vote; `outranked`: it ranks above this replica."""
+        self.head_start_until = now + self.settings.head_start * self.settings.election_timeout_s
+        if outranked and self.settings.head_start:
+            self.yielded = True
+
+    def note_pre_vote_answer(self, sender: ReplicaId, asked_at: float | None, now: float) -> None:
+        """Measure the round trip, and extend the head start of a rival by that time.
+
+        The rival needs a round trip from this replica's grant until its vote request is here.
+        """
+        if asked_at is None or asked_at > now:
+            return  # the sender runs an older release, or this host has restarted
+        self.round_trips.add(sender, asked_at, now)
+        if self.yielded:
+            rtt_s = min(now - asked_at, self.settings.election_timeout_s)
+            self.head_start_until = max(self.head_start_until, now + rtt_s)
 
     def stop_leading(self, now: float) -> None:
         """Discard the state of a leader, at the end of its leadership."""

@@ -56,12 +56,12 @@ def test_a_promise_binds_though_the_leader_is_heard_no_more(bound: RaftReplica) 
 def test_a_promise_ends(bound: RaftReplica) -> None:
     now = 10.0 + LEASE_S + 0.01
     bound.receive(3, RequestVote(6, (9, 5), False), now)
-    assert answers(bound, now) == [VoteReply(6, True)]
+    assert answers(bound, now) == [VoteReply(6, True, (0, 0))]
 
 
 def test_the_leaders_release_overrides_a_promise(bound: RaftReplica) -> None:
     bound.receive(3, RequestVote(6, (9, 5), True), 10.2)
-    assert answers(bound, 10.2) == [VoteReply(6, True)]
+    assert answers(bound, 10.2) == [VoteReply(6, True, (0, 0))]
 
 
 def test_a_restart_keeps_still_for_as_long_as_a_promise_lasts() -> None:
@@ -69,4 +69,4 @@ def test_a_restart_keeps_still_for_as_long_as_a_promise_lasts() -> None:
     replica.receive(3, RequestVote(6, (9, 5), False), 50.0 + LEASE_S - 0.01)
     assert answers(replica, 50.0) == []
     replica.receive(3, RequestVote(6, (9, 5), False), 50.0 + LEASE_S + 0.01)
-    assert answers(replica, 50.0) == [VoteReply(6, True)]
+    assert answers(replica, 50.0) == [VoteReply(6, True, (0, 0))]

@@ -52,8 +52,8 @@ class Core(ReplicaState):
     # See `ReplicaState`.
     __slots__ = (
         "acknowledge", "applied", "campaign_released", "commit", "configurations", "durable_index",
-        "first_candidate", "first_pre_vote", "granted", "head_start_until", "log", "pace",
-        "refused", "truncate_from", "unwritten", "unwritten_starts", "vote", "writes",
+        "first_candidate", "first_pre_vote", "granted", "log", "pace", "refused", "truncate_from",
+        "unwritten", "unwritten_starts", "vote", "voter_logs", "writes",
     )  # fmt: skip
 
     def __init__(
@@ -84,10 +84,10 @@ class Core(ReplicaState):
         self.pace = 1  # the number of intervals between two heartbeats
         self.granted: set[ReplicaId] = set()
         self.refused: set[ReplicaId] = set()
+        self.voter_logs: dict[ReplicaId, tuple[Index, Term]] = {}  # the last entry of each voter
         self.campaign_released = False
         self.first_candidate: ReplicaId = 0  # has a head start with its campaign; see `Election`
         self.first_pre_vote = PreVote(0, 0, (0, 0))
-        self.head_start_until = 0.0
         # A restarted replica does not remember its promises, so it votes for nobody until all of
         # them must have expired.
         self.promised_until = (
@@ -271,7 +271,7 @@ class Core(ReplicaState):
     def reset_election_timer(self, now: float) -> None:
         """Wait a random time between one and two election timeouts (Raft paper, section 5.2)."""
         timeout = self.leader_timeout_s()
-        self.election_deadline = now + timeout * (1 + self.random.random())
+        self.election_deadline = now + timeout * self.draw_election_timeouts(now)
 
     # --- hooks for the other duties ---------------------------------------------------------------
 

@@ -8,7 +8,9 @@ Raft paper, sections 5.2 and 5.4.1. Pre-vote and leader stickiness: dissertation
 
 Replicas that lose their leader at the same moment would each vote for themselves, and then wait for
 another timeout. So the first candidate gets a head start: for a short time the others grant a
-pre-vote only to a candidate with a later log.
+pre-vote only to a candidate that ranks higher, with a later log or else a lower id. Over a long
+distance, all replicas ask before any question arrives. A replica that grants a pre-vote to a higher
+rank during its own therefore yields, however long the answers take.
 
 A dropped connection makes a follower ask earlier, but does not change the answers: peers that still
 hear the leader reject the pre-vote. A lease promise not to vote stays valid whatever happens to
@@ -69,21 +71,20 @@ class Election(Core):
         self.leader_connection_lost = True
         if self.promised_not_to_vote(now) or now < self.quick_after or not self.is_or_was_voter():
             return
-        rank = sum(other < self.id for other in self.electors() if other != self.leader)
-        self.schedule_quick_campaign(rank, now)
+        self.schedule_quick_campaign(now)
 
     def ask_pre_votes(self, now: float, reason: str) -> None:
         """Ask all voters whether they would vote for this replica; this changes nothing on them or
         on disk.
         """
         self.role, self.leader = "pre-candidate", 0
-        self.granted, self.refused = {self.id}, set()
+        self.granted, self.refused, self.yielded = {self.id}, set(), False
         self.announce(reason)
         self.leader_changed()
         if self.elected_by(self.granted):
             self.campaign(now, release=False)
             return
-        question = PreVote(self.term, self.term + 1, self.log.last)
+        question = PreVote(self.term, self.term + 1, self.log.last, now)
         self.grant_head_start(self.id, question, now)
         for peer in self.electors():
             self.reply(peer, question)
@@ -93,6 +94,7 @@ class Election(Core):
         self.adopt_term(self.term + 1)
         self.role, self.leader, self.vote = "candidate", 0, self.id
         self.granted, self.refused = set(), set()
+        self.voter_logs = {}
         self.campaign_released = release
         self.announce("campaigning, asked by the leader" if release else "campaigning")
         self.leader_changed()
@@ -137,36 +139,27 @@ class Election(Core):
         ):
             # Campaign now: this replica's log is more up to date than the sender's, so it can win.
             self.election_deadline = min(self.election_deadline, now)
-        self.reply(sender, PreVoteReply(self.term, message.campaign_term, granted))
+        self.reply(sender, PreVoteReply(self.term, message.campaign_term, granted, message.sent_at))
 
     def grant_head_start(self, asker: ReplicaId, question: PreVote, now: float) -> None:
         """Let `asker` campaign first: for a short time, reject the pre-votes of others, unless
-        their log is later.
+        they rank higher.
         """
         self.first_candidate, self.first_pre_vote = asker, question
-        self.head_start_until = now + self.settings.head_start * self.settings.election_timeout_s
+        own = PreVote(self.term, self.term + 1, self.log.last)
+        self.begin_head_start(now, outranked=_rank(asker, question) > _rank(self.id, own))
 
     def preferred_candidate(self, now: float) -> ReplicaId:
         """The replica with a head start for the next campaign, perhaps this one; 0: none."""
         lasts = now < self.head_start_until and self.term < self.first_pre_vote.campaign_term
         return self.first_candidate if lasts else 0
 
-    def yielded_to_candidate(self, now: float) -> bool:
-        """Whether this replica granted a pre-vote to a later log: campaigning too would split the
-        votes.
-        """
-        return (
-            self.preferred_candidate(now) not in (0, self.id)
-            and self.first_pre_vote.last != self.log.last
-        )
-
     def another_candidate_is_first(self, sender: ReplicaId, message: PreVote, now: float) -> bool:
         """Whether another replica asked just before the sender, and may try alone first."""
         ahead = self.preferred_candidate(now)
-        if ahead in (0, sender) or _claim(message) > _claim(self.first_pre_vote):
-            return False
-        # If two replicas ask each other at the same time, both must prefer the same one.
-        return ahead != self.id or self.id < sender
+        return ahead not in (0, sender) and _rank(sender, message) < _rank(
+            ahead, self.first_pre_vote
+        )
 
     def receive_request_vote(self, sender: ReplicaId, message: RequestVote, now: float) -> None:
         """Vote, once in each term, for a candidate whose log has everything that may be committed.
@@ -188,12 +181,13 @@ class Election(Core):
                 self.hard_state_dirty = True
             # Only a granted vote resets the timer: a rejected candidate must not delay better ones.
             self.reset_election_timer(now)
-        self.reply(sender, VoteReply(self.term, granted))
+        self.reply(sender, VoteReply(self.term, granted, self.log.last))
 
     # --- counting ---------------------------------------------------------------------------------
 
     def receive_pre_vote_reply(self, sender: ReplicaId, message: PreVoteReply, now: float) -> None:
         """Count the answers to the latest pre-vote of this replica."""
+        self.note_pre_vote_answer(sender, message.asked_at, now)
         if message.term > self.term and not message.granted:
             self.adopt_term(message.term)
             self.become_follower(0, now, f"replica {sender} is in term {message.term}")
@@ -205,7 +199,7 @@ class Election(Core):
             # a candidate without everyone's support gives up its head start
             self.head_start_until = 0.0
         if self.elected_by(self.granted):
-            if self.yielded_to_candidate(now):
+            if self.yielded and now < self.head_start_until:
                 self.election_deadline = min(self.election_deadline, self.head_start_until)
             elif self.may_campaign(now):
                 self.campaign(now, release=False)
@@ -224,6 +218,8 @@ class Election(Core):
         if self.role != "candidate" or message.term != self.term:
             return
         (self.granted if message.granted else self.refused).add(sender)
+        if message.last is not None:
+            self.voter_logs[sender] = message.last
         self.count_votes(now)
 
     def count_votes(self, now: float) -> None:
@@ -240,7 +236,7 @@ class Election(Core):
         raise NotImplementedError
 
 
-def _claim(question: PreVote) -> tuple[Term, Term, Index]:
-    """The order of candidates: a later term wins, then a later log (section 5.4.1)."""
+def _rank(asker: ReplicaId, question: PreVote) -> tuple[Term, Term, Index, int]:
+    """The order of candidates: a later term, then a later log (section 5.4.1), then a lower id."""
     index, term = question.last
-    return question.campaign_term, term, index
+    return question.campaign_term, term, index, -asker

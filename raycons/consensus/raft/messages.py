@@ -28,6 +28,7 @@ class PreVote(Message, frozen=True):
     term: Term
     campaign_term: Term  # the term of the election that would follow
     last: tuple[Index, Term]  # the sender's last entry, for the up-to-date check
+    sent_at: float | None = None  # on the sender's clock; echoed, to measure the round trip
 
 
 class PreVoteReply(Message, frozen=True):
@@ -36,6 +37,7 @@ class PreVoteReply(Message, frozen=True):
     term: Term
     campaign_term: Term
     granted: bool
+    asked_at: float | None = None  # the echo of `sent_at`
 
 
 class RequestVote(Message, frozen=True):
@@ -51,6 +53,7 @@ class VoteReply(Message, frozen=True):
 
     term: Term
     granted: bool
+    last: tuple[Index, Term] | None = None  # the sender's last entry; the winner sends from there
 
 
 class Append(Message, frozen=True):

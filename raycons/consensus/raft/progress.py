@@ -1,7 +1,7 @@
 """The leader's view of one follower, and the limits for sending to it.
 
 PROBE       finds where the logs diverge, with one Append at a time
-REPLICATE   the logs match: Appends are pipelined, with limits on messages and bytes
+REPLICATE   the logs match, or a new leader assumes so: Appends are pipelined, within limits
 SNAPSHOT    the entries that the follower needs are compacted away: it gets the state instead
 """
 
@@ -36,20 +36,22 @@ class Progress:
         "next",
         "probing",
         "promised_until",
+        "sent_round",
         "snapshot",
         "snapshot_next",
         "snapshot_sent_at",
         "version",
     )
 
-    def __init__(self, next: Index, now: float) -> None:
-        self.mode = Mode.PROBE
+    def __init__(self, next: Index, now: float, mode: Mode = Mode.PROBE) -> None:
+        self.mode = mode
         self.match: Index = 0  # acknowledged in this term: on the follower's disk
         self.match_round = 0  # the newest round when `match` last rose
         self.next: Index = next  # the first entry to send
         self.probing = False  # a probe is in flight
         self.inflight: deque[tuple[Index, int]] = deque()  # (last index, bytes) of each Append
         self.inflight_bytes = 0
+        self.sent_round = 0  # the newest round when the leader began to wait for an answer
         self.heard_at = now
         self.acked_round = 0
         self.checked_round = 0  # the last heartbeat at which the leader checked for lost messages

@@ -17,9 +17,9 @@ from __future__ import annotations
 from raycons.consensus import quorum
 from raycons.consensus.contract import NEVER, ReadContext
 from raycons.consensus.messages import ReadIndex, ReadIndexReply
-from raycons.consensus.quorum import ReplicaId
+from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.raft.replication import Replication
-from raycons.consensus.reads import ReadRequests, Remote, Round
+from raycons.consensus.reads import ReadRequests, Remote
 
 
 class Reads(ReadRequests, Replication):
@@ -49,18 +49,12 @@ class Reads(ReadRequests, Replication):
         until[self.id] = NEVER  # a leader votes for nobody else
         return now < quorum.quorum_time(self.configuration.halves, until)
 
-    def begin_read_round(self, now: float) -> None:
-        """Start one round for all waiting reads, if none is in progress.
+    def read_index(self) -> Index | None:
+        """The commit index, once the term's first entry has committed.
 
-        This waits until the term's first entry has committed: until then the leader's commit index
-        may be behind what an earlier leader acknowledged.
+        Until then it may be behind what an earlier leader acknowledged.
         """
-        if not self.waiting_reads or self.rounds or self.commit < self.term_start:
-            return
-        reads, self.waiting_reads = self.waiting_reads, []
-        self.rounds.append(Round(self.round + 1, self.commit, reads))
-        self.send_heartbeats(now, self.confirmations.skipped(self.round + 1, now))
-        self._finish_rounds(now)  # a lone voter needs no answers
+        return None if self.commit < self.term_start else self.commit
 
     def ask_all_followers(self, now: float) -> None:
         """The followers asked in this round may never answer: ask the others too."""

@@ -57,13 +57,23 @@ class Replication(Idleness):
         self.led_since, self.led_from_us = now, self.log.last_time_us()
         self.leases_ended, self.transferee = False, 0
         self.uncommitted_bytes = 0
-        self.progress = {id: Progress(self.log.last_index + 1, now) for id in self.peers()}
+        self.progress = {id: self._initial_progress(id, now) for id in self.peers()}
         self.deferral = DeferredFollowers(self.settings.thrift_s)
         self.heartbeat_due = now
         self.beat_due = now + self.settings.heartbeat_interval_s
         self.term_start = self.append_as_leader(EntryKind.NOOP, b"", now).index
         self.announce("elected")
         self.leader_changed()
+
+    def _initial_progress(self, peer: ReplicaId, now: float) -> Progress:
+        """Guess where the follower's log ends, because a probe would cost writes a round trip.
+
+        Only `next` is a guess, which a rejection corrects. `match` needs an acknowledgement.
+        """
+        last = self.voter_logs.get(peer)
+        if last is None or not self.log.holds(last):
+            last = self.log.last
+        return Progress(last[0] + 1, now, Mode.REPLICATE)
 
     def append_as_leader(
         self, kind: EntryKind, data: bytes, now: float, machine: int = 0, version: int = 1
@@ -105,6 +115,8 @@ class Replication(Idleness):
             )
             size = sum([len(entry.data) + ENTRY_OVERHEAD_BYTES for entry in entries])
         self.send(peer, Append(self.term, (previous, term), entries, self.commit))
+        if not progress.inflight:
+            progress.sent_round = self.round
         progress.sent(previous + len(entries), size)
         return True
 
@@ -303,9 +315,10 @@ class Replication(Idleness):
         self.round_confirmed(progress, message, now)
         if progress.checked_round == self.beat_round:
             return  # check for lost messages once a heartbeat
-        # Accept an echo of any round: if a round trip takes longer than the heartbeat interval, no
-        # echo is of the newest round.
         progress.checked_round = self.beat_round
+        self.measure_round_trip(sender, message.round, now)
+        if message.round <= max(progress.sent_round, progress.match_round):
+            return  # an answer is overdue only when the echo of a later heartbeat has arrived
         if progress.mode is Mode.SNAPSHOT:
             self.continue_snapshot(sender, progress, now)
             return
@@ -318,6 +331,7 @@ class Replication(Idleness):
                 settings.max_inflight_messages, settings.max_inflight_bytes
             ):
                 progress.inflight_bytes -= progress.inflight.popleft()[1]
+            progress.sent_round = self.round
             self.send_append(sender, progress, now)
 
     def quorum_is_silent(self, now: float) -> bool:
@@ -344,6 +358,10 @@ class Replication(Idleness):
         raise NotImplementedError
 
     def round_sent(self, now: float) -> None:
+        """Provided by `reads`."""
+        raise NotImplementedError
+
+    def measure_round_trip(self, peer: ReplicaId, round: int, now: float) -> None:
         """Provided by `reads`."""
         raise NotImplementedError
 

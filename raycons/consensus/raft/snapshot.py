@@ -34,13 +34,16 @@ class Snapshots(Reads):
         """Stream the state to a follower, if it is up."""
         if now - progress.heard_at <= self.settings.election_timeout_s:
             progress.become_snapshot(now)
-            self.emit(StreamSnapshot(peer, 0, 0))
+            self._send_piece(peer, progress, now)
 
     def continue_snapshot(self, peer: ReplicaId, progress: Progress, now: float) -> None:
         """If no piece arrived for a while, send the last one again."""
         if now - progress.snapshot_sent_at > 4 * self.settings.heartbeat_interval_s:
-            progress.snapshot_sent_at = now
-            self.emit(StreamSnapshot(peer, progress.snapshot, progress.snapshot_next))
+            self._send_piece(peer, progress, now)
+
+    def _send_piece(self, peer: ReplicaId, progress: Progress, now: float) -> None:
+        progress.snapshot_sent_at, progress.sent_round = now, self.round
+        self.emit(StreamSnapshot(peer, progress.snapshot, progress.snapshot_next))
 
     def receive_snapshot_reply(self, sender: ReplicaId, message: SnapshotReply, now: float) -> None:
         """The follower requests its next piece."""
@@ -61,8 +64,7 @@ class Snapshots(Reads):
         # A request for the first piece starts a new stream. The driver assigns its id later.
         progress.snapshot = message.snapshot if message.next else 0
         progress.snapshot_next = message.next
-        progress.snapshot_sent_at = now
-        self.emit(StreamSnapshot(sender, progress.snapshot, message.next))
+        self._send_piece(sender, progress, now)
 
     def stop_leading(self, now: float) -> None:
         """Discard pieces that were not sent yet: they would leave in another leader's term."""

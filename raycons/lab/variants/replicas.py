@@ -80,33 +80,30 @@ class _Variant(ReplicaEvents):
         # Leader stickiness is turned off together with the pre-vote, which leaves the elections of
         # the papers. Only leases need it for safety, and experiments have none.
         self.pre_vote = pre_vote
+        self.ranks_followers = pre_vote and not overrides(variant, "election_timeout")
         super().__init__(id, start, settings, random, now, version)
 
     def all_connected(self, now: float) -> None:
         if not overrides(type(self.rules), "election_timeout"):  # or that decides who is first
             super().all_connected(now)
 
-    def schedule_quick_campaign(self, rank: int, now: float) -> None:
+    def schedule_quick_campaign(self, now: float) -> None:
         # In the papers, and with the user's own timeout, a closed connection starts no election.
-        if self.pre_vote and not overrides(type(self.rules), "election_timeout"):
-            super().schedule_quick_campaign(rank, now)
+        if self.ranks_followers:
+            super().schedule_quick_campaign(now)
 
-    def draw_timeout_s(self) -> float:
+    def draw_election_timeouts(self, now: float) -> float:
+        if self.ranks_followers:
+            return super().draw_election_timeouts(now)
         answer = self.rules.election_timeout()
         seconds = real_number(answer)
         if seconds is None or seconds <= 0:
             raise BadArgument(f"election_timeout() returned {answer!r}: expected seconds above 0")
-        return seconds
+        return seconds / self.settings.election_timeout_s
 
 
 class _RaftVariant(_Variant, RaftReplica):
     rules: Raft
-
-    def reset_election_timer(self, now: float) -> None:
-        timeout_s = self.draw_timeout_s()
-        if self.pace > 1:  # the leader of an idle group sends fewer heartbeats
-            timeout_s *= self.leader_timeout_s() / self.settings.election_timeout_s
-        self.election_deadline = now + timeout_s
 
     def hears_leader(self, now: float) -> bool:
         return self.pre_vote and super().hears_leader(now)
@@ -143,9 +140,6 @@ class _RaftVariant(_Variant, RaftReplica):
 
 class _MultiPaxosVariant(_Variant, MultiPaxosReplica):
     rules: MultiPaxos
-
-    def reset_election_timer(self, now: float) -> None:
-        self.election_deadline = now + self.draw_timeout_s()
 
     def hears_leader(self, now: float) -> bool:
         return self.pre_vote and super().hears_leader(now)

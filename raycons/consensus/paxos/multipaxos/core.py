@@ -386,7 +386,9 @@ class Core(ReplicaState):
     @buggify("impatient-election")
     def reset_election_timer(self, now: float) -> None:
         """Wait a random time between one and two election timeouts."""
-        self.election_deadline = now + self.settings.election_timeout_s * (1 + self.random.random())
+        self.election_deadline = (
+            now + self.settings.election_timeout_s * self.draw_election_timeouts(now)
+        )
 
     # --- hooks for the other duties ---------------------------------------------------------------
 

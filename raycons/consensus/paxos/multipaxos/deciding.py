@@ -216,6 +216,8 @@ class Deciding(Leadership):
         entries = tuple(self.log.run(progress.next, self.last_proposed, settings.max_append_bytes))
         size = sum([len(entry.data) + ENTRY_OVERHEAD_BYTES for entry in entries])
         self.send(peer, Accept(self.term, entries, self.commit))
+        if not progress.inflight:
+            progress.sent_round = self.round
         progress.sent(entries[-1].index, size)
         return True
 
@@ -434,9 +436,11 @@ class Deciding(Leadership):
         if progress.checked_round == self.beat_round:
             return  # check for lost messages once a heartbeat
         progress.checked_round = self.beat_round
-        if progress.next > progress.accepted + 1 and progress.checked_accepted == progress.accepted:
-            progress.begin_again()  # no progress since the last check: the message may be lost
-        progress.checked_accepted = progress.accepted
+        self.measure_round_trip(sender, message.round, now)
+        if progress.checked_accepted != progress.accepted:
+            progress.checked_accepted, progress.sent_round = progress.accepted, self.round
+        elif progress.next > progress.accepted + 1 and message.round > progress.sent_round:
+            progress.begin_again()  # no progress for a whole round trip: a message may be lost
 
     def may_be_answered(self) -> Index:
         """The slot up to which commands may have been applied, and clients answered."""
@@ -451,6 +455,10 @@ class Deciding(Leadership):
     # --- hooks for the other duties ---------------------------------------------------------------
 
     def round_sent(self, now: float) -> None:
+        """Provided by `reads`."""
+        raise NotImplementedError
+
+    def measure_round_trip(self, peer: ReplicaId, round: int, now: float) -> None:
         """Provided by `reads`."""
         raise NotImplementedError
 

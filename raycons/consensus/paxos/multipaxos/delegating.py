@@ -27,7 +27,7 @@ from raycons.consensus.paxos.multipaxos.eras import Era
 from raycons.consensus.paxos.multipaxos.messages import Relay, Settled
 from raycons.consensus.quorum import Index, ReplicaId, committed_index
 
-PATIENCE = 2  # heartbeats after which another proxy gets the slots that are not settled
+PATIENCE = 2  # round trips to settle a slot; after that, another proxy gets it
 
 
 class Handed(NamedTuple):
@@ -123,7 +123,7 @@ class Delegating(Deciding):
 
     def hand_on_again(self, now: float, lost: ReplicaId = 0) -> None:
         """Reassign the slots of proxy `lost`, and those that no proxy has settled for a while."""
-        since = now - PATIENCE * self.settings.heartbeat_interval_s
+        since = now - PATIENCE * self.reply_timeout_s(now)
         for each in self.handed:
             if each.at <= since and any(slot in self.votes for slot in each.slots):
                 self._late[each.proxy] = now

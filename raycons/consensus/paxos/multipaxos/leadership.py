@@ -5,7 +5,8 @@
 
 "Paxos Made Simple", section 3. Asking first, and rejecting candidates while a leader is alive, are
 Raft's pre-vote and leader stickiness (dissertation, sections 9.6 and 4.2.3). Paxos needs them as
-much.
+much. If several replicas ask at once, the others yield to the one with the lowest id, because a
+second candidate could depose the first just after it has won.
 
 A candidate asks about all slots after its known chosen prefix. Promises report what the acceptors
 accepted there, in pieces that the candidate requests one by one. If an acceptor has compacted some
@@ -70,8 +71,8 @@ class Leadership(Core):
         self.promised_us: set[ReplicaId] = set()
         # the first slot of the piece that each acceptor must send next; 0: its promise is complete
         self.asked_from: dict[ReplicaId, Index] = {}
-        # the acceptors that had not sent that piece at the last `prepare_again`
-        self.unanswered: set[ReplicaId] = set()
+        # when `prepare_again` first found that piece missing
+        self.unanswered: dict[ReplicaId, float] = {}
         self.prepare_due = 0.0  # when a candidate calls `prepare_again` next
         # the proposal with the highest ballot in each open slot
         self.reported: dict[Index, Proposal] = {}
@@ -82,6 +83,9 @@ class Leadership(Core):
 
     def election_timer_due(self, now: float) -> None:
         """There was no message from a leader for an election timeout: ask whether to campaign."""
+        if now < self.head_start_until:  # this replica has just granted another one's Ask
+            self.election_deadline = self.head_start_until
+            return
         reason = "leader's connection dropped" if self.leader_connection_lost else "leader silent"
         self.reset_election_timer(now)
         if self.may_campaign(now):
@@ -106,21 +110,21 @@ class Leadership(Core):
         proposers = self.proposers()
         if self.promised_not_to_vote(now) or now < self.quick_after or self.id not in proposers:
             return
-        rank = sum(other < self.id for other in proposers if other != self.leader)
-        self.schedule_quick_campaign(rank, now)
+        self.schedule_quick_campaign(now)
 
     def ask_acceptors(self, now: float, reason: str) -> None:
         """Ask all acceptors whether they would promise; this changes nothing on them or on disk."""
         self.role, self.leader = "pre-candidate", 0
         self.asked_ballot = self.next_ballot()
-        self.granted, self.refused = {self.id}, set()
+        self.granted, self.refused, self.yielded = {self.id}, set(), False
         self.announce(reason)
         self.leader_changed()
         if self.could_serve(self.granted):
             self.campaign(now, release=False)
             return
-        for peer in self.electors():
-            self.send(peer, Ask(self.asked_ballot))
+        # With separate roles, the other proposers have no vote, but they may have to yield.
+        for peer in sorted({*self.electors(), *self.proposers()} - {self.id}):
+            self.send(peer, Ask(self.asked_ballot, now))
 
     def campaign(self, now: float, release: bool) -> None:
         """Phase 1a; this replica's own promise counts once it is on disk.
@@ -133,7 +137,7 @@ class Leadership(Core):
         self.refused = set()
         self.promised_us, self.asked_from, self.reported = set(), {}, {}
         self.compacted = (0, 0)
-        self.unanswered = set()
+        self.unanswered = {}
         self.prepare_due = now + self.settings.heartbeat_interval_s
         self.announce("campaigning, asked by the leader" if release else "campaigning")
         self.leader_changed()
@@ -154,17 +158,15 @@ class Leadership(Core):
         self.prepare_due = now + self.settings.heartbeat_interval_s
         for peer in self.electors():
             if self.asked_from.get(peer):
-                if peer in self.unanswered:
+                if now >= self.unanswered.setdefault(peer, now) + self.reply_timeout_s(now):
                     self._ask_from(peer, self.asked_from[peer])
-                else:
-                    self.unanswered.add(peer)
             elif peer in self.promised_us and self.hears_candidate(now):
                 self._prepare(peer, BEYOND_ALL)
 
     def _ask_from(self, peer: ReplicaId, first: Index) -> None:
         """Request the piece of a peer's promise that begins with slot `first`."""
         self.asked_from[peer] = first
-        self.unanswered.discard(peer)
+        self.unanswered.pop(peer, None)
         self._prepare(peer, first)
 
     def _prepare(self, peer: ReplicaId, first: Index) -> None:
@@ -194,12 +196,15 @@ class Leadership(Core):
     # --- answering --------------------------------------------------------------------------------
 
     def receive_ask(self, sender: ReplicaId, message: Ask, now: float) -> None:
-        """Answer whether this replica would promise; its own state stays unchanged."""
+        """Answer whether this replica would promise; its own promise stays unchanged."""
         disturbs = (
             self.promised_not_to_vote(now) or self.hears_leader(now) or self.hears_candidate(now)
         )
         granted = message.ballot > self.term and not disturbs
-        self.reply(sender, AskReply(message.ballot, granted, self.term, self.commit))
+        if granted:
+            self.begin_head_start(now, outranked=sender < self.id)
+        answer = AskReply(message.ballot, granted, self.term, self.commit, message.sent_at)
+        self.reply(sender, answer)
 
     def hears_candidate(self, now: float) -> bool:
         """Whether a candidate is active in the promised ballot; it may be this replica.
@@ -266,13 +271,16 @@ class Leadership(Core):
 
     def receive_ask_reply(self, sender: ReplicaId, message: AskReply, now: float) -> None:
         """Count the answers to this replica's latest question."""
+        self.note_pre_vote_answer(sender, message.asked_at, now)
         self.highest = max(self.highest, message.promised)
         self.heard_of(sender, message.decided, now)
         if self.role != "pre-candidate" or message.ballot != self.asked_ballot:
             return
         (self.granted if message.granted else self.refused).add(sender)
         if self.could_serve(self.granted):
-            if self.may_campaign(now):
+            if self.yielded and now < self.head_start_until:
+                self.election_deadline = min(self.election_deadline, self.head_start_until)
+            elif self.may_campaign(now):
                 self.campaign(now, release=False)
             return
         if not self.can_still_win(self.refused):
@@ -376,6 +384,8 @@ class Leadership(Core):
         """The candidate has won or given up."""
         super().leader_changed()
         self.candidate_heard_at = -NEVER
+        if self.leader:
+            self.head_start_until = 0.0
 
     def stop_leading(self, now: float) -> None:
         """Also discard the reports of the acceptors, which were for this replica's ballot."""

@@ -76,7 +76,7 @@ class Learning(Delegating):
             return
         first, unanswered = self.commit + 1, self.asked_at > -NEVER
         if unanswered and first == self.asked_first:
-            if now < self.asked_at + 2 * self.settings.heartbeat_interval_s:
+            if now < self.asked_at + 2 * self.reply_timeout_s(now):
                 return
             others = [id for id in self._who_may_know() if id != self.source]
             if others:

@@ -34,6 +34,7 @@ class Ask(Message, frozen=True):
     """
 
     ballot: Ballot
+    sent_at: float | None = None  # on the sender's clock; echoed, to measure the round trip
 
 
 class AskReply(Message, frozen=True):
@@ -43,6 +44,7 @@ class AskReply(Message, frozen=True):
     granted: bool
     promised: Ballot  # the sender's promise, for the next attempt
     decided: Index  # the slot up to which the sender knows what is chosen
+    asked_at: float | None = None  # the echo of `sent_at`
 
 
 class Prepare(Message, frozen=True):

@@ -24,6 +24,7 @@ class Progress:
         "next",
         "promised_until",
         "round_of_news",
+        "sent_round",
         "version",
     )
 
@@ -40,6 +41,7 @@ class Progress:
         self.checked_round = 0  # the last heartbeat at which the leader checked for lost messages
         self.checked_accepted: Index = 0  # the value of `accepted` at that check
         self.round_of_news = 0  # the newest round when it last acknowledged something
+        self.sent_round = 0  # the newest round when the leader began to wait for an answer
         # the end of its lease promise, on the leader's clock, with the margin subtracted
         self.promised_until = 0.0
         self.version = 0  # the newest format that it can read; 0: not reported yet

@@ -20,8 +20,8 @@ from raycons.consensus.configuration import Duty
 from raycons.consensus.contract import NEVER, EntryKind, ReadContext
 from raycons.consensus.messages import ReadIndex, ReadIndexReply
 from raycons.consensus.paxos.multipaxos.learning import Learning
-from raycons.consensus.quorum import ReplicaId
-from raycons.consensus.reads import ReadRequests, Remote, Round
+from raycons.consensus.quorum import Index, ReplicaId
+from raycons.consensus.reads import ReadRequests, Remote
 
 
 class Reads(ReadRequests, Learning):
@@ -74,14 +74,9 @@ class Reads(ReadRequests, Learning):
         bound = {id for id, progress in self.progress.items() if now < progress.promised_until}
         return self.chosen_by(bound | {self.id})  # a leader promises nothing to others
 
-    def begin_read_round(self, now: float) -> None:
-        """Start one round for all waiting reads, if none is in progress."""
-        if not self.waiting_reads or self.rounds or not self.knows_past():
-            return
-        reads, self.waiting_reads = self.waiting_reads, []
-        self.rounds.append(Round(self.round + 1, self.may_be_answered(), reads))
-        self.send_heartbeats(now, self.confirmations.skipped(self.round + 1, now))
-        self._finish_rounds(now)  # a lone acceptor needs no answers
+    def read_index(self) -> Index | None:
+        """See ReadRequests."""
+        return self.may_be_answered() if self.knows_past() else None
 
     def ask_all_followers(self, now: float) -> None:
         """The peers asked in this round may never answer: ask the others too."""

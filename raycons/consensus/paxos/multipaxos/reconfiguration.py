@@ -22,7 +22,7 @@ from raycons.consensus.configuration import Configuration, Role
 from raycons.consensus.contract import EntryId, EntryKind
 from raycons.consensus.messages import TimeoutNow
 from raycons.consensus.paxos.multipaxos.core import Start
-from raycons.consensus.paxos.multipaxos.messages import Heartbeat
+from raycons.consensus.paxos.multipaxos.messages import Heartbeat, Settled
 from raycons.consensus.paxos.multipaxos.progress import Progress
 from raycons.consensus.paxos.multipaxos.snapshot import Snapshots
 from raycons.consensus.quorum import Index, ReplicaId
@@ -137,8 +137,19 @@ class Reconfiguration(ConfigurationChanges, Snapshots):
         """The slot up to which the peer has a value in every slot."""
         return progress.held(self.first_own)
 
+    def receive_settled(self, sender: ReplicaId, message: Settled, now: float) -> None:
+        """These may be the last slots that a transfer waits for."""
+        super().receive_settled(sender, message, now)
+        if self.transferee in self.progress:
+            self.request_campaign()
+
     def request_campaign(self) -> None:
         """Ask the successor to campaign, once it has every slot."""
-        if self.held(self.progress[self.transferee]) >= self.next_slot - 1:
+        needed = self.next_slot - 1
+        if self.configuration.has_separate_roles and self.commit == needed:
+            # Proxies have sent it the last values, but it would only report them at a heartbeat.
+            # If they were lost, it learns them in phase 1.
+            needed -= self.settings.caught_up_entries
+        if self.held(self.progress[self.transferee]) >= needed:
             self.leases_ended = True  # no lease reads in this ballot: the message may arrive late
             self.send(self.transferee, TimeoutNow(self.term))

@@ -62,7 +62,7 @@ class Snapshots(Reads):
         stream = self.outgoing.get(to)
         if stream is None:
             stream = self.outgoing[to] = Outgoing(now)
-        elif now < stream.sent_at + 2 * self.settings.heartbeat_interval_s:
+        elif now < stream.sent_at + 2 * self.reply_timeout_s(now):
             return
         stream.sent_at = stream.heard_at = now
         self.emit(StreamSnapshot(to, stream.snapshot, stream.next))
@@ -77,7 +77,7 @@ class Snapshots(Reads):
             del self.outgoing[sender]
             return
         again = message.snapshot == stream.snapshot and message.next <= stream.next
-        if again and message.next and now < stream.sent_at + self.settings.heartbeat_interval_s:
+        if again and message.next and now < stream.sent_at + self.reply_timeout_s(now):
             return  # a repeated request must not start a second stream
         # A request for the first piece starts a new stream. The driver assigns its id later.
         stream.snapshot = message.snapshot if message.next else 0
@@ -100,7 +100,7 @@ class Snapshots(Reads):
         """If no piece arrived for a while, request it again, and finally give up."""
         if now > self.incoming_at + PATIENCE * self.settings.election_timeout_s:
             self.incoming = 0
-        elif now > self.incoming_asked_at + 2 * self.settings.heartbeat_interval_s:
+        elif now > self.incoming_asked_at + 2 * self.reply_timeout_s(now):
             self._want(now)
 
     def _want(self, now: float) -> None:

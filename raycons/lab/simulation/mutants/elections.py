@@ -98,8 +98,8 @@ def timer_reset_by_a_refused_vote(patch: Patch) -> None:
     """A candidate that cannot win delays the elections of others."""
     patch.edit(
         Election.receive_request_vote,
-        "self.reply(sender, VoteReply(self.term, granted))",
-        "self.reset_election_timer(now)\n    self.reply(sender, VoteReply(self.term, granted))",
+        "self.reply(sender, VoteReply(self.term, granted,",
+        "self.reset_election_timer(now)\n    self.reply(sender, VoteReply(self.term, granted,",
     )
 
 

@@ -20,7 +20,7 @@ def read_without_asking_anybody(patch: Patch) -> None:
 @mutant("dissertation, section 6.4", scenarios.stale_leaders)
 def read_index_before_the_no_op(patch: Patch) -> None:
     """A new leader reads at its commit index before it knows all acknowledged entries."""
-    patch.edit(Reads.begin_read_round, " or self.commit < self.term_start", "")
+    patch.edit(Reads.read_index, "self.commit < self.term_start", "False")
 
 
 @mutant("etcd 20418: ReadIndex reused in a retry", scenarios.leaders_cut_off_from_clients)

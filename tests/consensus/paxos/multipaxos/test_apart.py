@@ -420,7 +420,7 @@ def test_a_successor_holds_all_that_acceptors_may_forget_whoever_leads(group: Ap
         group.beat(2)
     assert 11 in group[2].configuration.joining
     group.cut_off(1)
-    for _ in range(5):
+    for _ in range(10):  # the successor repeats its request within an election timeout
         group.beat(2)
     assert group[2].configuration.playing(Duty.REPLICA) == {9, 10, 11}
     assert group[11].commit >= forgotten

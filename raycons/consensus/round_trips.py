@@ -1,0 +1,59 @@
+"""The round-trip times from a replica to its peers.
+
+A leader measures them with its heartbeats. A pre-candidate measures them with its pre-votes, so a
+group that cannot elect a leader still finds out that its election timeout is too short.
+
+Only retries depend on these times. Election timeouts and leases never do.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterable
+
+from raycons.consensus.quorum import ReplicaId
+from raycons.rtt import RttEstimator
+
+MIN_ROUND_TRIPS = 4  # in an election timeout; with fewer, candidates often interrupt each other
+LASTING_S = 2.0  # a peer that answers late for less time than this was only busy or paused
+VALID_TIMEOUTS = 10  # election timeouts after which a measurement is out of date
+
+
+class _Link:
+    __slots__ = ("measured_at", "rtt", "slow_since")
+
+    def __init__(self) -> None:
+        self.rtt = RttEstimator()
+        self.measured_at = -math.inf
+        self.slow_since = math.inf  # all samples since then were too long for the election timeout
+
+
+class PeerRoundTrips:
+    """One estimate for each peer."""
+
+    def __init__(self, election_timeout_s: float) -> None:
+        self._limit_s = election_timeout_s / MIN_ROUND_TRIPS
+        self._valid_s = election_timeout_s * VALID_TIMEOUTS
+        self._links: defaultdict[ReplicaId, _Link] = defaultdict(_Link)
+
+    def add(self, peer: ReplicaId, sent_at: float, now: float) -> None:
+        """`peer` answered a message that was sent at `sent_at`."""
+        link = self._links[peer]
+        if now - link.measured_at > self._valid_s:
+            link = self._links[peer] = _Link()
+        link.rtt.add(now - sent_at)
+        link.measured_at = now
+        link.slow_since = min(link.slow_since, now) if now - sent_at > self._limit_s else math.inf
+
+    def timeout_s(self, now: float, unknown_s: float) -> float:
+        """How long the slowest peer may take to answer; `unknown_s` without a measurement."""
+        return max((link.rtt.timeout_s(0.0) for link in self._recent(now)), default=unknown_s)
+
+    def excessive_s(self, now: float) -> float:
+        """The longest round trip for which the election timeout is too short; 0: there is none."""
+        slow = (it for it in self._recent(now) if it.measured_at - it.slow_since >= LASTING_S)
+        return max((link.rtt.smoothed_s for link in slow), default=0.0)
+
+    def _recent(self, now: float) -> Iterable[_Link]:
+        return (link for link in self._links.values() if now - link.measured_at <= self._valid_s)
