@@ -97,7 +97,7 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     transport: str
     reads: str
     replicas: tuple[ReplicaStatus, ...]
-    notes: tuple[str, ...] = ()  # repairs of the supervisor that are in progress or wait
+    notes: tuple[str, ...] = ()  # warnings, and repairs that are in progress or wait
     asked: int = 0  # the member that this handle's operations go to; 0: none at the moment
     etcd: tuple[str, ...] = ()  # the URLs for etcd's protocol; `notes` name those that fail
     fault_injection: bool = False
@@ -151,6 +151,7 @@ def summarize(
     # A removed replica may still have an actor. One that is about to be added has a higher id.
     new = {id for id in answers if id >= configuration.next_id}
     ids = sorted(configuration.ids | new)
+    warnings = [said["timeout_warning"] for said in answers.values() if said.get("timeout_warning")]
     return ClusterStatus(
         name=cluster_spec.name,
         uuid=cluster_spec.cluster_uuid,
@@ -169,7 +170,7 @@ def summarize(
         transport=cluster_spec.settings.transport,
         reads=cluster_spec.settings.reads,
         replicas=tuple(_replica(id, configuration, answers.get(id), commit) for id in ids),
-        notes=notes,
+        notes=(*notes, *warnings[:1]),
         asked=asked,
         etcd=gateway_urls({id: answers[id] for id in configuration.ids if id in answers}),
         fault_injection=cluster_spec.settings.fault_injection,

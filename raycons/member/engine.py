@@ -58,7 +58,12 @@ from raycons.consensus.quorum import Index, ReplicaId
 from raycons.machines.contract import VERSION, Machine, State
 from raycons.machines.null_machine import NullMachine
 from raycons.member.contract import Addresses
-from raycons.member.monitoring.report import RoleChange, RoleHistory, replica_status
+from raycons.member.monitoring.report import (
+    RoleChange,
+    RoleHistory,
+    replica_status,
+    timeout_warning,
+)
 from raycons.member.ports import EnginePorts
 from raycons.member.protocol import StatusReply, Submit
 from raycons.member.protocols import ANSWERS, PROTOCOLS, MakeReplica
@@ -75,6 +80,7 @@ from raycons.transport.contract import ClientId
 __all__ = ["ANSWERS", "Engine", "bootstrap"]
 
 DUE_INTERVAL_S = 1.0  # how often a leader asks its state machine for a command that is due
+WARN_AGAIN_S = 600.0  # about an election timeout that is too short
 CHUNKS_BEFORE_VIEW = 2  # written in one turn, so that a view can open under constant writes
 # Sync a received snapshot in parts: one large sync would delay all others on that disk.
 UNSYNCED_BYTES = MIB // 2
@@ -141,6 +147,7 @@ class Engine:
         self._due_at = now + DUE_INTERVAL_S if duty == Duty.REPLICA else NEVER
         self._due_proposed: Index = 0
         self._due_term = 0  # in which the state machine was last asked
+        self._check_timeout_at = now  # with the first tick after this time
 
         self._roles = RoleHistory()
         self.snapshots_installed = 0
@@ -262,6 +269,14 @@ class Engine:
             self._bounded.tick(now)
         if self._requests.transferring and replica.role == "leader" and not replica.transferee:
             self._requests.transfers_ended(0)
+        if now >= self._check_timeout_at:
+            self._check_election_timeout(now)
+
+    def _check_election_timeout(self, now: float) -> None:
+        warning = timeout_warning(self.replica, now)
+        self._check_timeout_at = now + (WARN_AGAIN_S if warning else DUE_INTERVAL_S)
+        if warning:
+            self._ports.event("election-timeout-too-short", {"warning": warning})
 
     def next_deadline(self) -> float:
         """See GroupEngine."""
@@ -437,8 +452,9 @@ class Engine:
     def _propose_due(self, now: float) -> None:
         """Propose the command that the state machine has due, one at a time."""
         replica, service = self.replica, self._service
+        again_at = now + min(replica.reply_timeout_s(now), DUE_INTERVAL_S)  # if one is in flight
         if isinstance(service, ReplicaService):
-            self._due_at = now + DUE_INTERVAL_S
+            self._due_at = again_at
             if service.due_placed <= self.state.applied[0]:
                 data = self._due_command(now)
                 if data is None:
@@ -450,9 +466,10 @@ class Engine:
         if replica.role != "leader":
             self._due_at = NEVER
             return
-        self._due_at = now + DUE_INTERVAL_S
         if self.state.applied[0] < max(self._due_proposed, replica.term_start):
+            self._due_at = again_at
             return
+        self._due_at = now + DUE_INTERVAL_S
         data = self._due_command(now)
         if data is None:
             self._due_at = self._next_due_at(now)

@@ -12,6 +12,7 @@ from raycons.consensus.contract import NEVER, Replica
 
 MAX_ROLE_CHANGES = 32  # in the status, enough for several elections
 MAX_ELECTIONS = 8
+ADVISED_ROUND_TRIPS = 5  # in an election timeout
 
 
 class RoleChange(NamedTuple):
@@ -79,6 +80,7 @@ def replica_status(replica: Replica, now: float) -> dict[str, Any]:
         "log_first": replica.log.base.index + 1,
         "log_last": replica.log.last_index,
         "retired": replica.retired,
+        "timeout_warning": timeout_warning(replica, now),
         "configuration_index": replica.configuration_index,
         "configuration": msgspec.to_builtins(configuration),  # `msgspec.convert` restores it
         "group_version": configuration.version,
@@ -95,6 +97,18 @@ def replica_status(replica: Replica, now: float) -> dict[str, Any]:
             for id, progress in replica.progress.items()
         },
     }
+
+
+def timeout_warning(replica: Replica, now: float) -> str:
+    """The warning if the election timeout is too short for a measured round trip; otherwise ""."""
+    rtt_s = replica.round_trips.excessive_s(now)
+    if not rtt_s:
+        return ""
+    return (
+        f"the election timeout of {1e3 * replica.settings.election_timeout_s:g} ms is too short "
+        f"for round trips of {1e3 * rtt_s:.0f} ms between members, so elections may fail; use "
+        f"raft=RaftSettings(election_timeout_s={ADVISED_ROUND_TRIPS * rtt_s:.2g})"
+    )
 
 
 def _role(replica: Replica, configuration: Configuration) -> str:
