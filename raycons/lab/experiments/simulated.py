@@ -47,6 +47,7 @@ from raycons.machines.sessions import SessionTable
 from raycons.member.monitoring.trace_recorder import member_label
 from raycons.member.opening import bootstrap, key_value_limits, open_engine
 from raycons.trace.pairing import merge_histories
+from raycons.transport.contract import Greeting
 
 LAN = NetworkConditions(delay_s=0.0001, jitter_s=0.0001)
 SYNC_S = 0.0005
@@ -302,6 +303,10 @@ class _Client(ClientProcess):
     def start(self) -> None:
         super().start()
         self._begin_after(0.0)
+
+    def admits(self, peer: ReplicaId, greeting: Greeting | None) -> bool:
+        """Even before discovery: after a refusal, the connection would be missing in a failover."""
+        return self._listed[peer].duty.applies
 
     def _begin_after(self, pause_s: float) -> None:
         think_s = self.random.expovariate(1.0) * self.scenario.think_s

@@ -20,6 +20,7 @@ from raycons.lab.simulation.nemesis.faults import Nemesis
 from raycons.lab.simulation.nemesis.healed_quorum import choose_quorum_to_heal
 from raycons.lab.simulation.nemesis.reconfiguration import Reconfigurer
 from raycons.lab.simulation.processes.clients import WorkloadClient
+from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import Violation, World
 
 # Thresholds of Python's garbage collector, which otherwise takes a fifth of the time for nothing.
@@ -52,6 +53,7 @@ class PhasedRun:
     """Takes a simulated world, which the subclass has built, through the phases of one seed."""
 
     world: World
+    scenario: Scenario
     members: Mapping[ReplicaId, Any]
     callers: Sequence[WorkloadClient]
     operator: Reconfigurer[Any]
@@ -139,6 +141,7 @@ class PhasedRun:
         describe: Callable[[], str],
         patience_s: float = RECOVERY_S,
     ) -> None:
+        patience_s *= self.scenario.slowdown
         self.world.run(self.world.now + patience_s, holds)
         if not holds():
             late = (

@@ -18,7 +18,7 @@ from raycons.lab.simulation.environment.network import Network
 from raycons.lab.simulation.phases import SeedResult
 from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.run import LogRun
-from raycons.lab.simulation.scenario import Scenario, draw_seed, draw_separate_roles
+from raycons.lab.simulation.scenario import Scenario, draw_seed, draw_separate_roles, with_distance
 from raycons.lab.simulation.transactions.run import EXPECTED_EVENTS as TRANSACTION_EVENTS
 from raycons.lab.simulation.transactions.run import TransactionRun
 from raycons.lab.simulation.transactions.scenario import draw_transaction_scenario
@@ -58,7 +58,8 @@ class ProtocolSimulator(NamedTuple):
 
 
 def _draw_with_separate_roles(seed: int) -> Scenario:
-    return draw_separate_roles(World(seed).random("scenario"))
+    world = World(seed)
+    return with_distance(draw_separate_roles(world.random("scenario")), world)
 
 
 SIMULATORS = {

@@ -54,6 +54,7 @@ MEMBERSHIP_FAULTS = ("membership", "lost-disk", "bit-rot", "lost-fsync")
 COLOCATED_ONLY_FAULTS = ("impostor", "lost-fsync")
 SHARE_OF_SEPARATE_ROLES = 0.25  # how many seeds of MultiPaxos have separate roles
 SHARE_OF_WIDE_AREA = 0.2  # how many seeds have distant members
+LAN_RTT_S = 0.01  # the round trip, with a sync, that the time limits of a run allow for
 MAX_MEMBERS = 7
 SHARE_OF_FAULTS = 0.55  # the probability that a seed has a given kind
 # The operations of clients, with average weights; a seed changes each by up to a factor of five.
@@ -106,6 +107,11 @@ class Scenario(msgspec.Struct, frozen=True):
     rtt_s: float = 0.0  # between the most distant members, also after the faults have ended
 
     @property
+    def slowdown(self) -> float:
+        """How many times as long everything may take because of the distance."""
+        return 1 + self.rtt_s / LAN_RTT_S
+
+    @property
     def key_value(self) -> KeyValueSettings:
         """The limits on keys, values and answers, and how many old revisions stay."""
         if self.sharing is not None:
@@ -137,12 +143,36 @@ def draw_seed(seed: int, protocol: str = "raft") -> Scenario:
     sharing = draw_lock_scenario(world.random("sharing"))
     long_share = world.random("long").choice([0.0, 0.0, 0.02, 0.1])
     part_work = world.random("parts").choice([5, 20, 5000])
-    return replace(
+    drawn = replace(
         drawn,
         sharing=sharing,
         levels=draw_levels(world.random("levels")),
         long_share=long_share,
         part_work=part_work,
+    )
+    return with_distance(drawn, world)
+
+
+def with_distance(scenario: Scenario, world: World) -> Scenario:
+    """In some seeds, move the members of a group with a log apart, and raise the timeouts.
+
+    Those are the ones that a user would raise. Retries must adapt by themselves.
+    """
+    far = replace(scenario, rtt_s=draw_rtt(world))
+    if not far.rtt_s:
+        return scenario
+    random, raft, slowdown = world.random("timeouts"), far.raft, far.slowdown
+    election_s = max(raft.election_timeout_s, random.choice([5, 10]) * far.rtt_s)
+    raised = election_s / raft.election_timeout_s
+    heartbeat_s = raft.heartbeat_interval_s * random.choice([1.0, raised, raised])
+    return replace(
+        far,
+        raft=replace(raft, election_timeout_s=election_s, heartbeat_interval_s=heartbeat_s),
+        lease_s=far.lease_s * raised,
+        timeout_s=max(far.timeout_s, 1.0) * slowdown,
+        client=replace(far.client, session_ttl_s=far.client.session_ttl_s * slowdown),
+        sharing=far.sharing and replace(far.sharing, ttl_s=far.sharing.ttl_s * slowdown),
+        rates={kind: rate / max(1.0, election_s) for kind, rate in far.rates.items()},
     )
 
 

@@ -67,7 +67,7 @@ def run_unmutated(mutant: Mutant, seed: int, seconds: float = DEFAULT_SECONDS) -
 def scenario_of(mutant: Mutant, seed: int) -> Scenario:
     """A seed's scenario in the mutant's world; only some worlds have locks, or session reads."""
     drawn = simulator_for(mutant.protocol).draw(seed)
-    return mutant.world(replace(drawn, sharing=None, levels=None))
+    return mutant.world(replace(drawn, sharing=None, levels=None, rtt_s=0.0))
 
 
 def run_campaign(
