@@ -152,7 +152,7 @@ def _draw_options(random: Random, protocol: object, given: Mapping[str, Any]) ->
         if random.random() < 0.3:
             options["pre_vote"] = False
         if random.random() < 0.6:  # entries travel singly, so a follower can get some but not all
-            options["raft"] = RaftSettings(max_append_bytes=1)
+            options["raft"] = RaftSettings(max_append_bytes=1, max_inflight_messages=1)
     return options
 
 
