@@ -289,6 +289,15 @@ def test_a_holder_that_is_busy_until_just_before_the_expiry_keeps_its_lock(world
     assert not second.tokens
 
 
+def test_a_slow_grant_does_not_extend_a_lease(world: World) -> None:
+    client, losses = Client(world, 1), list[str]()
+    client.leases.grant(TTL_S, lambda lease: None, losses.append)
+    client.cut_off = True
+    client.work(0.9 * TTL_S)  # the answer arrives only now
+    world.run(0.11 * TTL_S)
+    assert losses
+
+
 def test_a_busy_holder_that_is_cut_off_is_replaced_and_notified(world: World) -> None:
     first, second = lockers(world, 2)
     first.cut_off = True

@@ -143,6 +143,8 @@ class LeaseKeeper:
                 self._ports.submit(RevokeLease(lease.id), ttl_s, _ignore)
                 granted(errors.Closed("the client was closed"))
                 return
+            if (now := self._ports.now()) < lease.expires_at:
+                lease.renew_at = max(lease.renew_at, now)  # a slow grant is not a missed renewal
             self._leases[lease.id] = lease
             self._report()
             self._set_timer(lease.renew_at)
