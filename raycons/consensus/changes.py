@@ -37,6 +37,20 @@ class ConfigurationChanges(ReplicaState):
             return Refusal("change-in-progress", self.id)
         return self.append_configuration(change(self.configuration), now)
 
+    def has_caught_up(self, progress: Any, last: Index, now: float) -> bool:
+        """Whether a joining member is close to the leader's entry `last`, or keeps up with it.
+
+        Under load, a distant member always lacks the entries in flight. It keeps up if it gets all
+        that it lacked at one moment within an election timeout (dissertation, section 4.2.1).
+        """
+        if last - progress.match <= self.settings.caught_up_entries:
+            return True
+        target, deadline = progress.catch_up_target
+        if now <= deadline:
+            return bool(progress.match >= target)
+        progress.catch_up_target = last, now + self.settings.election_timeout_s
+        return False
+
     def check_upgrade(self, now: float) -> None:
         """Once a heartbeat: raise the group's version to the newest that every member handles."""
         if self.newest_version <= self.configuration.version:

@@ -161,7 +161,7 @@ class ReplicaState:
         """How long a peer may take to answer: from a heartbeat interval to an election timeout."""
         settings = self.settings
         timeout_s = self.round_trips.timeout_s(now, UNMEASURED_SHARE * settings.election_timeout_s)
-        return max(settings.heartbeat_interval_s, min(timeout_s, settings.election_timeout_s))
+        return max(settings.heartbeat_interval_s, timeout_s)
 
     # --- effects ----------------------------------------------------------------------------------
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Container
 
 from raycons.consensus.quorum import ReplicaId
 from raycons.rtt import RttEstimator
@@ -33,6 +33,7 @@ class PeerRoundTrips:
     """One estimate for each peer."""
 
     def __init__(self, election_timeout_s: float) -> None:
+        self._election_timeout_s = election_timeout_s
         self._limit_s = election_timeout_s / MIN_ROUND_TRIPS
         self._valid_s = election_timeout_s * VALID_TIMEOUTS
         self._links: defaultdict[ReplicaId, _Link] = defaultdict(_Link)
@@ -47,13 +48,20 @@ class PeerRoundTrips:
         link.slow_since = min(link.slow_since, now) if now - sent_at > self._limit_s else math.inf
 
     def timeout_s(self, now: float, unknown_s: float) -> float:
-        """How long the slowest peer may take to answer; `unknown_s` without a measurement."""
-        return max((link.rtt.timeout_s(0.0) for link in self._recent(now)), default=unknown_s)
+        """How long the slowest peer may take to answer; `unknown_s` without a measurement.
 
-    def excessive_s(self, now: float) -> float:
-        """The longest round trip for which the election timeout is too short; 0: there is none."""
-        slow = (it for it in self._recent(now) if it.measured_at - it.slow_since >= LASTING_S)
+        It is at most an election timeout, because a sample may include a long pause of the peer.
+        """
+        links = self._recent(self._links, now)
+        slowest_s = max((link.rtt.timeout_s(0.0) for link in links), default=unknown_s)
+        return min(slowest_s, self._election_timeout_s)
+
+    def excessive_s(self, peers: Container[ReplicaId], now: float) -> float:
+        """The longest round trip to `peers` that is too long for the election timeout; 0: none."""
+        links = self._recent(peers, now)
+        slow = (link for link in links if link.measured_at - link.slow_since >= LASTING_S)
         return max((link.rtt.smoothed_s for link in slow), default=0.0)
 
-    def _recent(self, now: float) -> Iterable[_Link]:
-        return (link for link in self._links.values() if now - link.measured_at <= self._valid_s)
+    def _recent(self, peers: Container[ReplicaId], now: float) -> list[_Link]:
+        since = now - self._valid_s
+        return [it for id, it in self._links.items() if id in peers and it.measured_at >= since]

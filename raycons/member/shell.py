@@ -197,7 +197,8 @@ class EngineRunner:
         if self._recorder is not None:
             self._recorder.event(name, fields)
         details = " ".join(f"{key}={value!r}" for key, value in fields.items())
-        log.info("event=%s replica=%d %s", name, self._greeting.id, details)
+        level = logging.WARNING if "warning" in fields else logging.INFO
+        log.log(level, "event=%s replica=%d %s", name, self._greeting.id, details)
         if name == "retired":
             self._retired(str(fields.get("reason", "the group refused this identity")))
 

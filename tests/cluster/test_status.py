@@ -337,3 +337,8 @@ def test_running_members_report_their_whole_status(
     # The heir's question for its vote, or the word of the one who voted already.
     assert re.fullmatch(rf"replica \d (campaigns|is) in term {term}", first["reason"])
     assert (last["leader"], last["reason"]) == (str(heir.id), f"replica {heir.id} leads")
+
+
+def test_a_short_election_timeout_is_noted_once_even_without_a_leader() -> None:
+    answers = {id: {**serving(id), "timeout_warning": "too short"} for id in (1, 2)}
+    assert summarize(CLUSTER_SPEC, {**answers, 3: serving(3)}, ()).notes == ("too short",)

@@ -36,6 +36,7 @@ SAMPLES: dict[Any, Any] = {
     protocol.ArchiveRequest | None: protocol.ReadLog(7, 1000),
     bytes | None: b"key",
     tuple[int, int]: (7, 2),
+    tuple[int, int] | None: (7, 2),
     tuple[int, ...]: (0, 3),
     tuple[Entry, ...]: (ENTRY, ENTRY),
     tuple[Proposal, ...]: (Proposal(7 << 32 | 3, ENTRY),),

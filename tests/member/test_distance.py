@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from raycons.cluster.supervision.creation import initial_configuration
+from raycons.config import RaftSettings
+from raycons.consensus.configuration import Configuration, Role
 from raycons.consensus.reads import MAX_ROUNDS
 from raycons.lab.experiments.simulated import SimulatedBackend
 from raycons.lab.experiments.spec import experiment_spec
 from raycons.lab.experiments.workload import Workload
 from raycons.member.engine import DUE_INTERVAL_S
+from raycons.member.serving.applier import MACHINE
 
 pytestmark = pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 
@@ -73,3 +79,41 @@ def test_expiries_follow_each_other_by_a_round_trip(
     monkeypatch.setattr(leader(group).engine, "_due_command", lambda now: b"\xc0")
     group.run(2 * DUE_INTERVAL_S)
     assert group.commit_index() > 10
+
+
+def test_a_followers_pause_does_not_prolong_a_failed_transfer(protocol: str) -> None:
+    group = start(protocol, 2)
+    member = leader(group)
+    resumed, successor = member.replica.successors()
+    group.pause(resumed)
+    group.run(10.0)
+    group.resume(resumed)
+    group.run(0.01)
+    group.pause(successor)
+    assert group.request_transfer(member.id, successor)
+    assert group.run(1.2, until=lambda: not member.replica.transferee)
+
+
+def test_a_distant_learner_causes_no_warning_and_can_join_under_load(
+    protocol: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def with_last_as(role: Role, configuration: Configuration) -> Configuration:
+        *voters, last = configuration.peers
+        return replace(configuration, peers=(*voters, replace(last, role=role)))
+
+    monkeypatch.setattr(
+        "raycons.lab.experiments.simulated.initial_configuration",
+        lambda *arguments: with_last_as(Role.LEARNER, initial_configuration(*arguments)),
+    )
+    group = start(protocol, 100, replicas=2, raft=RaftSettings(caught_up_entries=2))
+    member = leader(group)
+    assert not warnings(group)
+    replica = member.replica
+    for write in range(100):
+        if write == 10:
+            join = partial(with_last_as, Role.JOINING)
+            replica.propose_change(join, replica.configuration_index, member.now)
+        replica.propose(b"\xc0", MACHINE, 1, member.now)
+        member.end_turn()
+        group.run(0.02)
+    assert replica.configuration.voters == {1, 2}

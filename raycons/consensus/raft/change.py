@@ -100,7 +100,7 @@ class Changes(ConfigurationChanges, Snapshots):
     def _promote_if_caught_up(self, peer: ReplicaId, progress: Progress, now: float) -> bool:
         if peer not in self.configuration.joining or not self.settled() or self.transferee:
             return False
-        if self.log.last_index - progress.match > self.settings.caught_up_entries:
+        if not self.has_caught_up(progress, self.log.last_index, now):
             return False
         if progress.match < self.configuration_index:
             return False  # in a short log, a member that has received nothing is not far behind

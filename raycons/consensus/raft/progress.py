@@ -10,6 +10,7 @@ from __future__ import annotations
 import enum
 from collections import deque
 
+from raycons.consensus.contract import NEVER
 from raycons.consensus.quorum import Index
 
 
@@ -26,6 +27,7 @@ class Progress:
 
     __slots__ = (
         "acked_round",
+        "catch_up_target",
         "checked_round",
         "heard_at",
         "inflight",
@@ -53,6 +55,7 @@ class Progress:
         self.inflight_bytes = 0
         self.sent_round = 0  # the newest round when the leader began to wait for an answer
         self.heard_at = now
+        self.catch_up_target = 0, -NEVER  # of a joining member: an index, and its deadline
         self.acked_round = 0
         self.checked_round = 0  # the last heartbeat at which the leader checked for lost messages
         # the end of its promise not to vote, on the leader's clock, with the margin subtracted

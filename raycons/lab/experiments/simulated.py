@@ -151,7 +151,7 @@ class SimulatedBackend:
                 name = member_label(member.id)
                 raise ImpossibleStep(f"cannot time out {name}: a leader has no election timer")
         for member in members:
-            member.replica.leader_heard_at = -math.inf
+            member.replica.leader_heard_at = member.replica.head_start_until = -math.inf
             member.replica.election_timer_due(member.now)
             member.end_turn()
         return self.now

@@ -168,7 +168,7 @@ def with_distance(scenario: Scenario, world: World) -> Scenario:
     return replace(
         far,
         raft=replace(raft, election_timeout_s=election_s, heartbeat_interval_s=heartbeat_s),
-        lease_s=far.lease_s * raised,
+        lease_s=far.lease_s * random.choice([1.0, raised]),
         timeout_s=max(far.timeout_s, 1.0) * slowdown,
         client=replace(far.client, session_ttl_s=far.client.session_ttl_s * slowdown),
         sharing=far.sharing and replace(far.sharing, ttl_s=far.sharing.ttl_s * slowdown),

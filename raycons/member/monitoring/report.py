@@ -101,12 +101,14 @@ def replica_status(replica: Replica, now: float) -> dict[str, Any]:
 
 def timeout_warning(replica: Replica, now: float) -> str:
     """The warning if the election timeout is too short for a measured round trip; otherwise ""."""
-    rtt_s = replica.round_trips.excessive_s(now)
+    configuration = replica.configuration
+    rtt_s = replica.round_trips.excessive_s(configuration.electors | configuration.proposers, now)
     if not rtt_s:
         return ""
     return (
         f"the election timeout of {1e3 * replica.settings.election_timeout_s:g} ms is too short "
-        f"for round trips of {1e3 * rtt_s:.0f} ms between members, so elections may fail; use "
+        f"for round trips of {1e3 * rtt_s:.0f} ms between members, so elections may fail; stop "
+        "the cluster, and call raycons.start with "
         f"raft=RaftSettings(election_timeout_s={ADVISED_ROUND_TRIPS * rtt_s:.2g})"
     )
 

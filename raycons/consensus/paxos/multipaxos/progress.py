@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 
+from raycons.consensus.contract import NEVER
 from raycons.consensus.quorum import Index
 
 
@@ -14,6 +15,7 @@ class Progress:
         "accepted",
         "acked_round",
         "beyond",
+        "catch_up_target",
         "checked_accepted",
         "checked_round",
         "heard_at",
@@ -37,6 +39,7 @@ class Progress:
         self.inflight: deque[tuple[Index, int]] = deque()  # (last slot, bytes) of each Accept
         self.inflight_bytes = 0
         self.heard_at = now
+        self.catch_up_target = 0, -NEVER  # of a joining member: an index, and its deadline
         self.acked_round = 0  # the newest heartbeat that it confirmed
         self.checked_round = 0  # the last heartbeat at which the leader checked for lost messages
         self.checked_accepted: Index = 0  # the value of `accepted` at that check

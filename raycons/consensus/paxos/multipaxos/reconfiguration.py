@@ -103,7 +103,7 @@ class Reconfiguration(ConfigurationChanges, Snapshots):
         member = self.configuration.peer(peer)
         if member is None or member.role != Role.JOINING or not self.settled() or self.transferee:
             return False
-        if self.commit - progress.known > self.settings.caught_up_entries:
+        if not self.has_caught_up(progress, self.commit, now):
             return False
         if progress.known < self.configuration_index:
             return False  # in a short log, a member that has received nothing is not far behind
