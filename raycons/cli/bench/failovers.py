@@ -38,12 +38,19 @@ if TYPE_CHECKING:
     help="Followers wait for T to 2T ms; heartbeats are sent every T/2.  [default: as for a new "
     "cluster]",
 )
+@click.option(
+    "--between-hosts",
+    is_flag=True,
+    help="Run the members and the client on separate virtual hosts, and alternate with etcd. "
+    "Needs Linux, root and etcd.",
+)
 @cluster_options
 @format_option
 def failover(
     fault: Any,
     trials: int,
     election_timeout_ms: int | None,
+    between_hosts: bool,
     place: BenchTarget,
     form: Format,
 ) -> None:
@@ -56,6 +63,7 @@ def failover(
     from raycons.lab.bench.availability.node_failures import lose_nodes
     from raycons.lab.bench.harness.arena import timing
     from raycons.lab.bench.runs import failover_report
+    from raycons.lab.bench.suite.elections.hosts import compare_between_hosts
 
     shape = replace(
         place.shape,
@@ -71,12 +79,32 @@ def failover(
             "--fault node only kills Ray nodes that the benchmark started itself: omit --name and "
             "--ray, and run it outside a Ray job"
         )
+    if between_hosts:
+        _check_between_hosts(fault, election_timeout_ms, place)
     with progress(f"{fault} the serving member", trials) as done:
         if fault == "node":
             report = lose_nodes(shape, trials, done)
+        elif between_hosts:
+            report = compare_between_hosts(shape, fault, trials, done)
         else:
             report = on_cluster(place._replace(shape=shape), measure)
     emit(report, form, lambda: fields(report))
+
+
+def _check_between_hosts(fault: str, timeout_ms: int | None, place: BenchTarget) -> None:
+    from raycons.lab.bench.suite.elections.cases import COMPARED_FAULTS, MIN_ETCD_TIMEOUT_MS
+
+    if place.name is not None or has_chosen_ray():
+        raise BadArgument(
+            "--between-hosts starts its own Ray instance: omit --name and --ray, and run it "
+            "outside a Ray job"
+        )
+    too_short = timeout_ms is not None and timeout_ms < MIN_ETCD_TIMEOUT_MS
+    if fault not in COMPARED_FAULTS or place.shape.replicas != 3 or too_short:
+        raise BadArgument(
+            "--between-hosts compares with etcd, so it needs --fault kill or pause, three "
+            f"replicas, and an election timeout of at least {MIN_ETCD_TIMEOUT_MS} ms"
+        )
 
 
 @click.command()

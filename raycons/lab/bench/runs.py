@@ -10,6 +10,7 @@ import msgspec
 
 from raycons.aio import AsyncCluster
 from raycons.config import Roles
+from raycons.cluster.status import ClusterStatus
 from raycons.lab.bench.availability.failover import Milliseconds, Trial, milliseconds, run_trials
 from raycons.lab.bench.availability.faults import FaultKind, LeaderFaultInjector
 from raycons.lab.bench.availability.phases import Phases
@@ -209,16 +210,20 @@ async def failover_report(
     `nodes` are the cluster's nodes, for the fault "node".
     """
     status = await cluster.status()
-    replicas = len(status.members)
-    faults = LeaderFaultInjector(cluster, fault, replicas, nodes)
+    faults = LeaderFaultInjector(cluster, fault, len(status.members), nodes)
     done = await run_trials(write_operation(cluster, 64), faults, count=count, progress=progress)
+    return summarize_trials(fault, done, status)
+
+
+def summarize_trials(fault: FaultKind, done: list[Trial], status: ClusterStatus) -> FailoverReport:
+    """The report of these trials on the cluster with this status."""
     return FailoverReport(
         fault=fault,
-        trials=count,
+        trials=len(done),
         failover_ms=milliseconds([trial.failover_s for trial in done]),
         **_phase_durations(done),
         restless=sum(trial.restless for trial in done),
-        replicas=replicas,
+        replicas=len(status.members),
         storage=status.storage,
         protocol=status.protocol,
         transport=status.transport,

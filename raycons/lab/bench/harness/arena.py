@@ -15,6 +15,7 @@ from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.api.arguments import parse_etcd_argument, settings_of_start
 from raycons.api.lifecycle import start_cluster
+from raycons.cluster.eligibility import Hosts
 from raycons.cluster.runtime.connecting import join_or_start_ray, start_local_ray
 from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.cluster.settings import Protocol, Storage, TransportKind
@@ -116,17 +117,21 @@ async def throwaway_cluster(
     etcd: int | None = None,
     variant: type[Rules] | None = None,
     rtt_ms: RoundTrips = 0,
+    hosts: Hosts | None = None,
 ) -> AsyncIterator[AsyncCluster]:
     """A new cluster in the running Ray, destroyed at the end.
 
-    `etcd` is the port of a gateway. `variant` and `rtt_ms` are as for an `Experiment`.
+    `etcd` is the port of a gateway. `variant` and `rtt_ms` are as for an `Experiment`, and `hosts`
+    is as for `raycons.start`.
     """
     name = f"{purpose}-{uuid.uuid4().hex[:8]}"
     with scratch_directory(purpose) as root:
         try:
             with warnings.catch_warnings():
                 warnings.simplefilter("ignore", UserWarning)  # its advice is for permanent clusters
-                settings, _ = settings_of_start(path=root, **msgspec.structs.asdict(shape))
+                settings, _ = settings_of_start(
+                    path=root, hosts=hosts, **msgspec.structs.asdict(shape)
+                )
                 gateways = parse_etcd_argument(etcd, settings)
                 links = Links(one_way_delays(rtt_ms, settings.size))
                 if variant is not None or links.delays_s:

@@ -14,6 +14,7 @@ import numpy as np
 
 from raycons.errors import Unavailable
 from raycons.lab.bench.availability.failover import SETTLE_S, RecoveryTimer, Writer, milliseconds
+from raycons.lab.bench.availability.faults import FaultKind
 from raycons.lab.bench.harness.placement import require_single_host
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.suite.elections.cases import EtcdElectionCase
@@ -23,6 +24,8 @@ from raycons.lab.bench.suite.peers import etcd
 from raycons.lab.bench.suite.peers.processes import ProcessGroup
 from raycons.lab.bench.suite.peers.serving import worker_niceness
 from raycons.lab.bench.suite.runner import Measurement
+from raycons.lab.chaos.hosts import LocalHosts
+from raycons.transport.contract import Address
 
 SIGNALS = {"kill": signal.SIGKILL, "pause": signal.SIGSTOP}
 # etcd randomizes its timeout in whole heartbeats. This is its default ratio.
@@ -45,23 +48,33 @@ async def measure(planned: EtcdElectionCase) -> Measurement:
     """Measure a round. Raises NotMeasurable without etcd, or in a Ray of several hosts."""
     await require_single_host()
     niceness = await worker_niceness()
-    times_s = []
-    for _ in range(planned.trials):
-        with scratch_directory("etcd") as folder, ProcessGroup("etcd", folder, niceness) as group:
-            times_s.append(await _trial(planned, group))
+    times_s = [
+        await measure_trial(planned.fault, planned.timeout_ms, niceness)
+        for _ in range(planned.trials)
+    ]
     times = milliseconds(times_s)
     return Measurement({"p50_ms": times.p50, "max_ms": times.max}, np.array(times.samples) / 1e3)
 
 
-async def _trial(planned: EtcdElectionCase, processes: ProcessGroup) -> float:
-    ports = etcd.start_members(
-        processes,
-        "--pre-vote=true",
-        f"--election-timeout={planned.timeout_ms}",
-        f"--heartbeat-interval={planned.timeout_ms // HEARTBEATS_PER_TIMEOUT}",
-    )
-    leader = ports.index(await processes.wait_until_ready(lambda: etcd.leader_port(ports)))
-    async with etcd.connect_client(ports[leader - 1]) as client:
+async def measure_trial(
+    fault: FaultKind, timeout_ms: int, niceness: int, hosts: LocalHosts | None = None
+) -> float:
+    """The duration of one failover of a new cluster in seconds, on this host or on `hosts`."""
+    with scratch_directory("etcd") as folder, ProcessGroup("etcd", folder, niceness) as processes:
+        members = etcd.start_members(
+            processes,
+            "--pre-vote=true",
+            f"--election-timeout={timeout_ms}",
+            f"--heartbeat-interval={timeout_ms // HEARTBEATS_PER_TIMEOUT}",
+            hosts=hosts,
+        )
+        return await _fail_leader(fault, processes, members)
+
+
+async def _fail_leader(kind: FaultKind, processes: ProcessGroup, members: list[Address]) -> float:
+    leader = members.index(await processes.wait_until_ready(lambda: etcd.find_leader(members)))
+    follower = members[leader - 1]
+    async with etcd.connect_client(follower.port, follower.host) as client:
 
         async def write(number: int) -> None:
             try:
@@ -73,9 +86,9 @@ async def _trial(planned: EtcdElectionCase, processes: ProcessGroup) -> float:
         writing = asyncio.create_task(Writer(write, recovery).run())
         try:
             await asyncio.sleep(SETTLE_S)
-            if await etcd.leader_port(ports) != ports[leader]:
+            if await etcd.find_leader(members) != members[leader]:
                 raise Unavailable("etcd changed its leader without a fault: the host is too busy")
-            fault = _Signal(processes, etcd.MEMBERS[leader], SIGNALS[planned.fault])
+            fault = _Signal(processes, etcd.MEMBERS[leader], SIGNALS[kind])
             return (await recovery.after(fault)).seconds
         finally:
             writing.cancel()

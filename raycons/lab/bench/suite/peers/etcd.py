@@ -9,7 +9,7 @@ import http.client
 import json
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from raycons.etcd.schema import message_class
 from raycons.lab.bench.suite.peers.contract import Change, Client, Peer
@@ -18,8 +18,13 @@ from raycons.lab.bench.suite.peers.installed import find_program, version
 from raycons.lab.bench.suite.peers.processes import LOOPBACK, ProcessGroup, free_ports
 from raycons.lab.bench.suite.peers.watching import open_watches
 from raycons.machines.kv.keys import after_prefix
+from raycons.transport.contract import Address
+
+if TYPE_CHECKING:
+    from raycons.lab.chaos.hosts import LocalHosts
 
 MEMBERS = ("one", "two", "three")
+HOST_PORTS = range(2379, 2385)  # free on virtual hosts: Ray and the kernel choose higher ones
 PACKAGE = "etcd-server"
 REQUEST_TIMEOUT_S = 2.0
 METHODS = (
@@ -107,38 +112,46 @@ class _Pages:
 @contextlib.asynccontextmanager
 async def serve(processes: ProcessGroup, _: int) -> AsyncIterator[Client]:
     """Start three members, and connect to their leader."""
-    ports = start_members(processes)
-    port = await processes.wait_until_ready(lambda: leader_port(ports))
-    async with connect_client(port) as client:
+    members = start_members(processes)
+    leader = await processes.wait_until_ready(lambda: find_leader(members))
+    async with connect_client(leader.port) as client:
         yield client
 
 
-def start_members(processes: ProcessGroup, *options: str) -> list[int]:
-    """Start the `MEMBERS` with these further options; returns their ports for clients."""
+def start_members(
+    processes: ProcessGroup, *options: str, hosts: LocalHosts | None = None
+) -> list[Address]:
+    """Start the `MEMBERS` with these further options; returns their addresses for clients.
+
+    With `hosts`, each runs on a remote host of its own.
+    """
     etcd = find_program("etcd", PACKAGE)
-    ports = free_ports(2 * len(MEMBERS))
-    client_ports, peer_ports = ports[: len(MEMBERS)], ports[len(MEMBERS) :]
-    urls = [f"http://{LOOPBACK}:{port}" for port in peer_ports]
+    homes = [LOOPBACK] * len(MEMBERS) if hosts is None else sorted(hosts.remote())
+    ports = iter(free_ports(2 * len(MEMBERS)) if hosts is None else HOST_PORTS)
+    addresses = [Address(home, next(ports)) for home in homes]
+    urls = [f"http://{Address(home, next(ports))}" for home in homes]
     cluster = ",".join(f"{name}={url}" for name, url in zip(MEMBERS, urls, strict=True))
-    for name, url, port in zip(MEMBERS, urls, client_ports, strict=True):
-        ours = f"http://{LOOPBACK}:{port}"
+    for name, url, address in zip(MEMBERS, urls, addresses, strict=True):
+        ours = f"http://{address}"
         processes.start(
             name,
             (
+                *(() if hosts is None else hosts.command(address.host)),
                 *(etcd, "--name", name, "--data-dir", str(processes.folder / name)),
                 *("--listen-peer-urls", url, "--initial-advertise-peer-urls", url),
                 *("--listen-client-urls", ours, "--advertise-client-urls", ours),
                 *("--initial-cluster", cluster, "--initial-cluster-state", "new"),
                 *options,
             ),
+            own_session=hosts is not None,
         )
-    return client_ports
+    return addresses
 
 
 @contextlib.asynccontextmanager
-async def connect_client(port: int) -> AsyncIterator[Client]:
-    """A client of whatever speaks etcd's protocol on this port."""
-    calls = [await dial(port, method) for method in METHODS]
+async def connect_client(port: int, host: str = LOOPBACK) -> AsyncIterator[Client]:
+    """A client of whatever speaks etcd's protocol on this port; watches need the default host."""
+    calls = [await dial(port, method, host) for method in METHODS]
     puts, ranges, leases, locks, unlocks = calls
 
     def put(key: bytes, value: bytes) -> Awaitable[bytes]:
@@ -163,17 +176,17 @@ async def connect_client(port: int) -> AsyncIterator[Client]:
             each.close()
 
 
-async def leader_port(ports: list[int]) -> int | None:
-    """The port of the leading member; None while there is none."""
-    for port in ports:
-        status = await asyncio.to_thread(_status, port)
+async def find_leader(members: list[Address]) -> Address | None:
+    """The address of the leading member; None while there is none."""
+    for member in members:
+        status = await asyncio.to_thread(_status, member)
         if status.get("leader") == status["header"]["member_id"]:
-            return port
+            return member
     return None
 
 
-def _status(port: int) -> dict[str, Any]:
-    connection = http.client.HTTPConnection(LOOPBACK, port, timeout=REQUEST_TIMEOUT_S)
+def _status(member: Address) -> dict[str, Any]:
+    connection = http.client.HTTPConnection(*member, timeout=REQUEST_TIMEOUT_S)
     with contextlib.closing(connection):
         connection.request("POST", "/v3/maintenance/status", body="{}")
         answer: dict[str, Any] = json.load(connection.getresponse())

@@ -158,10 +158,10 @@ class GrpcConnection(asyncio.Protocol):
             self._transport.write(b"".join(frames))
 
 
-async def dial(port: int, path: str) -> GrpcConnection:
+async def dial(port: int, path: str, host: str = LOOPBACK) -> GrpcConnection:
     """Connect, for calls of the method at `path`."""
     loop = asyncio.get_running_loop()
-    _, calls = await loop.create_connection(lambda: GrpcConnection(path), LOOPBACK, port)
+    _, calls = await loop.create_connection(lambda: GrpcConnection(path), host, port)
     return calls
 
 

@@ -47,9 +47,18 @@ class ProcessGroup:
             process.wait()
 
     def start(
-        self, name: str, command: Sequence[str], environment: Mapping[str, str] | None = None
+        self,
+        name: str,
+        command: Sequence[str],
+        environment: Mapping[str, str] | None = None,
+        *,
+        own_session: bool = False,
     ) -> None:
-        """Start a process whose output goes to a file."""
+        """Start a process whose output goes to a file.
+
+        Linux schedules each session as a group (autogroups). So use `own_session` only if each
+        member of raycons has one too, as on virtual hosts.
+        """
         with self._log(name).open("wb") as log:
             self._running[name] = subprocess.Popen(
                 [*_command_prefix(self._niceness), *command],
@@ -58,9 +67,8 @@ class ProcessGroup:
                 stderr=subprocess.STDOUT,
                 cwd=self.folder,
                 env={"PATH": os.environ["PATH"], **(environment or {})},
-                # Ctrl-C must only reach this process. A session of its own would be scheduled
-                # apart (Linux's autogroups), unlike the members of raycons.
-                process_group=0,
+                start_new_session=own_session,
+                process_group=None if own_session else 0,  # Ctrl-C must only reach this process
             )
 
     def send_signal(self, name: str, number: int) -> None:
