@@ -121,11 +121,11 @@ async def throwaway_cluster(
 ) -> AsyncIterator[AsyncCluster]:
     """A new cluster in the running Ray, destroyed at the end.
 
-    `etcd` is the port of a gateway. `variant` and `rtt_ms` are as for an `Experiment`, and `hosts`
-    is as for `raycons.start`.
+    `etcd` is the port of a gateway. `variant` and `rtt_ms` are as for an `Experiment`. `hosts`
+    selects virtual hosts, which use their own data roots: nodes that share one count as one host.
     """
     name = f"{purpose}-{uuid.uuid4().hex[:8]}"
-    with scratch_directory(purpose) as root:
+    with scratch_directory(purpose) if hosts is None else contextlib.nullcontext() as root:
         try:
             with warnings.catch_warnings():
                 warnings.simplefilter("ignore", UserWarning)  # its advice is for permanent clusters

@@ -10,6 +10,7 @@ import msgspec
 import ray
 import uvloop
 
+from raycons.errors import ClusterError
 from raycons.lab.bench.availability.failover import Milliseconds, milliseconds, run_trials
 from raycons.lab.bench.availability.faults import FaultKind, LeaderFaultInjector
 from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
@@ -20,7 +21,7 @@ from raycons.lab.bench.suite.loads.cases import DEFAULT_VALUE_BYTES
 from raycons.lab.bench.suite.peers.etcd import ETCD, MEMBERS
 from raycons.lab.bench.suite.peers.serving import worker_niceness
 from raycons.lab.bench.suite.setups import Setup
-from raycons.lab.chaos.hosts import LocalHosts
+from raycons.lab.chaos.hosts import LocalHosts, host_of
 
 
 class HostsReport(FailoverReport, frozen=True, kw_only=True):
@@ -53,6 +54,9 @@ async def _alternate(
     ours, theirs_s = [], []
     async with throwaway_cluster(shape, hosts=elsewhere) as cluster:
         status = await cluster.status()
+        homes = {host_of(member.address) for member in status.members}
+        if shape.transport == "tcp" and homes != hosts.remote():
+            raise ClusterError(f"the members must run on three hosts, but run on {sorted(homes)}")
         faults = LeaderFaultInjector(cluster, fault, len(status.members))
         write = write_operation(cluster, DEFAULT_VALUE_BYTES)
         for trial in range(count):
