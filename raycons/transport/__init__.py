@@ -5,6 +5,7 @@ Read `contract` first: it defines the interface, and says what is not guaranteed
     the bytes        wire (frames), handshake (authentication), versions, tls
     over sockets     tcp (members), tcp_client (clients), connection, dialer, links
     on one host      local (Unix sockets), liveness (notices a killed member at once)
+    between hosts    remote_liveness (the same, over TCP)
     over Ray         actor, actor_channel, actor_mailbox, actor_clients
     both             fallback_client (actor calls for members whose ports are blocked)
     for tests        network_filter (partitions, and lost frames)

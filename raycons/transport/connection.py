@@ -21,6 +21,7 @@ from raycons.system.sockets import keep_alive, peer_process
 from raycons.transport.contract import Greeting, Malformed, PeerId
 from raycons.transport.frame_receiver import Deliver, FrameReceiver, TransportContext
 from raycons.transport.handshake import Handshake, HandshakeRejected
+from raycons.transport.liveness import hold_in_thread
 from raycons.transport.versions import common_version
 from raycons.transport.wire import HEADER, HEADER_BYTES, FrameTooLarge
 
@@ -34,7 +35,7 @@ class ConnectionOwner(Protocol):
         """
 
     def opened(self, connection: Connection, peer: Greeting) -> Deliver | None:
-        """The greeting is complete; return the handler of the messages, or None to close."""
+        """The greeting is complete; return the handler of the messages, if any will follow."""
 
     def ended(self, connection: Connection) -> None:
         """The connection has ended; called once after each `made`."""
@@ -240,6 +241,13 @@ class Connection(asyncio.Protocol):
     def peer_died(self) -> bool:
         """Whether the process at the other end has ended, as far as this host can see."""
         return bool(self._process) and has_ended(self._process)
+
+    def hand_to_thread(self) -> None:
+        """Leave the socket to a thread, as in `remote_liveness`; if that fails, it stays here."""
+        assert self._transport is not None
+        sock = self._transport.get_extra_info("socket")
+        if sock is not None and sock.fileno() >= 0 and hold_in_thread(sock.fileno()):
+            self.abort()
 
     def detach_after_fork(self) -> None:
         """In a forked child: release the socket, without informing the other side.

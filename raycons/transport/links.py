@@ -10,6 +10,7 @@ from __future__ import annotations
 from raycons.transport.connection import Connection
 from raycons.transport.contract import Greeting
 from raycons.transport.liveness import LivenessWatch
+from raycons.transport.remote_liveness import RemoteLivenessWatch
 
 
 def same_incarnation(one: Greeting, other: Greeting) -> bool:
@@ -32,7 +33,7 @@ class PeerLink:
         self.accepted: Connection | None = None
         self.pipe: Connection | None = None  # the connection to send on; None: not connected
         # Watches that incarnation's liveness socket, while connected.
-        self.liveness_watch: LivenessWatch | None = None
+        self.liveness_watch: LivenessWatch | RemoteLivenessWatch | None = None
 
     def is_duplicate(self, greeting: Greeting) -> bool:
         """Whether `greeting` is from another holder of the connected identity."""
@@ -72,17 +73,18 @@ class PeerLink:
             return False
         self.pipe = self.dialed or self.accepted
         if self.pipe is None:
-            self._release()
+            self.stop_watching()
         return True
 
     def clear(self) -> list[Connection]:
         """Remove all connections; the caller closes them."""
         live = [connection for connection in (self.dialed, self.accepted) if connection is not None]
         self.dialed = self.accepted = self.pipe = None
-        self._release()
+        self.stop_watching()
         return live
 
-    def _release(self) -> None:
+    def stop_watching(self) -> None:
+        """Release the liveness watch."""
         if self.liveness_watch is not None:
             self.liveness_watch.release()
             self.liveness_watch = None

@@ -9,21 +9,24 @@ about fifty threads, so it is rarely this one.)
 Each member therefore has such a thread, which holds a listening socket and sleeps. Peers connect to
 it and are never accepted, so the only event on such a connection is its end. The socket's name is
 the random number of the store's opening, which peers know from the greeting. The socket has no
-file, as in `local`, and is only visible on the same host; between hosts only the connections show
-that a member has ended.
+file, as in `local`, and is only visible on the same host. Other hosts use `remote_liveness`.
 """
 
 from __future__ import annotations
 
+import _thread
 import asyncio
+import contextlib
 import ctypes
 import gc
 import logging
 import os
+import select
 import signal
 import socket
+import struct
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from raycons.system import LINUX
 from raycons.transport.local import connect_by_name
@@ -62,17 +65,10 @@ class LivenessSocket:
         thread = threading.Thread(
             target=self._hold, args=(name, ends[0], decided), name="raycons-lifeline", daemon=True
         )
-        # An object that is garbage-collected on that thread would close its file number there,
-        # which belongs to another file.
-        collects = gc.isenabled()
-        gc.disable()
-        try:
+        with _collector_paused():
             thread.start()
             if decided.wait(START_S):
                 self._ends = ends  # otherwise the thread itself closes them, once it runs
-        finally:
-            if collects:
-                gc.enable()
         for error in self._errors:  # logged here, because a log may be a file
             log.info("event=no-lifeline reason=%r", error)
 
@@ -90,6 +86,49 @@ class LivenessSocket:
             self._errors.append(error)
         finally:
             decided.set()
+
+
+def hold_in_thread(file: int) -> bool:
+    """Keep a connection open in a new thread's own file table, until the other side closes it.
+
+    Returns whether that was possible. If so, the caller closes its own descriptor.
+    """
+    poll = ctypes.CDLL(None).poll
+    readable = ctypes.create_string_buffer(struct.pack("ihh", file, select.POLLIN, 0))
+    decided = threading.Event()
+    held = False
+
+    def hold() -> None:
+        nonlocal held
+        try:
+            signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+            _keep_only(file)
+            held = True
+        except OSError:
+            return
+        finally:
+            decided.set()
+        # Unlike `select.poll` and `threading.Thread`, this allocates nothing when the thread wakes
+        # up and ends, so it cannot trigger the garbage collector.
+        while poll(readable, 1, -1) < 0:
+            pass
+
+    with _collector_paused(), contextlib.suppress(RuntimeError):  # too many threads
+        _thread.start_new_thread(hold, ())
+        decided.wait()
+    return held
+
+
+@contextlib.contextmanager
+def _collector_paused() -> Iterator[None]:
+    """An object that is collected on a thread with its own file table closes the wrong file."""
+    collects = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if collects:
+            gc.enable()
 
 
 def _keep_only(file: int) -> None:
@@ -116,6 +155,11 @@ class LivenessWatch(asyncio.Protocol):
             return
         if sock is not None:
             self._task = asyncio.get_running_loop().create_task(self._watch(sock))
+
+    @property
+    def is_in_reach(self) -> bool:
+        """Whether the liveness socket was found on this host."""
+        return self._task is not None
 
     @property
     def is_connected(self) -> bool:

@@ -21,6 +21,7 @@ from typing import Any
 
 import msgspec
 
+from raycons.system import LINUX
 from raycons.transport import files
 from raycons.transport.clients import next_client_id, too_many_clients_message
 from raycons.transport.connection import Connection
@@ -41,6 +42,7 @@ from raycons.transport.liveness import LivenessSocket, LivenessWatch
 from raycons.transport.local import listen_locally
 from raycons.transport.network_filter import CLIENTS, NetworkFilter
 from raycons.transport.ports import BACKLOG, listen_on_first_free, wildcard_host
+from raycons.transport.remote_liveness import RemoteLivenessWatch
 from raycons.transport.settings import TransportSettings
 from raycons.transport.tcp_client import TcpClientTransport
 from raycons.transport.turn import TurnBatcher
@@ -197,6 +199,8 @@ class TcpMemberTransport:
             dialer.stop()
         self._dialers.clear()
         self._known = {}
+        for link in self._links.values():
+            link.stop_watching()
         connections = list(self._connections)
         for connection in connections:
             connection.close()
@@ -231,7 +235,9 @@ class TcpMemberTransport:
             start_serving=False,  # no greeting before it contains the port
         )
         self.address = Address(advertised_host, self._server.sockets[0].getsockname()[1])
-        self._greeting = msgspec.structs.replace(self._greeting, address=tuple(self.address))
+        self._greeting = msgspec.structs.replace(
+            self._greeting, address=tuple(self.address), accepts_watches=LINUX
+        )
         # peers look for it right after the greeting
         self._liveness_socket = LivenessSocket(self._greeting.opening)
         await self._server.start_serving()
@@ -306,6 +312,9 @@ class TcpMemberTransport:
         if self._closed or (connection.dialed and connection.dialed not in self._dialers):
             connection.abort()
             return None
+        if peer.id and peer.is_watch:
+            connection.hand_to_thread()
+            return None
         return self._open_peer(connection, peer) if peer.id else self._open_client(connection)
 
     def ended(self, connection: Connection) -> None:
@@ -325,6 +334,21 @@ class TcpMemberTransport:
             del self._links[connection.peer_id]
         if not connection.ended_by_us and not self._closed:
             self._handler.lost(connection.peer_id)
+
+    def _watch(self, peer: Greeting) -> LivenessWatch | RemoteLivenessWatch:
+        died = partial(self._died, peer.id)
+        local = LivenessWatch(peer.opening, died)
+        if local.is_in_reach or not peer.accepts_watches:
+            return local
+        return RemoteLivenessWatch(
+            self._greeting,
+            peer,
+            died,
+            secret=self._secret,
+            common=self.common,
+            random=self._random,
+            context=self._client_context,
+        )
 
     def _died(self, peer: PeerId) -> None:
         """The process at the other end of all connections with `peer` has ended, though they are
@@ -369,6 +393,6 @@ class TcpMemberTransport:
             if not connection.dialed:
                 dialer.retry_now()
         if not was_connected:
-            link.liveness_watch = LivenessWatch(peer.opening, partial(self._died, peer.id))
+            link.liveness_watch = self._watch(peer)
             self._handler.connected(peer.id, peer)
         return partial(self._handler.received, peer.id)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -14,7 +15,8 @@ from typing import Any
 
 import pytest
 
-from raycons.transport.liveness import LivenessSocket, LivenessWatch
+from raycons.transport import connection, tcp
+from raycons.transport.liveness import LivenessSocket, LivenessWatch, hold_in_thread
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="it is Linux's way of ending")
 
@@ -40,6 +42,9 @@ time.sleep(60)
 
 
 on_one_host = pytest.mark.parametrize("play", ["asyncio", "uvloop"], indirect=True)
+between_hosts = pytest.mark.parametrize(
+    "play", ["asyncio as between hosts", "uvloop as between hosts"], indirect=True
+)
 ATTEMPTS = 4  # by chance the liveness socket's thread can be the last one
 
 
@@ -130,6 +135,58 @@ def test_a_peer_is_lost_with_its_liveness_socket_though_its_connections_are_open
         await told.until_named("connected", 2)  # it lives, after all
         assert told.named("lost") == [(2,)]
         assert set(told.peers) == {2}
+
+    play(scenario)
+
+
+@between_hosts
+def test_a_member_on_another_host_is_lost_with_the_thread_that_holds_its_watch(
+    play: Callable[[Any], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    held: list[int] = []
+    monkeypatch.setattr(connection, "hold_in_thread", lambda file: not held.append(os.dup(file)))
+
+    async def scenario(transport_factory: Any) -> None:
+        _, one, _, two = await transport_factory.pair()
+        await transport_factory.eventually(lambda: len(held) == 2)
+        assert one.named("lost") == two.named("lost") == []
+        os.close(held.pop())
+        assert await one.until_named("lost") == [(2,)]
+        await transport_factory.eventually(lambda: len(held) == 3)  # both live, and watch again
+
+    play(scenario)
+    for file in held:
+        os.close(file)
+
+
+def test_a_thread_holds_a_connection_until_the_other_side_closes_it() -> None:
+    ours, theirs = socket.socketpair()
+    with theirs:
+        with ours:
+            assert hold_in_thread(ours.fileno())
+        with pytest.raises(BlockingIOError):
+            theirs.recv(1, socket.MSG_DONTWAIT)
+        theirs.shutdown(socket.SHUT_WR)
+        theirs.settimeout(15)
+        assert theirs.recv(1) == b""
+
+
+@between_hosts
+@pytest.mark.parametrize("accepts_watches", [True, False], ids=["old kernel", "old release"])
+def test_a_member_that_cannot_be_watched_stays_connected(
+    play: Callable[[Any], None], monkeypatch: pytest.MonkeyPatch, accepts_watches: bool
+) -> None:
+    offered: list[int] = []
+    monkeypatch.setattr(connection, "hold_in_thread", offered.append)
+    monkeypatch.setattr(tcp, "LINUX", accepts_watches)
+
+    async def scenario(transport_factory: Any) -> None:
+        one, _, _, told = await transport_factory.pair()
+        await transport_factory.eventually(lambda: len(offered) == 2 * accepts_watches)
+        for count in range(1, 20):
+            one.send(2, 0, (1, b""))
+            await told.until_named("received", count)
+        assert (told.named("lost"), len(offered)) == ([], 2 * accepts_watches)
 
     play(scenario)
 

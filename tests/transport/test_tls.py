@@ -7,11 +7,16 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from raycons.errors import TransportError
+from raycons.system import LINUX
+from raycons.transport import connection
 from raycons.transport.tls import TlsContexts, ray_tls_contexts
+
+from .test_liveness import between_hosts
 
 Play = Callable[[Callable[[Any], Any]], None]
 
@@ -50,6 +55,25 @@ def test_members_and_clients_talk_inside_tls(play: Play, ray_tls: dict[str, str]
         await told_client.until_named("connected")
         client.send(1, (1, b"asked"))
         await told_one.until_named("client_received")
+
+    play(scenario)
+
+
+@between_hosts
+@pytest.mark.skipif(not LINUX, reason="needs threads with their own files")
+def test_a_watch_stays_open_when_it_leaves_tls_for_its_thread(
+    play: Play, ray_tls: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hold = Mock(wraps=connection.hold_in_thread)
+    monkeypatch.setattr(connection, "hold_in_thread", hold)
+
+    async def scenario(transport_factory: Any) -> None:
+        one, _, _, told = await transport_factory.pair(**both(ray_tls_contexts(ray_tls)))
+        await transport_factory.eventually(lambda: hold.call_count == 2)
+        for count in range(1, 20):
+            one.send(2, 0, (1, b""))
+            await told.until_named("received", count)
+        assert told.named("lost") == []
 
     play(scenario)
 
