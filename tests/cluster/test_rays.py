@@ -238,6 +238,25 @@ def test_a_program_that_lost_its_node_rejoins_only_a_head_that_stays(
     assert [call["address"] for call in started.calls] == [head, "local" if head_exits else head]
 
 
+def test_a_join_that_hangs_times_out_and_is_not_started_twice(
+    alone: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    started, head_returns = Started(monkeypatch), threading.Event()
+    init = ray.init
+    # Ray counts as initialized before `ray.init` returns.
+    monkeypatch.setattr(ray, "init", lambda **given: (init(**given), head_returns.wait(15)))
+    monkeypatch.setattr(connecting, "address_to_join", lambda *_: "127.0.0.1:6379")
+    monkeypatch.setattr(connecting, "JOIN_S", 0.01)
+    for join in (connecting.join_ray, connecting.join_or_start_ray):
+        with pytest.raises(errors.ClusterError, match=r"timed out after 0\.01 s\. Its head"):
+            join("prod")
+    assert connecting.is_head_lost()  # so the program exits without waiting for Ray
+    monkeypatch.setattr(connecting, "JOIN_S", 60.0)
+    head_returns.set()
+    connecting.join_ray("prod")
+    assert len(started.calls) == 1
+
+
 def test_a_program_that_joins_outlasts_an_absent_head(
     alone: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:

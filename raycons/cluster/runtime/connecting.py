@@ -11,7 +11,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from functools import cache
 from typing import Any
 
@@ -19,7 +19,11 @@ from raycons.cluster.naming import running_clusters, running_members
 from raycons.cluster.runtime.addresses import address_to_join, is_long_lived, is_node_gone
 from raycons.cluster.runtime.heads import is_responsive, joined_head, wait_for_exit
 from raycons.cluster.runtime.private_ray import note_private_ray
-from raycons.cluster.runtime.sigterm import native_handler_restored, sigterm_kept_from_init
+from raycons.cluster.runtime.sigterm import (
+    handle_sigterm_by_default,
+    native_handler_restored,
+    sigterm_kept_from_init,
+)
 from raycons.cluster.runtime.tokens import (
     REMEDY,
     private_token,
@@ -49,6 +53,7 @@ ENVIRONMENT = {"RAY_worker_niceness": "0", "RAY_event_stats": "0"}
 DRIVER_ENVIRONMENT = {"RAY_gcs_rpc_server_reconnect_timeout_s": "1000000"}
 
 CLIENT_RETRIES = 2
+JOIN_S = 60.0  # for `ray.init`, which can wait for days if the head dies meanwhile
 EXIT_S = 3.0  # how long a program that ends waits for an answer of Ray's head
 
 _output: dict[str, Any] = {}  # arguments of `ray.init`
@@ -59,11 +64,13 @@ _DEATHS = ("A worker died or was killed", "There are infinite retries remaining"
 _connecting = threading.Lock()  # `ray.init` fails if two threads call it at once
 _started = b""  # the connection to the Ray that this process has started
 _joined = b""  # and to one that it has joined
+_joining: Future[None] | None = None  # the last join; it may outlast its caller
 _uses = 0  # how many calls have used the started one
 
 
 def _forget_after_fork() -> None:
-    global _connecting
+    global _connecting, _joining
+    _joining = None
     _connecting = threading.Lock()  # another thread of the parent may have held it
 
 
@@ -150,6 +157,8 @@ def is_head_lost() -> bool:
 
     `ray.shutdown` would wait for that head for a minute or longer, only to report that it leaves.
     """
+    if _is_joining():
+        return True
     if without_ray() or in_worker() or started_ray_here() or not ray_connection_id():
         return False
     return not is_responsive(joined_head(), EXIT_S)
@@ -169,10 +178,12 @@ def shutdown_unused_ray() -> None:
 def _is_connected() -> bool:
     """Whether this process has a Ray. It leaves one that it joined by itself and that has ended.
 
-    Raises ClusterError if it cannot leave.
+    Raises ClusterError if it cannot leave, or if an earlier join still hangs.
     """
     import ray
 
+    if _is_joining():
+        _await_join()
     if _joined and _joined == ray_connection_id() and is_node_gone():
         if os.getppid() == 1:
             raise ClusterError(
@@ -220,7 +231,11 @@ def _in_daemon_thread(start: Callable[[], object]) -> None:
     """
     if threading.current_thread() is threading.main_thread():
         start()
-        return
+    else:
+        _start_daemon_thread(start).result()
+
+
+def _start_daemon_thread(start: Callable[[], object]) -> Future[None]:
     started: Future[None] = Future()
 
     def run() -> None:
@@ -233,7 +248,7 @@ def _in_daemon_thread(start: Callable[[], object]) -> None:
             threading.Event().wait()
 
     threading.Thread(target=run, name="raycons-ray", daemon=True).start()
-    started.result()
+    return started
 
 
 def join_local_cluster(address: str) -> None:
@@ -262,7 +277,7 @@ def _join(name: str, path: str | None) -> bool:
     A Ray that another program started for itself ends with that program. So it is used only for the
     clusters that it runs.
     """
-    global _joined
+    global _joining
     refuse_green_threads("Ray", "connect before the patch, as with gunicorn --preload")
     address = address_to_join(name, path)
     if address is None:
@@ -271,6 +286,33 @@ def _join(name: str, path: str | None) -> bool:
     for name, value in DRIVER_ENVIRONMENT.items():
         os.environ.setdefault(name, value)
     reload_ray_settings()
+    if "://" in address:  # Ray Client has its own deadline
+        _join_at(address)
+        return True
+    handle_sigterm_by_default()
+    _prepare_exit()
+    _joining = _start_daemon_thread(lambda: _join_at(address))
+    _await_join()
+    return True
+
+
+def _is_joining() -> bool:
+    return _joining is not None and not _joining.done()
+
+
+def _await_join() -> None:
+    """Raises ClusterError if the join fails or is late. A late one cannot be cancelled."""
+    assert _joining is not None
+    if not wait([_joining], JOIN_S).done:
+        raise ClusterError.timed_out(
+            f"cannot connect to Ray: timed out after {JOIN_S:g} s. Its head answered at first, but "
+            "may have died since: check it with `ray status`, and restart this program"
+        )
+    _joining.result()
+
+
+def _join_at(address: str) -> None:
+    global _joined
     try:
         _init_with_retries(address)
     except Exception as error:  # Ray raises a plain Exception if one of its processes is late
@@ -279,7 +321,6 @@ def _join(name: str, path: str | None) -> bool:
     if not is_long_lived(address):
         note_private_ray()
     _log_worker_deaths()
-    return True
 
 
 def _init_with_retries(address: str) -> None:

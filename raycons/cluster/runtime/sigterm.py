@@ -21,14 +21,19 @@ _get_native = ctypes.PYFUNCTYPE(_Handler, ctypes.c_int)(("PyOS_getsig", ctypes.p
 _set_native = ctypes.PYFUNCTYPE(_Handler, ctypes.c_int, _Handler)(("PyOS_setsig", ctypes.pythonapi))
 
 
+def handle_sigterm_by_default() -> None:
+    """Give a program without a handler one that exits in order; only the main thread can."""
+    in_main_thread = threading.current_thread() is threading.main_thread()
+    if in_main_thread and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
+        signal.signal(signal.SIGTERM, exit_on_sigterm)
+
+
 @contextlib.contextmanager
 def sigterm_kept_from_init() -> Iterator[None]:
     """Around `ray.init`. A program without a handler gets one that exits in order, as with Ray."""
     from ray._private import ray_constants, utils
 
-    in_main_thread = threading.current_thread() is threading.main_thread()
-    if in_main_thread and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
-        signal.signal(signal.SIGTERM, exit_on_sigterm)
+    handle_sigterm_by_default()
     with (
         _replaced(utils, "set_sigterm_handler", lambda handler: None),
         # Python's `faulthandler`, which Ray enables, still reports a crash.
