@@ -1,7 +1,7 @@
 """A connection to one Ray actor, which consists of actor calls.
 
     hello    returns the actor's greeting, or the reason why it refuses the caller
-    push     sends frames; while `MAX_CALLS` calls are in progress, frames wait for the next one
+    push     sends frames; while too many calls are in progress, frames wait for the next one
     listen   returns when the actor has frames for the caller, or after `LISTEN_S`
 
 On a duplex channel, one numbered call does the work of both `push` and `listen` (`actor_mailbox`).
@@ -35,6 +35,10 @@ from raycons.transport.versions import common_version, mismatch_reason
 from raycons.transport.wire import HEADER, HEADER_BYTES
 
 MAX_CALLS = MAX_HELD + 2  # in progress on one channel; later frames leave in the next one
+# A distant actor gets up to this many more, or frames would wait for most of a round trip. They are
+# spread over the round trip, and at least `MIN_GAP_S` apart, because each costs CPU time.
+FAR_CALLS = 8
+MIN_GAP_S = 0.01
 CALL_DEADLINE_S = 3 * LISTEN_S  # a call that takes longer has failed
 
 _call_numbers = itertools.count(1)  # shared, so that they also rise when a channel is replaced
@@ -116,6 +120,9 @@ class ActorChannel:
         self._under_way: set[asyncio.Task[None]] = set()
         self._duplex = False
         self._listening: deque[asyncio.Task[Reply]] = deque()  # in the order of the calls
+        self._min_rtt_s = CALL_DEADLINE_S  # the fastest call; the actor holds most of them open
+        self._pushed_at = 0.0
+        self._pacing: asyncio.TimerHandle | None = None
         self._task = common.loop.create_task(self._run(), name=f"line to member {id}")
 
     def send(self, kind: int, group: int, body: bytes) -> None:
@@ -144,8 +151,11 @@ class ActorChannel:
         If too many pushes are in progress, this is called again when one of them ends.
         """
         in_progress = self._listening if self._duplex else self._under_way
-        if not self._gathered or self._calls is None or len(in_progress) >= MAX_CALLS:
+        if not self._gathered or self._calls is None:
             return
+        if len(in_progress) >= MAX_CALLS and not self._may_add_far_call(len(in_progress)):
+            return
+        self._pushed_at = self._common.loop.time()
         frames = b"".join(self._gathered)
         counters = self._common.counters
         counters["frames_sent"] += len(self._gathered) // 2
@@ -179,6 +189,21 @@ class ActorChannel:
             with contextlib.suppress(RayError, ConnectionError):
                 self._calls.hello()
         self.stop()
+
+    def _may_add_far_call(self, in_progress: int) -> bool:
+        """Whether a call beyond `MAX_CALLS` may start now; if it is too early, flush later."""
+        far_calls = min(FAR_CALLS, int(self._min_rtt_s / MIN_GAP_S))
+        if in_progress >= MAX_CALLS + far_calls or self._pacing is not None:
+            return False
+        loop = self._common.loop
+        wait_s = self._pushed_at + self._min_rtt_s / far_calls - loop.time()
+        if wait_s > 0:
+            self._pacing = loop.call_later(max(wait_s, MIN_GAP_S), self._end_pacing)
+        return wait_s <= 0
+
+    def _end_pacing(self) -> None:
+        self._pacing = None
+        self.flush()
 
     def _begin_listening(self, calls: ActorMethods, frames: bytes = b"") -> None:
         async def listen() -> Reply:
@@ -280,9 +305,12 @@ class ActorChannel:
                     raise _ChannelBroken(str(error)) from error
 
     async def _call(self, reference: Awaitable[bytes]) -> Reply:
+        began = self._common.loop.time()
         try:
             async with asyncio.timeout(CALL_DEADLINE_S):
-                return decode_reply(await reference)
+                reply = await reference
+            self._min_rtt_s = min(self._min_rtt_s, self._common.loop.time() - began)
+            return decode_reply(reply)
         except (RayError, ConnectionError) as error:
             # The first line names the error; the rest is Ray's advice for its own users.
             raise _ChannelBroken(

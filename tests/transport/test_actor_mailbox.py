@@ -12,7 +12,7 @@ import pytest
 
 from raycons.system import LINUX
 from raycons.transport.actor import ActorClientTransport, ActorMemberTransport
-from raycons.transport.actor_channel import decode_reply
+from raycons.transport.actor_channel import CALL_DEADLINE_S, FAR_CALLS, MAX_CALLS, decode_reply
 from raycons.transport.actor_mailbox import numbered
 from raycons.transport.handshake import encode_greeting
 
@@ -103,6 +103,24 @@ def test_a_request_of_a_client_takes_one_call(play: Play) -> None:
             pair.members[1].respond(id, 0, (1, b"answer"))
             await told.until_named("received", count)
         assert pair.calls <= ROUNDS + 2
+
+    play(scenario)
+
+
+@pytest.mark.parametrize(("rtt_s", "calls"), [(0.001, MAX_CALLS), (0.1, MAX_CALLS + FAR_CALLS)])
+def test_a_distant_actor_gets_more_calls_at_once(play: Play, rtt_s: float, calls: int) -> None:
+    async def scenario(factory: Any) -> None:
+        pair = await Pair(factory).connect()
+        channel = pair.members[1]._lines[2]
+        assert channel._min_rtt_s < CALL_DEADLINE_S
+        pair.delay_s = lambda: 3600.0
+        await pair.pass_on(1, 2)
+        channel._min_rtt_s = rtt_s
+        while len(channel._listening) < calls:
+            await pair.pass_on(1, 2)
+        pair.members[1].send(2, 0, (1, b"waits"))
+        await asyncio.sleep(0.03)
+        assert len(channel._listening) == calls
 
     play(scenario)
 
