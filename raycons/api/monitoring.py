@@ -36,6 +36,7 @@ from raycons.queues.stats import QueuePage, Which, queue_page
 from raycons.transport.contract import PeerId
 
 # The limits of `status`, which shows what is known within two seconds, even if a host is silent.
+# They grow with the election timeout, which spans several round trips between distant hosts.
 MEMBERS_S = 1.2  # for the first answer of a member
 NOTES_S = 0.8  # for the supervisor
 SHARE = 0.3  # of the caller's timeout for each of these, if that is less
@@ -60,13 +61,21 @@ class AsyncMonitoring(AsyncHandleBase):
         timeout = check_seconds("timeout", timeout)
         silent = f"cluster {self.name!r} did not report its status; Ray's head may be down: retry"
         async with with_deadline(timeout, silent):
-            share_s = SHARE * timeout
+            far_s = self.cluster_spec.settings.raft.election_timeout_s
+            head_s, members_s, notes_s = (
+                min(seconds, SHARE * timeout)
+                for seconds in (
+                    max(HEAD_S, far_s),
+                    max(MEMBERS_S, 2 * far_s),
+                    max(NOTES_S, 2 * far_s),
+                )
+            )
             self._actors.forget_old_ray()
             had_actors = bool(self._actors.ids)
-            named, ray_error = await self._members_in_ray(min(HEAD_S, share_s))
+            named, ray_error = await self._members_in_ray(head_s)
             answers, notes = await asyncio.gather(
-                collect_statuses(self.client, self._actors, named, min(MEMBERS_S, share_s)),
-                self._supervisor_notes(ray_error, min(NOTES_S, share_s)),
+                collect_statuses(self.client, self._actors, named, members_s, far_s),
+                self._supervisor_notes(ray_error, notes_s),
             )
             if not any(map(has_answered, answers.values())) and not self._actors.ids:
                 # A supervisor restores members that have just ended.

@@ -42,14 +42,16 @@ class LocalCluster(NamedTuple):
 
     def status(self, *, timeout: float = 10.0) -> ClusterStatus:
         """The cluster's status. Raises Unavailable if no member on this host answers."""
-        return background().run(self._status(min(REPLY_TIMEOUT_S, timeout)))
+        return background().run(self._status(timeout))
 
-    async def _status(self, longest_s: float) -> ClusterStatus:
+    async def _status(self, timeout_s: float) -> ClusterStatus:
+        far_s = self.cluster_spec.settings.raft.election_timeout_s
+        longest_s = min(max(REPLY_TIMEOUT_S, 2 * far_s), timeout_s)
         settings = client_settings(self.cluster_spec.settings.member)
         client = await reopen_client(self.cluster_spec, self.members, settings)
         try:
             await client.inspect(0, timeout_s=longest_s)  # any member, which names the others
-            answers = await collect_statuses(client, None, (), longest_s)
+            answers = await collect_statuses(client, None, (), longest_s, far_s)
         finally:
             await client.close()
         return summarize(

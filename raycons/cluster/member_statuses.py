@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from raycons.client.shell import AsyncClient
     from raycons.cluster.member_actors import MemberActors
 
-# Once one member has answered:
+# Once one member has answered, at least:
 SOON_S = 0.2  # for the others, before their hosts are tried
 PROBE_S = 0.4  # for a host to accept or refuse a connection
 REST_S = 0.9  # for a member whose host does
@@ -41,12 +41,18 @@ class PortState(enum.Enum):
 
 
 async def collect_statuses(
-    client: AsyncClient, actors: MemberActors | None, named: Collection[PeerId], longest_s: float
+    client: AsyncClient,
+    actors: MemberActors | None,
+    named: Collection[PeerId],
+    longest_s: float,
+    election_timeout_s: float = 0.0,
 ) -> dict[PeerId, Status]:
     """The status of every member that `client`, `actors` or Ray knows, also of silent ones.
 
-    `named` are the members that have an actor. Takes `longest_s` if no member answers.
+    `named` are the members that have an actor. Takes `longest_s` if no member answers. The
+    election timeout spans several round trips, so it extends the waits for distant members.
     """
+    far_s = min(election_timeout_s, longest_s)
     asked = {
         id: asyncio.ensure_future(_fetch_status(client, actors, id, id in named, longest_s))
         for id in {*client.members, *named, *(actors.ids if actors is not None else ())}
@@ -57,9 +63,11 @@ async def collect_statuses(
                 await asyncio.wait(asked.values(), timeout=SOON_S)
                 break
         quiet = [id for id, each in asked.items() if not has_answered(_status_so_far(each, id))]
-        port_states = await _probe_ports(client.members, quiet, asked.keys() - quiet)
+        port_states = await _probe_ports(
+            client.members, quiet, asked.keys() - quiet, max(PROBE_S, far_s / 2)
+        )
         if any(port_state is not PortState.SILENT for port_state in port_states):
-            await asyncio.wait(asked.values(), timeout=REST_S)
+            await asyncio.wait(asked.values(), timeout=max(REST_S, far_s))
     finally:
         for each in asked.values():
             each.cancel()
@@ -142,7 +150,10 @@ async def _inspect(client: AsyncClient, id: PeerId, longest_s: float) -> Status:
 
 
 async def _probe_ports(
-    members: Mapping[PeerId, Address], quiet: Sequence[PeerId], heard: Collection[PeerId]
+    members: Mapping[PeerId, Address],
+    quiet: Sequence[PeerId],
+    heard: Collection[PeerId],
+    within_s: float,
 ) -> list[PortState]:
     """What connections to the members in `quiet` meet; those in `heard` have answered.
 
@@ -151,7 +162,9 @@ async def _probe_ports(
     """
     if not quiet:
         return []
-    port_states = await asyncio.gather(*(_probe_port(members.get(id)) for id in (*quiet, *heard)))
+    port_states = await asyncio.gather(
+        *(_probe_port(members.get(id), within_s) for id in (*quiet, *heard))
+    )
     found, control = port_states[: len(quiet)], port_states[len(quiet) :]
     if control and all(port_state is PortState.SILENT for port_state in control):
         return [
@@ -161,11 +174,11 @@ async def _probe_ports(
     return found
 
 
-async def _probe_port(at: Address | None) -> PortState:
+async def _probe_port(at: Address | None, within_s: float) -> PortState:
     if at is None or not at.port:
         return PortState.UNKNOWN
     try:
-        async with asyncio.timeout(PROBE_S):
+        async with asyncio.timeout(within_s):
             await probe(at.host, at.port)
     except ConnectionRefusedError:
         return PortState.CLOSED

@@ -41,7 +41,7 @@ def test_a_silent_host_is_distinguished_from_a_lost_process(
 
 
 def test_a_silent_member_does_not_delay_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def silence(at: Address | None) -> PortState:
+    async def silence(at: Address | None, within_s: float) -> PortState:
         return PortState.SILENT if at == fakes.ADDRESSES[3] else PortState.OPEN
 
     monkeypatch.setattr(member_statuses, "_probe_port", silence)
@@ -72,7 +72,7 @@ def test_a_busy_member_behind_closed_ports_has_time_to_answer(
     async def ask() -> Any:
         tried = asyncio.Event()
 
-        async def silence(at: Address | None) -> PortState:
+        async def silence(at: Address | None, within_s: float) -> PortState:
             tried.set()
             return PortState.SILENT
 
@@ -87,6 +87,25 @@ def test_a_busy_member_behind_closed_ports_has_time_to_answer(
         return await member_statuses.collect_statuses(client, None, (), longest_s=3600.0)
 
     said = asyncio.run(ask())
+    assert {each["state"] for each in said.values()} == {"serving"}
+
+
+def test_a_long_election_timeout_gives_distant_hosts_time_to_answer(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def probe(host: str, port: int) -> None:
+        if (host, port) == fakes.ADDRESSES[3]:
+            await asyncio.sleep(0.01)
+
+    async def inspect(id: int, timeout_s: float) -> dict[str, Any]:
+        await asyncio.sleep(0.05 if id == 3 else 0)
+        return {"id": id, "pid": id}
+
+    for name in ("SOON_S", "PROBE_S", "REST_S"):
+        monkeypatch.setattr(member_statuses, name, 0.001)
+    monkeypatch.setattr(member_statuses, "probe", probe)
+    client: Any = SimpleNamespace(members=fakes.ADDRESSES, inspect=inspect)
+    said = asyncio.run(member_statuses.collect_statuses(client, None, (), 60.0, 30.0))
     assert {each["state"] for each in said.values()} == {"serving"}
 
 
