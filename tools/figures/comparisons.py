@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import statistics
 from collections.abc import Sequence
 
 from raycons.cli.bench.peers import PeerReport, Row
 from raycons.lab.bench.availability.elections import ElectionsReport
 from raycons.lab.bench.runs import ClusterLoadReport, FailoverReport, spread
+from raycons.lab.bench.suite.elections.cases import COMPARED_FAULTS
+from raycons.lab.bench.suite.elections.hosts import HostsReport
 from raycons.lab.bench.work.starts import StartTime
 from tools.figures.cells import Bench, Rows, median, number, printed, ranged
 
@@ -140,11 +143,15 @@ def protocols(bench: Bench) -> Rows:
 
 
 def etcd(bench: Bench) -> Rows:
-    """Raft and etcd, at the same election timeouts."""
-    faults = f"{FAILOVER} --protocol raft", "failover --fault pause --trials 10"
-    yield "system", "failover after a kill, ms", "after a pause, ms"
-    yield OURS, *(number(bench(FailoverReport, each).failover_ms.p50) for each in faults)
-    yield "etcd", *_etcd_failovers(bench)
+    """Raft and etcd between virtual hosts, at the same election timeouts."""
+    yield "fault", "system", "failover, ms", "middle half, ms", "times etcd"
+    for fault in COMPARED_FAULTS:
+        report = bench(HostsReport, f"failover --between-hosts --fault {fault} --trials 40")
+        theirs = report.etcd_failover_ms
+        for system, times in (OURS, report.failover_ms), (f"etcd {report.etcd_version}", theirs):
+            low, _, high = map(number, statistics.quantiles(times.samples))
+            ratio = number(times.p50 / theirs.p50)
+            yield fault, system, ranged(spread([*times.samples])), f"{low} to {high}", ratio
 
 
 def elections(bench: Bench) -> Rows:

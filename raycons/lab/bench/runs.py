@@ -9,8 +9,8 @@ from typing import Literal
 import msgspec
 
 from raycons.aio import AsyncCluster
-from raycons.config import Roles
 from raycons.cluster.status import ClusterStatus
+from raycons.config import Roles
 from raycons.lab.bench.availability.failover import Milliseconds, Trial, milliseconds, run_trials
 from raycons.lab.bench.availability.faults import FaultKind, LeaderFaultInjector
 from raycons.lab.bench.availability.phases import Phases
