@@ -22,6 +22,7 @@ class ClientSettings(msgspec.Struct, frozen=True):
 
     first_backoff_s: float = 0.010  # after a refusal that names no other leader
     last_backoff_s: float = 0.200
+    # The timeout of an attempt and the two limits on silence grow with the measured latency.
     attempt_timeout_s: float = 1.0  # after which a request is sent again; doubles
     last_attempt_timeout_s: float = 8.0
     silence_s: float = 0.3  # without a leader, the time after which to ask another member; doubles

@@ -335,7 +335,7 @@ class Weather:
 @pytest.mark.slow
 def test_every_operation_is_in_one_place_and_carried_out_once(seed: int) -> None:
     weather = Weather(seed)
-    for _ in range(320):
+    for _ in range(480):
         weather.step()
         weather.check_places()
     weather.settle()

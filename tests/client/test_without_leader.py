@@ -19,9 +19,9 @@ from .driver import SESSION, Driver, command, encode, operations
 def opened() -> Driver:
     driver = Driver()
     driver.connect(1, 2, 3)
-    driver.lead(2, term=0)  # "I serve", says each of them
+    driver.lead(2, term=0, version=NO_LOG)  # "I serve", says each of them
     for member in (1, 3):
-        driver.lead(member, term=0)
+        driver.lead(member, term=0, version=NO_LOG)
     driver.put("opener")
     [(member, opening)] = driver.turn()
     assert member == 2

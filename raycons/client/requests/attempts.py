@@ -17,6 +17,7 @@ class InFlightAttempts:
     def __init__(self, settings: ClientSettings) -> None:
         self._settings = settings
         self._calls: dict[RequestId, Call] = {}
+        self.sent_at: dict[RequestId, float] = {}
         self._next_request = 1
         self._timeouts = DeadlineBuckets[Call](settings.deadline_grain_s)
 
@@ -33,6 +34,7 @@ class InFlightAttempts:
         call.unresolved += 1
         call.requests[request] = member
         self._calls[request] = call
+        self.sent_at[request] = now
         return call.message(request)
 
     def extend_timeout(self, call: Call, until: float) -> None:
@@ -53,14 +55,14 @@ class InFlightAttempts:
     def unanswered(self, request: RequestId) -> None:
         """The attempt will get no answer; it may have had an effect."""
         call = self._calls.pop(request)
-        del call.requests[request]
+        del call.requests[request], self.sent_at[request]
         if request == call.latest:
             self._timeouts.discard(call, call.bucket)
 
     def remove(self, call: Call) -> None:
         """Ignore all answers to `call` from now on."""
         for request in call.requests:
-            del self._calls[request]
+            del self._calls[request], self.sent_at[request]
         call.requests.clear()
         self._timeouts.discard(call, call.bucket)
 

@@ -352,7 +352,7 @@ class CommandBatch(CommandCall):
 class ReadBatch(Call):
     """Several reads in one request, which is always safe to repeat."""
 
-    __slots__ = ("_machine", "doubts", "level", "payload")
+    __slots__ = ("_machine", "doubts", "is_brief", "level", "payload")
 
     def __init__(
         self, operations: list[PendingOperation], level: int, settings: ClientSettings
@@ -363,8 +363,9 @@ class ReadBatch(Call):
         self.doubts = 0  # writes with an unknown outcome that had ended before (`ReadWatermark`)
         self.level = level
         self.member = None if level == ReadLevel.LINEARIZABLE else 0
-        if self.member == 0 and all(pending.operation.end is None for pending in operations):
-            # A long scan would take as long at another member.
+        # Whether to ask another member soon. A long scan would take as long there.
+        self.is_brief = self.member == 0 and all(each.operation.end is None for each in operations)
+        if self.is_brief:
             self.wait_s = settings.read_silence_s
         self.payload = _encode([pending.operation for pending in operations])
 

@@ -25,6 +25,7 @@ from raycons.client.requests.calls import PendingOperation, ReadBatch, RequestId
 from raycons.client.requests.routing import NO_MEMBER, Router
 from raycons.client.settings import ClientSettings
 from raycons.errors import OutcomeUnknown
+from raycons.latency import LatencyEstimator
 from raycons.machines.kv.commands import Failed
 from raycons.machines.kv.coordination import (
     ClaimsListed,
@@ -44,6 +45,7 @@ TRIAL_S = 1.0  # then one read tries it, and others wait so long for its answer
 
 
 # How long followers may take to learn of a write; then the leader answers faster than they do.
+# If writes take longer than this, their latency counts instead.
 CATCH_UP_S = 0.1
 
 
@@ -203,6 +205,7 @@ class ReadRouter:
         self._salt = 0  # drawn at the first read, so that the members share the clients evenly
         self._avoided: dict[PeerId, AvoidedMember] = {}
         self._included: dict[PeerId, int] = {}  # the newest revision in a member's answers
+        self._latencies: dict[PeerId, LatencyEstimator] = {}
 
     def destination(self, call: SessionReadBatch, now: float) -> PeerId:
         """The member for the next attempt; NO_MEMBER if none is connected."""
@@ -212,7 +215,8 @@ class ReadRouter:
         if not call.attempts:
             nearest = self._nearest(now)
             behind = call.revision > self._included.get(nearest, 0)
-            return leader if behind and leader and now < self.seen.at + CATCH_UP_S else nearest
+            catch_up_s = max(CATCH_UP_S, self._routing.latency.smoothed_s)
+            return leader if behind and leader and now < self.seen.at + catch_up_s else nearest
         # The leader, then the others, then all of them again in the same order.
         asked = call.asked
         return min(self._routing.connected, key=lambda id: (asked.get(id, 0), id != leader, id))
@@ -247,13 +251,21 @@ class ReadRouter:
         an open connection, too, a request can be lost.
         """
         settings, routing = self._settings, self._routing
-        lost_at = call.sent_at + settings.attempt_timeout_s
+        member = call.requests[call.latest]
+        usual_s = self._latencies[member].timeout_s(0.0) if member in self._latencies else 0.0
+        lost_at = call.sent_at + max(settings.attempt_timeout_s, usual_s)
         if len(routing.connected) == 1:
             return lost_at
-        heard_at = max(call.sent_at, routing.heard_at.get(call.requests[call.latest], 0.0))
+        heard_at = max(call.sent_at, routing.heard_at.get(member, 0.0))
         slow = call.sent_at < self._slow_until
         silence_s = settings.silence_s if slow else settings.read_silence_s
-        return min(lost_at, heard_at + silence_s)
+        return min(lost_at, max(heard_at + silence_s, call.sent_at + usual_s))
+
+    def note_latency(self, member: PeerId, sent_at: float, now: float) -> None:
+        """`member` answered a read of single keys."""
+        if member not in self._latencies:
+            self._latencies[member] = LatencyEstimator(self._settings.read_silence_s)
+        self._latencies[member].observe(sent_at, now)
 
     def extend_timeout(self, now: float) -> None:
         """A member that counted as silent was only slow, as all of them may be for a while."""

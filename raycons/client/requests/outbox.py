@@ -32,6 +32,8 @@ from raycons.machines.contract import VERSION
 from raycons.member.protocol import ReadLevel
 from raycons.transport.contract import Address, PeerId
 
+MAX_LATE_FRAMES = 16  # see `Outbox._has_writes`
+
 
 class Transmit(NamedTuple):
     """Effect: send the message to the member."""
@@ -127,8 +129,8 @@ class Outbox:
         needs_version = pending_ops.coordination.members or pending_ops.questions.members
         if needs_version and self._routing.version is None:
             self._routing.note_waiting(now)  # the connected members have not said what they accept
-        if now >= self._routing.held_until and self._has_work():
-            leader = self._routing.reachable_leader
+        if now >= self._routing.held_until and self._has_work(now):
+            leader = self._routing.choose_leader(now)
             if leader != NO_MEMBER:
                 self._send_to_leader(leader, now)
             else:
@@ -163,7 +165,7 @@ class Outbox:
     def next_deadline(self, now: float) -> float:
         """When something can be sent next; infinity: never."""
         due = math.inf
-        if self._has_work():
+        if self._has_work(now):
             # Calls that still wait after a turn wait for a back-off to end, or for a connection.
             due = max(self._routing.may_send_at(), now)
         for call in self._for_others:
@@ -171,12 +173,24 @@ class Outbox:
                 due = min(due, call.not_before)
         return due
 
-    def _has_work(self) -> bool:
+    def _has_writes(self, now: float) -> bool:
+        """Whether to form frames from the queued writes.
+
+        While the leader is late, writes wait for a full frame. Otherwise a pause would leave
+        hundreds of small frames, which the next leader has to apply one by one.
+        """
+        if not self._pending_ops.writes.members:
+            return False
+        session = self._registration.session
+        has_room = session is None or len(session.open) < MAX_LATE_FRAMES
+        return has_room or not self._routing.is_leader_late(now)
+
+    def _has_work(self, now: float) -> bool:
         """Whether there is anything to send to a leader."""
         pending_ops = self._pending_ops
         if self._for_leader or pending_ops.linearizable.members:
             return True
-        if pending_ops.writes.members:
+        if self._has_writes(now):
             return not self._registration.is_opening
         if pending_ops.coordination.members and not self._registration.is_opening:
             return self._routing.version is not None
@@ -184,7 +198,7 @@ class Outbox:
 
     def _send_to_leader(self, leader: PeerId, now: float) -> None:
         pending_ops = self._pending_ops
-        if pending_ops.writes.members:
+        if self._has_writes(now):
             self._form_frames(pending_ops.writes)
         if pending_ops.coordination.members or pending_ops.questions.members:
             self._form_coordination()
@@ -195,7 +209,7 @@ class Outbox:
     def _transmit_waiting(self, leader: PeerId, now: float) -> None:
         calls, self._for_leader = self._for_leader, {}
         for call in calls:
-            self._transmit(call, leader, now, call.wait_s)
+            self._transmit(call, leader, now, max(call.wait_s, self._routing.attempt_timeout_s))
 
     def _probe_for_leader(self, now: float) -> None:
         """Find the leader by sending one of the calls to some member; the others wait.
@@ -218,7 +232,7 @@ class Outbox:
         call = self._first_fast_call() or next(iter(self._for_leader))
         del self._for_leader[call]
         # A live member that is not the leader refuses at once, so the timeout need not grow.
-        self._transmit(call, member, now, self._settings.attempt_timeout_s)
+        self._transmit(call, member, now, self._routing.attempt_timeout_s)
         if not call.expects_fast_reply():
             self._routing.may_probe(member)
         self._routing.back_off(now)

@@ -254,7 +254,9 @@ class ReplyHandler:
     ) -> None:
         results: Sequence[Any] = _decode_results(answer.body)
         seen, revision = self._seen, newest_revision(results)
+        sent_at = self._attempts.sent_at[answer.request]
         if call.member is None:  # it was linearizable
+            self._routing.note_latency(sent_at, now)
             if call.doubts > seen.resolved:
                 seen.resolved = call.doubts
         elif type(call) is SessionReadBatch and self._is_too_old(call, revision):
@@ -271,6 +273,8 @@ class ReplyHandler:
             return
         else:
             self._read_router.answered(member, revision)
+            if call.is_brief:
+                self._read_router.note_latency(member, sent_at, now)
             if answer.request != call.latest:
                 self._read_router.extend_timeout(now)
             results = [StaleResult(result, answer.lag_s) for result in results]
@@ -307,6 +311,7 @@ class ReplyHandler:
             case CommandBatch(), sessions.Executed(body):
                 results: Sequence[Any] = _decode_results(body)
                 call.session.refreshed(now)
+                self._routing.note_latency(self._attempts.sent_at[answer.request], now)
                 self._seen.observe_results(results, now)
                 if 0 < len(results) < len(call.operations) and not _is_failed(results):
                     # The answer had no room for the others, so the member did not carry them out.

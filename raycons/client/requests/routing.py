@@ -8,6 +8,10 @@ turn.
 
 Only an answer shows that a member works. If a member refuses everything for a while, the client
 tries another one.
+
+In a group without a leader, the client sends all calls to one member, because two proposers would
+reject each other's ballots. For the same reason it must not mistake distance for silence: its
+timeouts follow the measured latency of operations, and the settings are their floors.
 """
 
 from __future__ import annotations
@@ -18,11 +22,18 @@ from random import Random
 
 from raycons.backoff import doubled
 from raycons.client.settings import ClientSettings
+from raycons.latency import LatencyEstimator
 from raycons.machines.kv.formats import COORDINATION
 from raycons.member.protocol import NO_LOG, LeaderHint, addresses
 from raycons.transport.contract import Address, PeerId
 
 NO_MEMBER: PeerId = 0
+# A timeout, in multiples of the usual latency. In CASPaxos, the first change of a key takes two.
+PATIENCE = 3
+# A member that the client has left may still propose its calls, and delay the next member. Leaving
+# that one, too, would start another duel. So the client is more patient for a few answers.
+DUEL_PATIENCE = 8
+DUEL_ANSWERS = 8
 
 
 class Router:
@@ -41,7 +52,12 @@ class Router:
         self._random = random
         self._settings = settings
         self._backoff_s = settings.first_backoff_s
-        self._silence_s = settings.silence_s  # the current limit for the member in use
+        # Of writes and linearizable reads, so it includes the distance between the members.
+        self.latency = LatencyEstimator(settings.attempt_timeout_s / PATIENCE)
+        self._silences = 0  # members that the client has left since the last answer
+        self._duel_answers = 0  # how many of `DUEL_ANSWERS` are left
+        self._silence_s = max(settings.silence_s, settings.attempt_timeout_s)  # the current limit
+        self.attempt_timeout_s = settings.attempt_timeout_s
         self._redirects = 0  # refusals since the last answer of a leader
         self._asked_last: PeerId = NO_MEMBER
         self._silent_until: dict[PeerId, float] = {}  # when to probe a silent member again
@@ -100,8 +116,19 @@ class Router:
         # Ids in a ring, beginning after the last one asked.
         later = [member for member in members if member > self._asked_last]
         self._asked_last = min(later or members)
-        self._silent_until[self._asked_last] = now + self._settings.attempt_timeout_s
+        self._silent_until[self._asked_last] = now + self.attempt_timeout_s
         return self._asked_last
+
+    def choose_leader(self, now: float) -> PeerId:
+        """The member for all calls that need the leader; NO_MEMBER: probe for it."""
+        if self.leader not in self.connected and not self.has_log:
+            self._switch_to(self.next_to_probe(now))
+        return self.reachable_leader
+
+    def is_leader_late(self, now: float) -> bool:
+        """Whether the leader has sent nothing for longer than an answer usually takes."""
+        silent_since = max(self._waiting_since, self.heard_at.get(self.leader, 0.0))
+        return now - silent_since > self.latency.timeout_s(self._settings.first_backoff_s)
 
     def timeout_at(self) -> float:
         """When to leave the member in use if it stays silent; infinity: never.
@@ -116,7 +143,7 @@ class Router:
     # --- news -------------------------------------------------------------------------------------
 
     def update_leader(self, sender: PeerId, news: LeaderHint) -> bool:
-        """Handle a member's news of the leader; returns whether commands now go elsewhere."""
+        """Handle a member's news of the leader; returns whether it may be a new one."""
         self._versions[sender] = news.version
         self._update_newest()
         if news.term < self.term:
@@ -127,22 +154,18 @@ class Router:
         # In a group without terms any member can answer, so keep the current one until two others
         # have lost it. A single report may come from a member that is cut off itself.
         self._reported_lost[sender] = news.lost
-        is_lost = news.lost == before and [*self._reported_lost.values()].count(before) > 1
+        needed = 1 if before in self._silent_until else 2  # one, if it has not answered yet
+        is_lost = news.lost == before and [*self._reported_lost.values()].count(before) >= needed
         served = news.term == 0 and self.reachable_leader != NO_MEMBER and not is_lost
-        # The client may have noticed the loss first. A second proposer would duel with its probe.
-        if (
-            news.term == 0
-            and news.lost not in (NO_MEMBER, self._asked_last)
-            and before == NO_MEMBER
-        ):
-            served = self._asked_last in self.connected.keys() & self._silent_until.keys()
         # Accept "no leader" only with a newer term, or from the former leader itself.
         credible = news.term > self.term or news.leader != NO_MEMBER or sender == self.leader
         if credible and not served:
             self.term = news.term
             self._switch_to(news.leader)
         self._merge_addresses(sender, addresses(news))
-        if self.leader == before:
+        # A refusal may have named the leader before it announced itself, or it was elected again.
+        is_announcement = news.term != 0 and sender == news.leader
+        if self.leader == before and not is_announcement:
             return False
         self.release()
         return True
@@ -227,7 +250,9 @@ class Router:
     def switch_member(self) -> PeerId:
         """Stop using the current member, which does not answer; returns its id."""
         member = self.leader
-        self._silence_s = doubled(self._silence_s, self._settings.attempt_timeout_s)
+        self._silences += 1
+        self._duel_answers = DUEL_ANSWERS
+        self._update_timeouts()
         self.suspect(member)
         return member
 
@@ -241,7 +266,25 @@ class Router:
             self._waiting_since = math.inf
             self._redirects = 0
             self._backoff_s = self._settings.first_backoff_s
-            self._silence_s = self._settings.silence_s
+            if self._silences:
+                self._silences = 0
+                self._update_timeouts()
+
+    def note_latency(self, sent_at: float, now: float) -> None:
+        """An attempt that needed a quorum was answered."""
+        if self.latency.observe(sent_at, now):
+            if self._duel_answers:
+                self._duel_answers -= 1
+            self._update_timeouts()
+
+    def _update_timeouts(self) -> None:
+        settings = self._settings
+        latency_s = self.latency.smoothed_s or settings.attempt_timeout_s / PATIENCE
+        patience = DUEL_PATIENCE if self._duel_answers else PATIENCE
+        longest_s = min(patience * latency_s, settings.last_attempt_timeout_s)
+        self.attempt_timeout_s = max(settings.attempt_timeout_s, longest_s)
+        floor_s = doubled(settings.silence_s, settings.attempt_timeout_s, times=self._silences)
+        self._silence_s = max(settings.silence_s, floor_s, longest_s)
 
     def answered(self, member: PeerId) -> None:
         """`member` gave an answer that does not require a leader."""
@@ -288,7 +331,7 @@ class Router:
 
     def _is_leader_stalled(self, now: float) -> bool:
         """Whether the leader has answered nothing for the timeout of an attempt."""
-        return now - self._waiting_since >= self._settings.attempt_timeout_s
+        return now - self._waiting_since >= self.attempt_timeout_s
 
     def _switch_to(self, leader: PeerId) -> None:
         if leader != self.leader:

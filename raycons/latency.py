@@ -1,0 +1,51 @@
+"""Estimates how long requests take, from samples that an outage can prolong."""
+
+from __future__ import annotations
+
+import math
+
+from raycons.rtt import RttEstimator
+
+_JUMP = 1.5  # a sample that differs from the mean by this factor replaces it
+_MIN_SAMPLE_S = 1e-6  # an estimate of 0 would mean that there is none
+
+
+class LatencyEstimator(RttEstimator):
+    """Ignores a single outage, but follows a lasting change after two requests.
+
+    It times only requests that do not overlap, so an outage prolongs one sample at most, and it
+    uses the shorter of the last two samples.
+
+    >>> latency = LatencyEstimator(max_first_s=1.0)
+    >>> latency.observe(0.0, 0.25), latency.observe(1.0, 9.0), latency.observe(2.0, 9.0)
+    (True, True, False)
+    >>> latency.smoothed_s
+    0.25
+    >>> latency.observe(10.0, 12.0), latency.smoothed_s
+    (True, 2.0)
+    """
+
+    __slots__ = ("_last_s", "_sampled_at")
+
+    def __init__(self, max_first_s: float) -> None:
+        """`max_first_s` limits the first sample, which has no predecessor."""
+        super().__init__()
+        self._last_s = max_first_s
+        self._sampled_at = -math.inf
+
+    def observe(self, sent_at: float, now: float) -> bool:
+        """The answer to a request has arrived; returns whether it was timed."""
+        if sent_at < self._sampled_at:
+            return False
+        took_s = max(now - sent_at, _MIN_SAMPLE_S)
+        sample_s = min(took_s, self._last_s)
+        self._last_s, self._sampled_at = took_s, now
+        if not self.smoothed_s / _JUMP < sample_s < self.smoothed_s * _JUMP:
+            self.smoothed_s = 0.0  # start over: the mean would lag for dozens of requests
+        self.add(sample_s)
+        return True
+
+    def expire(self, before: float) -> None:
+        """Drop the estimate if its last sample is from before this time."""
+        if self._sampled_at < before:
+            self.smoothed_s = self.deviation_s = 0.0
