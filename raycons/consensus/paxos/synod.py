@@ -42,12 +42,14 @@ from raycons.consensus.paxos.messages import (
     Refusal,
 )
 from raycons.consensus.quorum import AcceptorId, QuorumSystem
+from raycons.rtt import RttEstimator
 
 ProposerId = int
 LearnerId = int
 
 PATIENCE_S = 0.5  # a proposer repeats its request to acceptors that have not answered by then
 BACKOFF_S = (0.005, 0.5)  # the first and the longest pause of a rejected proposer
+BACKOFF_RTTS = (2, 8)  # the same in round trips, if that is longer: its rival needs two to finish
 NEVER = float("inf")
 
 
@@ -155,6 +157,8 @@ class Proposer:
         self._quorums = quorums
         self._random = random
         self._deadline = NEVER
+        self._rtt = RttEstimator()
+        self._asked_at = 0.0  # the last transmission, so that an outage does not count as distance
 
     def next_deadline(self) -> float:
         """When to call `tick` next."""
@@ -211,7 +215,12 @@ class Proposer:
         return self._to_all(Prepare(ballot))
 
     def _be_patient(self, now: float) -> None:
-        self._deadline = now + PATIENCE_S * self._random.uniform(1.0, 2.0)
+        self._asked_at = now
+        self._deadline = now + self._rtt.timeout_s(PATIENCE_S) * self._random.uniform(1.0, 2.0)
+
+    def _measure(self, now: float) -> None:
+        if now < self._deadline < NEVER:  # otherwise this process was paused
+            self._rtt.add(now - self._asked_at)
 
     def receive(
         self, sender: AcceptorId, message: Promise | Accepted | Refusal, now: float
@@ -220,7 +229,11 @@ class Proposer:
         ballot.
         """
         if isinstance(message, Promise):
-            return self._promised(sender, message)
+            effects = self._promised(sender, message)
+            if effects:  # phase 2 begins
+                self._measure(now)
+                self._be_patient(now)
+            return effects
         if isinstance(message, Accepted):
             return self._accepted(sender, message.proposal)
         self._refused(message, now)
@@ -261,7 +274,9 @@ class Proposer:
             # other's ballots: pause instead.
             self._leave_ballot()
             self._become(refusals=state.refusals + 1)
-            shortest, longest = BACKOFF_S
+            self._measure(now)
+            shortest = max(BACKOFF_S[0], BACKOFF_RTTS[0] * self._rtt.smoothed_s)
+            longest = max(BACKOFF_S[1], BACKOFF_RTTS[1] * self._rtt.smoothed_s)
             pause_s = doubled(shortest, longest, times=state.refusals)
             self._deadline = now + pause_s * self._random.uniform(0.5, 1.5)
 

@@ -174,6 +174,21 @@ def test_a_process_that_restarts_uses_none_of_its_ballots_again() -> None:
     assert before.state.ballot != again.state.ballot
 
 
+def test_a_rejected_proposer_pauses_for_at_least_a_round_trip() -> None:
+    one = proposer()
+    one.propose(b"a", 0.0)
+    one.receive(1, Refusal(LOW, HIGH), 0.3)
+    assert one.next_deadline() >= 0.6
+
+
+def test_a_distant_proposer_does_not_repeat_phase_2_early() -> None:
+    one = proposer()
+    one.propose(b"a", 0.0)
+    for id in (1, 2):
+        one.receive(id, Promise(LOW, None), 0.45)
+    assert one.tick(0.9) == []
+
+
 # --- learner --------------------------------------------------------------------------------------
 
 
