@@ -47,9 +47,12 @@ class Roles(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RegisterSettings(msgspec.Struct, frozen=True):
-    """The settings of a member of a CASPaxos cluster."""
+    """The settings of a member of a CASPaxos cluster.
 
-    patience_s: float = 0.3  # the timeout of a round, after which it restarts
+    Timeouts and pauses are lower bounds: they grow with the measured round trip.
+    """
+
+    patience_s: float = 0.3  # the timeout of a phase, after which its request is repeated
     read_patience_s: float = 0.05  # the timeout of a read while its answers differ or are missing
     first_backoff_s: float = 0.003  # the pause after a rejected ballot; doubles
     last_backoff_s: float = 0.3

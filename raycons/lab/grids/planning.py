@@ -14,7 +14,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from raycons.cluster.settings import check_seconds
-from raycons.config import PROTOCOLS, WITH_A_LOG, RegisterSettings
+from raycons.config import PROTOCOLS, WITH_A_LOG
 from raycons.errors import BadArgument
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.elections.cases import ElectionCase
@@ -139,11 +139,7 @@ def _check_network(setup: Setup) -> None:
     if len(delays_s) < size * (size - 1):
         return
     rtt_ms = 2e3 * min(delays_s.values(), default=0.0)
-    if setup.shape.protocol not in WITH_A_LOG:
-        limit_ms = 1e3 * RegisterSettings().patience_s / 2  # a round has two phases
-        if rtt_ms >= limit_ms:
-            raise BadArgument(f"CASPaxos needs rtt_ms below {limit_ms:g}, or its rounds time out")
-    elif rtt_ms >= 2 * setup.election_timeout_ms:
+    if setup.shape.protocol in WITH_A_LOG and rtt_ms >= 2 * setup.election_timeout_ms:
         raise BadArgument(
             f"with rtt_ms={rtt_ms:g}, every election times out before a vote arrives; raise"
             f" election_timeout_ms from {setup.election_timeout_ms}"

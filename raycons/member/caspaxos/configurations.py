@@ -27,7 +27,6 @@ from functools import partial
 from random import Random
 from typing import NamedTuple
 
-from raycons.config import RegisterSettings
 from raycons.consensus import membership
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.contract import NEVER, Send
@@ -77,7 +76,6 @@ class ConfigurationManager:
         storage: RegisterStorage,
         proposer: Proposer,
         ports: EnginePorts,
-        settings: RegisterSettings,
         random: Random,
         adopted: Callable[[KnownConfiguration], None],
     ) -> None:
@@ -86,7 +84,6 @@ class ConfigurationManager:
         self._storage = storage
         self._proposer = proposer
         self._ports = ports
-        self._settings = settings
         self._random = random
         self._adopted = adopted
         self._effects: list[Send] = []
@@ -242,7 +239,7 @@ class ConfigurationManager:
         """Schedule the continuation of an unfinished change."""
         self._due = NEVER
         if self.configuration.joint and self._id in self.configuration.electors:
-            patience_s = self._settings.step_patience_s
+            patience_s = self._proposer.step_patience_s
             self._due = now if at_once else now + patience_s * self._random.uniform(1.0, 3.0)
 
     def tick(self, now: float) -> None:
@@ -256,7 +253,7 @@ class ConfigurationManager:
         self._copier.begin()
 
     def _extend_deadline(self, now: float) -> None:
-        self._due = now + self._settings.step_patience_s * self._random.uniform(1.0, 2.0)
+        self._due = now + self._proposer.step_patience_s * self._random.uniform(1.0, 2.0)
 
     def next_deadline(self) -> float:
         """When to call `tick`."""

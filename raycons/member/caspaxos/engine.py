@@ -168,7 +168,7 @@ class RegisterEngine:
             key_value.max_queries_bytes,
         )
         self.config_manager = ConfigurationManager(
-            self._storage, self.proposer, ports, registers, random, self._adopted
+            self._storage, self.proposer, ports, random, self._adopted
         )
         self.config_manager.opened(now)
         self._service.serves = self.id in known.configuration.ids
@@ -351,7 +351,7 @@ class RegisterEngine:
             self.proposer.receive(sender, message, now)
             return
         if type(message) in _TO_ACCEPTOR:
-            self._accept(sender, message)
+            self._accept(sender, message, now)
             return
         match message:
             case Outgrow(_, _, _, epoch) if epoch != self.config_manager.epoch:
@@ -385,14 +385,14 @@ class RegisterEngine:
             case Inherited():
                 self.config_manager.handle_stamp_ack(sender, message, now)
 
-    def _accept(self, sender: ReplicaId, message: Any) -> None:
+    def _accept(self, sender: ReplicaId, message: Any, now: float) -> None:
         """Pass a request to the acceptor."""
         kind = type(message)
         if kind is Listing:
             self._write()  # because the store lists the keys
         elif kind is Accept or kind is Prepare:
             # Let the proposer use a higher round than any that the acceptor has seen.
-            self.proposer.notice(message)
+            self.proposer.notice(message, now)
         answer = self.acceptor.receive(message)
         if self.acceptor.state is not self._storage.acceptor:
             self._storage.save_acceptor(self.acceptor.state)

@@ -35,7 +35,7 @@ class Tombstones:
         """`after_s` is the age at which a tombstone is collected."""
         self._storage = storage
         self._collector = collector
-        self._after_s = after_s
+        self._min_after_s = after_s
         self._id = storage.identity.id
         self._known: dict[Key, _PendingTombstone] = {}
         self._queue: list[tuple[float, Key]] = []  # when each is or was due
@@ -47,6 +47,11 @@ class Tombstones:
     def __len__(self) -> int:
         """The number of known tombstones."""
         return len(self._known)
+
+    @property
+    def _after_s(self) -> float:
+        # With shorter pauses, the members would keep interrupting each other's collections.
+        return max(self._min_after_s, self._collector.duration_s)
 
     def add(self, key: Key, now: float) -> None:
         """Add a deleted key."""

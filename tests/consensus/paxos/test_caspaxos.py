@@ -442,6 +442,63 @@ def test_after_outgrowing_a_key_a_proposer_prepares_a_higher_ballot() -> None:
     assert asked.age == 1
 
 
+# --- distance -------------------------------------------------------------------------------------
+
+
+def answer(one: Proposer, request: Any, now: float, ids: Sequence[int] = (1, 2)) -> None:
+    for id in ids:
+        reply: Any = acceptor().receive(request)
+        one.receive(id, reply, now)
+
+
+def distant_proposer() -> Proposer:
+    """It has made one change by time 1, with round trips of 0.3 s."""
+    one = proposer()
+    one.submit(KEY, b"a", 0.0)
+    for now in (0.0, 0.3):
+        [request] = sent(one, now)
+        answer(one, request, now + 0.3)
+    one.drain(0.6)
+    return one
+
+
+def test_a_read_neither_waits_for_an_earlier_query_nor_joins_it() -> None:
+    one = distant_proposer()
+    one.read(KEY, b"first", 1.0)
+    [first] = sent(one, 1.0)
+    one.read(KEY, b"second", 1.1)
+    [second] = sent(one, 1.1)
+    for query, request, now in (first, b"first", 1.3), (second, b"second", 1.4):
+        answer(one, query, now)
+        [decided] = one.drain(now)
+        assert isinstance(decided, Decided) and decided.request == request
+
+
+def test_a_change_on_all_acceptors_waits_for_the_farthest() -> None:
+    one = proposer()
+    one.submit(KEY, b"delete", 0.0, everywhere=True)
+    answer(one, sent(one)[0], 0.01)
+    [request] = sent(one, 0.01)
+    answer(one, request, 0.02)
+    one.tick(0.7)
+    assert Send(3, request) in one.drain(0.7)
+    answer(one, request, 0.8, [3])
+    assert [type(effect) for effect in one.drain(0.8)] == [Decided]
+
+
+def test_a_step_of_a_collection_has_more_time_at_a_distance() -> None:
+    collector = Collector(distant_proposer(), b"settle", 1)
+    collector.begin([KEY], frozenset({1, 2, 3}), frozenset({1, 2, 3}), 1.0)
+    assert collector.next_deadline() > 1.0 + RegisterSettings().step_patience_s
+
+
+def test_a_proposer_that_was_outbid_long_ago_begins_with_phase_1() -> None:
+    one = distant_proposer()
+    one.notice(prepare(Ballot(9, 2, 7)), 1.0)
+    one.submit(KEY, b"b", 2.0)
+    assert [type(message) for message in sent(one, 2.0)] == [Prepare]
+
+
 # --- all together ---------------------------------------------------------------------------------
 
 
@@ -476,7 +533,7 @@ def test_a_busy_proposer_does_not_starve_another(sync_s: float, notices: bool) -
         for _, number, source, target, message in arrived:
             if isinstance(message, Prepare | Accept):
                 if notices and target == waiting:
-                    proposers[waiting].notice(message)
+                    proposers[waiting].notice(message, now)
                 answer = acceptors[target].receive(message)
                 held_s = 0.0 if isinstance(answer, Refusal) else sync_s
                 flying.append((now + held_s + delay_s, number, target, source, answer))

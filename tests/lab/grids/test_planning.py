@@ -72,7 +72,6 @@ def test_each_distinct_combination_is_a_case(grid: dict[str, Any], count: int) -
         ({"replicas": [3, 5], "rtt_ms": MATRIX}, "- replicas=5: rtt_ms"),
         ({"rtt_ms": 5, "storage": "memory", "fault": "kill"}, "rtt_ms does not cover"),
         ({"rtt_ms": 400}, "raise election_timeout_ms"),
-        ({"protocol": "caspaxos", "rtt_ms": 200}, "needs rtt_ms below 150"),
         ({"rtt_ms": float("nan")}, "rtt_ms=nan"),
         ({"protocol": ["raft", dict]}, "or a subclass"),
         ({"protocol": [Mine, type("Mine", (Raft,), {})]}, "two protocols are called 'Mine'"),

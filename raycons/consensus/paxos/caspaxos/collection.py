@@ -42,6 +42,7 @@ from raycons.consensus.paxos.messages import Ballot
 from raycons.consensus.quorum import ReplicaId
 
 COLLECTED_AT_ONCE = 256
+COLLECTION_RTTS = 5  # the round trips of a collection
 
 
 class Settlement(Protocol):
@@ -84,6 +85,11 @@ class Collector:
     def busy(self) -> bool:
         """Whether a collection is in progress."""
         return self._step != "idle"
+
+    @property
+    def duration_s(self) -> float:
+        """How long a collection is expected to take."""
+        return self._proposer.round_trips_s(COLLECTION_RTTS, 0.0)
 
     def begin(
         self,
@@ -176,7 +182,7 @@ class Collector:
         self._become("idle", NEVER)
 
     def _become(self, step: str, now: float) -> None:
-        self._step, self._deadline = step, now + self._proposer.settings.step_patience_s
+        self._step, self._deadline = step, now + self._proposer.step_patience_s
 
     def _send(self, to: frozenset[ReplicaId], message: Outgrow | Forbid | CarryOn) -> None:
         self._effects += [Send(member, message) for member in sorted(to)]

@@ -6,7 +6,7 @@
 The proposer applies the requests for a key to the value that may have been chosen, and proposes the
 result under a ballot that a quorum has promised. The chosen values of a key therefore form one
 chain of changes. A key has at most one round at a time. Requests that arrive meanwhile wait, and
-are combined, in order, into the next change. If no quorum accepts a change, the proposer starts
+are combined, in order, into the next change. If an acceptor rejects it, the proposer starts
 again after a random pause, with a higher ballot and the value that it then finds. That value may
 already contain the change, and the transition must recognize this.
 
@@ -14,7 +14,8 @@ For a read, the proposer asks the acceptors for their accepted values, and for n
 quorum of both phases has accepted the same ballot, its value is chosen, and answers the read. The
 chain has no later value that was chosen before the read began, because the quorums intersect, and
 acceptors accept only rising ballots. If the answers differ, the proposer makes a change without
-effect, and answers from its result.
+effect, and answers from its result. A read cannot join a query that was sent before it arrived, so
+several queries for one key may be in progress.
 
 These acceptors may have accepted the value in an earlier epoch, in which they were too few, for
 example because a voter has left since. It is chosen nevertheless: every later phase 1 asks one of
@@ -36,7 +37,7 @@ from typing import Any
 
 import msgspec
 
-from raycons.consensus.contract import NEVER
+from raycons.consensus.contract import NEVER, Send
 from raycons.consensus.paxos.caspaxos.messages import (
     Accept,
     Accepted,
@@ -57,6 +58,10 @@ from raycons.consensus.paxos.caspaxos.transition import (
     Effect,
 )
 from raycons.consensus.quorum import AcceptorId, QuorumSystem
+
+# The reads of a busy key share queries: at most this many are in progress, spread over the time
+# that one may take.
+MAX_QUERIES = 24
 
 
 class Proposer(Rounds):
@@ -119,15 +124,18 @@ class Proposer(Rounds):
             case Promise():
                 self._promised(slot, sender, message, now)
             case Told():
-                self._receive_reading(slot, sender, message)
+                self._receive_reading(slot, sender, message, now)
             case Refusal(key, ballot) | Outdated(key, ballot):
                 self._refused(key, slot, ballot, now)
 
-    def notice(self, message: Prepare | Accept) -> None:
+    def notice(self, message: Prepare | Accept, now: float) -> None:
         """Another proposer uses these ballots: this proposer's next one must be above them."""
         ballot = message.following if isinstance(message, Accept) else message.ballot
         if ballot.round > self._highest:
             self._highest = ballot.round
+        slot = self._slots.get(message.key)
+        if slot is not None and slot.lead is not None and ballot > slot.lead.ballot:
+            slot.lead.outbid_at = now
 
     def tick(self, now: float) -> None:
         """A pause has ended, or a quorum did not answer in time."""
@@ -138,12 +146,13 @@ class Proposer(Rounds):
             if slot is None:
                 continue
             self._touched[key] = None
-            round, reading = slot.round, slot.reading
-            if round is not None and round.deadline <= now:
-                self._drop_round(slot)
-                self._give_up(key, slot, now, everywhere=round.everywhere)
-            if reading is not None and reading.deadline <= now:
-                self._change_nothing(slot)
+            for number, reading in [*slot.readings.items()]:
+                if reading.deadline <= now:
+                    self._change_nothing(slot, number)
+            if slot.round is not None and slot.round.deadline <= now:
+                self._timed_out(key, slot, slot.round, now)
+                if not slot.readings:
+                    self._query(key, slot, [], now, self.settings.give_up_s)
 
     def next_deadline(self) -> float:
         """When to call `tick` next."""
@@ -157,11 +166,14 @@ class Proposer(Rounds):
         slot = self._slots.get(key)
         if slot is None:
             return False
-        round, reading = slot.round, slot.reading
+        for reading in slot.readings.values():
+            if reading.deadline == deadline:
+                return True
+        round = slot.round
         return (
             (round is not None and round.deadline == deadline)
-            or (reading is not None and reading.deadline == deadline)
             or (round is None and bool(slot.queue) and slot.resume_at == deadline)
+            or (bool(slot.readers) and slot.query_at == deadline)
         )
 
     def configure(self, epoch: Epoch, quorums: QuorumSystem | None) -> None:
@@ -201,9 +213,8 @@ class Proposer(Rounds):
         self._touched[key] = None
         self._drop_round(slot)
         self._drop_lead(key, slot)
-        if slot.reading is not None:
-            slot.readers[:0] = slot.reading.waiting
-            slot.reading = None
+        while slot.readings:
+            slot.readers[:0] = slot.readings.popitem()[1].waiting
 
     # --- effects ----------------------------------------------------------------------------------
 
@@ -225,8 +236,11 @@ class Proposer(Rounds):
         slot = self._slots.get(key)
         if slot is None:
             return
-        if slot.readers and slot.reading is None:
-            self._query(key, slot, now)
+        if slot.readers and len(slot.readings) < MAX_QUERIES:
+            if not slot.readings or now >= slot.query_at:
+                self._begin_reading(key, slot, now)
+            else:
+                heappush(self._timers, (slot.query_at, key))
         round = slot.round
         if slot.queue and round is not None and round.everywhere:
             # Other requests must not wait for a missing acceptor. So a change that needs all
@@ -245,24 +259,35 @@ class Proposer(Rounds):
 
     # --- reads ------------------------------------------------------------------------------------
 
-    def _query(self, key: Key, slot: Slot, now: float) -> None:
-        self._reads += 1
-        deadline = now + self.settings.read_patience_s
-        heappush(self._timers, (deadline, key))
-        slot.reading = Reading(self._reads, deadline, slot.readers, {})
+    def _begin_reading(self, key: Key, slot: Slot, now: float) -> None:
+        patience_s = self._rtt.timeout_s(self.settings.read_patience_s)
+        slot.query_at = now + patience_s / MAX_QUERIES
+        if not self._rtt.smoothed_s:  # the distance is unknown: wait as long as a round may
+            patience_s = max(patience_s, 2 * self.settings.patience_s)
+        self._query(key, slot, slot.readers, now, patience_s)
         slot.readers = []
-        self._to_all(Query(key, self._reads, self.epoch))
 
-    def _receive_reading(self, slot: Slot, sender: AcceptorId, message: Told) -> None:
-        reading = slot.reading
-        if reading is None or message.number != reading.number:
+    def _query(
+        self, key: Key, slot: Slot, readers: list[Waiting], now: float, patience_s: float
+    ) -> None:
+        self._reads += 1
+        heappush(self._timers, (now + patience_s, key))
+        slot.readings[self._reads] = Reading(now, now + patience_s, readers, {})
+        query = Query(key, self._reads, self.epoch)
+        for acceptor in self._acceptors:
+            self._effects.append(Send(acceptor, query))
+
+    def _receive_reading(self, slot: Slot, sender: AcceptorId, message: Told, now: float) -> None:
+        reading = slot.readings.get(message.number)
+        if reading is None:
             return
         assert self._quorums is not None
         answers = reading.answers
         answers[sender] = (message.accepted, message.value)
         same = {id for id, (accepted, _) in answers.items() if accepted == message.accepted}
         if self._quorums.prepares(same) and self._quorums.chooses(same):
-            slot.reading = None
+            del slot.readings[message.number]
+            self._rtt.observe(reading.sent_at, now)
             outcomes = self._look(message, [waiting.request for waiting in reading.waiting])
             for waiting, outcome in zip(reading.waiting, outcomes, strict=True):
                 self.waiting -= 1
@@ -270,13 +295,17 @@ class Proposer(Rounds):
                 decided = Decided(message.key, waiting.request, outcome, message.accepted, False)
                 self._effects.append(decided)
         elif answers.keys() >= self._quorums.acceptors:
-            self._change_nothing(slot)
+            self._change_nothing(slot, message.number)
+        elif self._quorums.prepares(answers.keys()) and self._quorums.chooses(answers.keys()):
+            # The others may be down, and the deadline may be from before the first measurement.
+            self._rtt.observe(reading.sent_at, now)
+            deadline = reading.sent_at + self._rtt.timeout_s(self.settings.read_patience_s)
+            reading.deadline = max(now, deadline)
+            heappush(self._timers, (reading.deadline, message.key))
 
     def _look(self, message: Told, requests: list[Any]) -> Sequence[Any]:
-        return self._transition.look(message.value, requests)
+        return self._transition.look(message.value, requests) if requests else ()
 
-    def _change_nothing(self, slot: Slot) -> None:
+    def _change_nothing(self, slot: Slot, number: int) -> None:
         """The answers to a read differ, or too few arrived: let a change without effect decide."""
-        assert slot.reading is not None
-        slot.queue += slot.reading.waiting
-        slot.reading = None
+        slot.queue += slot.readings.pop(number).waiting

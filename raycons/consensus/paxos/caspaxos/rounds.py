@@ -5,9 +5,14 @@ promises to accept nothing below the next ballot of this proposer. If a phase-1 
 promise, and none of them has accepted anything in between, phase 1 of that ballot is complete.
 
 The proposer with these promises is always faster than the others, which would starve. A rejected
-proposer therefore pauses for longer than a round takes, so that the other one can finish. Each
+proposer therefore pauses for longer than a round trip, so that the other one can finish. Each
 further rejection raises its next ballot by a larger step, so that it passes the ballots that the
 others use by then.
+
+Pauses and timeouts follow the measured round trip to a quorum; the settings are their floors. After
+a timeout the proposer repeats its request under the same ballot. So late answers count, and a round
+completes even if the estimate is missing or too low. The answer to a repeated request cannot be
+timed (Karn's rule), so the proposer then measures with a query, whose number is unique.
 """
 
 from __future__ import annotations
@@ -20,7 +25,7 @@ import msgspec
 
 from raycons.backoff import doubled
 from raycons.config import RegisterSettings
-from raycons.consensus.contract import Send
+from raycons.consensus.contract import NEVER, Send
 from raycons.consensus.paxos.caspaxos.messages import (
     Accept,
     Accepted,
@@ -41,9 +46,17 @@ from raycons.consensus.paxos.caspaxos.transition import (
 )
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.consensus.quorum import AcceptorId, QuorumSystem
+from raycons.latency import LatencyEstimator
 
 CACHED_KEYS = 4096  # the number of keys whose next change needs no phase 1
 MAX_CACHED_BYTES = 64 * 1024  # the limit for one value
+
+# In round trips to a quorum:
+ROUND_RTTS = 2  # a round with both phases
+FIRST_BACKOFF_RTTS = 0.5
+LAST_BACKOFF_RTTS = 4
+STEP_RTTS = 8  # a step of a collection or a change of members, which may include a rejected round
+GIVE_UP_RTTS = 16
 
 
 class ProposerState(msgspec.Struct, frozen=True, array_like=True):
@@ -93,13 +106,22 @@ class Rounds:
         self._leads: dict[Key, None] = {}  # the keys with a `Lead`, the oldest first
         self._timers: list[tuple[float, Key]] = []
         self._touched: dict[Key, None] = {}  # the keys whose slot may have something to start
-        self._round_s = 0.0  # the duration of a round, averaged over the last ones
+        self._rtt = LatencyEstimator(settings.patience_s)  # of one phase, or one query
         self._reads = 0
         self._effects: list[Effect] = []
         self.waiting = 0  # requests without an outcome
         self.refusals = 0  # since the process started
         self.short_rounds = 0  # changes without phase 1
         self.quick_reads = 0  # reads without a change
+
+    @property
+    def step_patience_s(self) -> float:
+        """The timeout of a step in a collection or a change of members."""
+        return self.round_trips_s(STEP_RTTS, self.settings.step_patience_s)
+
+    def round_trips_s(self, count: float, floor_s: float) -> float:
+        """The duration of `count` round trips to a quorum, but at least `floor_s`."""
+        return max(floor_s, count * self._rtt.smoothed_s)
 
     def _use_quorums(self, quorums: QuorumSystem | None) -> None:
         self._quorums = quorums
@@ -111,9 +133,19 @@ class Rounds:
             slot = self._slots[key] = Slot()
         return slot
 
-    def _to_all(self, message: Any) -> None:
+    def _ask(self, key: Key, round: Round, now: float) -> None:
+        """Send the request of the present phase to the acceptors that have not answered it."""
+        patience_s = self._rtt.timeout_s(self.settings.patience_s)
+        round.sent_at, round.deadline = now, now + patience_s * (1.0 + self._random.random())
+        heappush(self._timers, (round.deadline, key))
+        answered = round.promises if round.proposing is None else round.accepted
         for acceptor in self._acceptors:
-            self._effects.append(Send(acceptor, message))
+            if acceptor not in answered:
+                self._effects.append(Send(acceptor, round.request))
+
+    def _measure(self, round: Round, now: float) -> None:
+        if round.sent_at != NEVER:
+            self._rtt.observe(round.sent_at, now)
 
     def _next_ballot(self) -> Ballot:
         self._highest += 1
@@ -123,22 +155,23 @@ class Rounds:
 
     def _begin_round(self, key: Key, slot: Slot, now: float) -> None:
         everywhere = slot.queue[0].everywhere
-        deadline = now + self.settings.patience_s * (1.0 + self._random.random())
-        heappush(self._timers, (deadline, key))
+        if not slot.refusals:  # after an idle time, the estimate may be from a slower network
+            self._rtt.expire(now - self.step_patience_s)
         lead = slot.lead
         self._drop_lead(key, slot)
+        if lead is not None and now > lead.outbid_at + ROUND_RTTS * self._rtt.smoothed_s:
+            lead = None  # the other proposer has finished: skip the rejection and the pause
         if lead is not None and not everywhere and self._prepared(lead.holders):
             self.short_rounds += 1
-            round = Round(
-                lead.ballot, now, deadline, everywhere, lead.holders, lead.base, lead.value
-            )
+            round = Round(lead.ballot, everywhere, lead.holders, lead.base, lead.value)
             slot.round = round
-            self._propose(key, slot, round)
+            self._propose(key, slot, round, now)
             return
         self._highest += 2**slot.refusals - 1
         ballot = self._next_ballot()
-        slot.round = Round(ballot, now, deadline, everywhere, set())
-        self._to_all(Prepare(key, ballot, self.state.age, self.epoch))
+        prepare = Prepare(key, ballot, self.state.age, self.epoch)
+        slot.round = Round(ballot, everywhere, set(), request=prepare)
+        self._ask(key, slot.round, now)
 
     def _prepared(self, promised: set[AcceptorId]) -> bool:
         assert self._quorums is not None
@@ -153,11 +186,12 @@ class Rounds:
         if message.accepted > round.highest:
             round.highest, round.value = message.accepted, message.value
         if self._prepared(round.promises):
-            self._propose(message.key, slot, round)
+            self._measure(round, now)
+            self._propose(message.key, slot, round, now)
 
     # --- phase 2 ----------------------------------------------------------------------------------
 
-    def _propose(self, key: Key, slot: Slot, round: Round) -> None:
+    def _propose(self, key: Key, slot: Slot, round: Round, now: float) -> None:
         """Apply the waiting requests to the value that may have been chosen, and propose the
         result.
         """
@@ -173,17 +207,16 @@ class Rounds:
         round.proposing, round.change = proposing, change
         if not round.everywhere:
             round.following = self._next_ballot()
-        self._to_all(
-            Accept(
-                key,
-                round.ballot,
-                change.value,
-                round.following,
-                change.deleted,
-                self.state.age,
-                self.epoch,
-            )
+        round.request = Accept(
+            key,
+            round.ballot,
+            change.value,
+            round.following,
+            change.deleted,
+            self.state.age,
+            self.epoch,
         )
+        self._ask(key, round, now)
 
     def _take(self, slot: Slot, round: Round) -> list[Waiting]:
         """The first request if it needs all acceptors, else all before the first one that does."""
@@ -207,7 +240,7 @@ class Rounds:
         if round is not None and message.ballot == round.ballot and round.proposing is not None:
             round.accepted.add(sender)
             if self._chosen(round):
-                self._round_s += (now - round.began - self._round_s) / 8
+                self._measure(round, now)
                 self._decide(message.key, slot, round)
             if slot.queue or not (slot.round or slot.lead):
                 self._touched[message.key] = None
@@ -249,11 +282,11 @@ class Rounds:
         # Other acceptors may still answer, but the two proposers would continue to reject each
         # other's ballots: pause instead.
         self._drop_round(slot)
-        pause_s = doubled(
-            self.settings.first_backoff_s, self.settings.last_backoff_s, times=slot.refusals
-        )
+        first_s = self.round_trips_s(FIRST_BACKOFF_RTTS, self.settings.first_backoff_s)
+        last_s = self.round_trips_s(LAST_BACKOFF_RTTS, self.settings.last_backoff_s)
+        pause_s = doubled(first_s, last_s, times=slot.refusals) * self._random.uniform(0.5, 1.5)
         slot.refusals = min(slot.refusals + 1, 16)
-        slot.resume_at = now + self._round_s + pause_s * self._random.uniform(0.5, 1.5)
+        slot.resume_at = now + self._rtt.smoothed_s + pause_s
 
     def _drop_round(self, slot: Slot) -> None:
         """Put the requests of the round back in the queue, before all others."""
@@ -270,14 +303,28 @@ class Rounds:
         self._touched[oldest] = None
         self._drop_lead(oldest, self._slots[oldest])
 
+    def _timed_out(self, key: Key, slot: Slot, round: Round, now: float) -> None:
+        """Repeat the request of the round, unless it is time to give up."""
+        requests = round.proposing or slot.queue
+        if requests and not any(self._is_overdue(waiting, now) for waiting in requests):
+            self._ask(key, round, now)
+            round.sent_at = NEVER
+        else:
+            self._drop_round(slot)
+            self._give_up(key, slot, now, everywhere=round.everywhere)
+
+    def _is_overdue(self, waiting: Waiting, now: float) -> bool:
+        if waiting.everywhere:
+            return now - waiting.since > self.step_patience_s
+        return now - waiting.since > self.round_trips_s(GIVE_UP_RTTS, self.settings.give_up_s)
+
     def _give_up(self, key: Key, slot: Slot, now: float, *, everywhere: bool) -> None:
         """Give up requests that waited too long for a quorum; with `everywhere`, also those that
         need all acceptors.
         """
-        patience_s = self.settings.give_up_s
         kept: list[Waiting] = []
         for waiting in slot.queue:
-            if now - waiting.since > patience_s or (everywhere and waiting.everywhere):
+            if self._is_overdue(waiting, now) or (everywhere and waiting.everywhere):
                 self._hand_back(key, waiting)
             else:
                 kept.append(waiting)

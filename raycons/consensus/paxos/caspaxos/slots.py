@@ -6,7 +6,8 @@ from typing import Any
 
 import msgspec
 
-from raycons.consensus.paxos.caspaxos.messages import Stamp
+from raycons.consensus.contract import NEVER
+from raycons.consensus.paxos.caspaxos.messages import Accept, Prepare, Stamp
 from raycons.consensus.paxos.caspaxos.transition import Change
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.consensus.quorum import AcceptorId
@@ -26,14 +27,15 @@ class Round(msgspec.Struct, gc=False):
     """A change in progress, in its first or second phase."""
 
     ballot: Ballot
-    began: float
-    deadline: float
     everywhere: bool
     promises: set[AcceptorId]
     # the highest accepted ballot that the promises reported, and its value
     highest: Ballot = NO_BALLOT
     value: bytes = b""
     erased: Stamp = 0
+    request: Prepare | Accept | None = None  # of the present phase
+    sent_at: float = 0.0  # when it was sent; NEVER: more than once, so it cannot be timed
+    deadline: float = 0.0  # when to send it again
     # In the second phase:
     following: Ballot = NO_BALLOT
     proposing: list[Waiting] | None = None  # None: still in the first phase
@@ -48,32 +50,43 @@ class Lead(msgspec.Struct, gc=False):
     holders: set[AcceptorId]
     base: Ballot  # the ballot under which the holders accepted `value`
     value: bytes
+    outbid_at: float = NEVER  # when another proposer last used a higher ballot
 
 
 class Reading(msgspec.Struct):
     """A read in progress."""
 
-    number: int
+    sent_at: float
     deadline: float
-    waiting: list[Waiting]
+    waiting: list[Waiting]  # empty: the query only measures the round trip
     answers: dict[AcceptorId, tuple[Ballot, bytes]]
 
 
 class Slot:
     """Everything that a proposer does for one key."""
 
-    __slots__ = ("lead", "queue", "readers", "reading", "refusals", "resume_at", "round")
+    __slots__ = (
+        "lead",
+        "query_at",
+        "queue",
+        "readers",
+        "readings",
+        "refusals",
+        "resume_at",
+        "round",
+    )
 
     def __init__(self) -> None:
         self.queue: list[Waiting] = []
         self.round: Round | None = None
         self.lead: Lead | None = None
         self.readers: list[Waiting] = []
-        self.reading: Reading | None = None
+        self.readings: dict[int, Reading] = {}  # by the number of their query
+        self.query_at = 0.0  # when the next query may overlap those in progress
         self.refusals = 0  # in a row; they determine the pause before the next ballot
         self.resume_at = 0.0
 
     @property
     def idle(self) -> bool:
         """Whether nothing is in progress, waits, or is cached."""
-        return not (self.queue or self.round or self.lead or self.readers or self.reading)
+        return not (self.queue or self.round or self.lead or self.readers or self.readings)
