@@ -11,6 +11,7 @@ from collections import Counter
 from typing import Any
 
 from raycons.consensus.configuration import Configuration, Peer, Role
+from raycons.consensus.paxos.caspaxos.collection import COLLECTION_RTTS
 from raycons.consensus.paxos.caspaxos.messages import Key
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.simulation.caspaxos.history import RegisterHistoryChecker
@@ -30,7 +31,7 @@ from raycons.member.caspaxos.register_storage import KnownConfiguration, Registe
 from raycons.member.caspaxos.tombstones import MAX_BACKOFF
 
 # The longest time that a collection needs to find leftovers, wait for other collectors, and try
-# again; in multiples of `collect_after_s`.
+# again; in multiples of `collect_after_s`, or of the duration of a collection if that is longer.
 COLLECTION_STEPS = 4 * MAX_BACKOFF
 
 
@@ -40,7 +41,9 @@ class RegisterRun(PhasedRun):
     def __init__(self, seed: int, scenario: Scenario | None = None) -> None:
         self.world = World(seed)
         self.scenario = scenario or draw_register_scenario(seed)
-        self.network = Network(self.world, self.world.random("network"), self.scenario.weather)
+        self.network = Network(
+            self.world, self.world.random("network"), self.scenario.weather, self.scenario.rtt_s
+        )
         self.invariants = RegisterInvariants(self.scenario.key_value.max_value_bytes)
         self.history = RegisterHistoryChecker(self.invariants)
         self.members: dict[ReplicaId, RegisterMember] = {}
@@ -120,7 +123,8 @@ class RegisterRun(PhasedRun):
         if configuration.joint or not all(member.is_healthy for member in members):
             self.events["collection skipped"] += 1  # it needs all acceptors
             return
-        patience_s = COLLECTION_STEPS * self.scenario.registers.collect_after_s + RECOVERY_S
+        step_s = max(self.scenario.registers.collect_after_s, COLLECTION_RTTS * self.scenario.rtt_s)
+        patience_s = COLLECTION_STEPS * step_s + RECOVERY_S
         self.world.run(self.world.now + patience_s, lambda: not self._tombstoned_keys())
         if keys := self._tombstoned_keys():
             late = f"{patience_s} s after the faults ended: {keys}; {self._describe_state()}"

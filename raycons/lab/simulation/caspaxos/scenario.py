@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from raycons.config import RegisterSettings
 from raycons.lab.simulation.checks.quorums import KINDS
 from raycons.lab.simulation.processes.read_levels import draw_levels
-from raycons.lab.simulation.scenario import Scenario, draw
+from raycons.lab.simulation.scenario import Scenario, draw, draw_rtt
 from raycons.lab.simulation.world import World
 
 # Registers have no leader, so there are no transfers. Disks do not lose what they reported as
@@ -29,6 +29,9 @@ def draw_register_scenario(seed: int) -> Scenario:
     world = World(seed)
     drawn = draw(world.random("scenario"))
     registers = _with_registers(drawn, world.random("registers"))
+    rtt_s = draw_rtt(world)
+    # Only the callers allow for the distance. The other timeouts must adapt by themselves.
+    registers = replace(registers, rtt_s=rtt_s, timeout_s=max(registers.timeout_s, 20 * rtt_s))
     return replace(registers, levels=draw_levels(world.random("levels")))
 
 
