@@ -266,3 +266,10 @@ def test_garbage_never_gets_in(make: Callable[[], Handshake], pieces: list[bytes
     except HandshakeRejected:
         pass
     assert handshake.peer is None
+
+
+def test_a_greeting_begins_with_the_fields_of_the_released_versions() -> None:
+    released = [[5, 5], "cluster", 1, 2, 3, 4, ["host", 7000], [8, 9]]
+    greeting = msgspec.convert(released, Greeting)
+    assert greeting.earlier == (8, 9)
+    assert msgspec.msgpack.decode(msgspec.msgpack.encode(greeting))[: len(released)] == released
