@@ -172,7 +172,9 @@ class RegisterEngine:
         )
         self.config_manager.opened(now)
         self._service.serves = self.id in known.configuration.ids
-        self._tombstones = Tombstones(self._storage, self.collector, registers.collect_after_s, now)
+        self._tombstones = Tombstones(
+            self._storage, self.collector, registers.collect_after_s, random, now
+        )
 
         self._number = 0  # the number of the last write
         self._durable = 0

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from heapq import heappop, heappush
 from itertools import islice
+from random import Random
 from typing import NamedTuple
 
 from raycons.backoff import doubled
@@ -30,12 +31,18 @@ class Tombstones:
     """The tombstones that this member knows. Each turn handles only some of them."""
 
     def __init__(
-        self, storage: RegisterStorage, collector: Collector, after_s: float, now: float
+        self,
+        storage: RegisterStorage,
+        collector: Collector,
+        after_s: float,
+        random: Random,
+        now: float,
     ) -> None:
         """`after_s` is the age at which a tombstone is collected."""
         self._storage = storage
         self._collector = collector
         self._min_after_s = after_s
+        self._random = random
         self._id = storage.identity.id
         self._known: dict[Key, _PendingTombstone] = {}
         self._queue: list[tuple[float, Key]] = []  # when each is or was due
@@ -104,11 +111,12 @@ class Tombstones:
         """After a collection, schedule the remaining tombstones again, with longer pauses."""
         if not self._collecting or self._collector.busy:
             return
+        jitter = self._random.uniform(0.5, 1.0)  # or two collectors would collide again
         for key in self._collecting:
             attempts = self._known.pop(key).attempts
             if self._is_tombstone(key):
                 pause_s = doubled(self._after_s, MAX_BACKOFF * self._after_s, times=attempts)
-                self._wait(key, now + pause_s, attempts + 1)
+                self._wait(key, now + pause_s * jitter, attempts + 1)
         self._collecting = {}
         self.due = self._next()
 

@@ -257,6 +257,8 @@ def test_nothing_is_kept_for_a_key_whose_only_client_left_during_a_pause() -> No
     one.submit(KEY, request, 0.0)
     [asked] = sent(one)
     one.receive(3, Refusal(KEY, asked.ballot, HIGH), 0.0)
+    [query] = sent(one)  # measures the round trip
+    answer(one, query, 0.0)
     assert sent(one) == []
     assert KEY in one._slots
     one.withdraw([(KEY, request)])
@@ -476,7 +478,7 @@ def test_a_read_neither_waits_for_an_earlier_query_nor_joins_it() -> None:
 
 def test_a_change_on_all_acceptors_waits_for_the_farthest() -> None:
     one = proposer()
-    one.submit(KEY, b"delete", 0.0, everywhere=True)
+    one.submit(KEY, b"delete", 0.0, everywhere=True, deadline=2.0)
     answer(one, sent(one)[0], 0.01)
     [request] = sent(one, 0.01)
     answer(one, request, 0.02)
@@ -490,6 +492,23 @@ def test_a_step_of_a_collection_has_more_time_at_a_distance() -> None:
     collector = Collector(distant_proposer(), b"settle", 1)
     collector.begin([KEY], frozenset({1, 2, 3}), frozenset({1, 2, 3}), 1.0)
     assert collector.next_deadline() > 1.0 + RegisterSettings().step_patience_s
+
+
+def test_a_collection_has_more_time_after_a_timeout() -> None:
+    collector = Collector(proposer(), b"settle", 1)
+    for now, deadline in (0.0, 2.0), (10.0, 14.0):
+        collector.begin([KEY], frozenset({1, 2, 3}), frozenset({1, 2, 3}), now)
+        assert collector.next_deadline() == deadline
+        collector.tick(deadline)
+
+
+def test_a_query_is_timed_even_if_all_its_answers_differ() -> None:
+    one = proposer(quorums=Majority({1, 2}))
+    one.read(KEY, b"read", 0.0)
+    [query] = sent(one)
+    for id, ballot in (1, LOW), (2, HIGH):
+        one.receive(id, Told(KEY, query.number, ballot, b""), 0.25)
+    assert one.round_trips_s(1, 0.0) == 0.25
 
 
 def test_a_proposer_that_was_outbid_long_ago_begins_with_phase_1() -> None:
@@ -531,8 +550,8 @@ def test_a_busy_proposer_does_not_starve_another(sync_s: float, notices: bool) -
         arrived = [flight for flight in flying if flight[0] <= now]
         flying = [flight for flight in flying if flight[0] > now]
         for _, number, source, target, message in arrived:
-            if isinstance(message, Prepare | Accept):
-                if notices and target == waiting:
+            if isinstance(message, Prepare | Accept | Query):
+                if notices and target == waiting and not isinstance(message, Query):
                     proposers[waiting].notice(message, now)
                 answer = acceptors[target].receive(message)
                 held_s = 0.0 if isinstance(answer, Refusal) else sync_s

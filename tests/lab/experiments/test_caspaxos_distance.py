@@ -35,6 +35,7 @@ def test_writes_take_one_round_trip_before_and_after_a_fault(
     replicas: int, rtt_ms: int, fault: str
 ) -> None:
     with Experiment("caspaxos", replicas=replicas, rtt_ms=rtt_ms) as x:
+        x.run(4 * rtt_ms / 1e3)  # the first write may precede the members' connections
         assert latencies_ms(x, max(400, 8 * rtt_ms)).max() <= one_round_trip(rtt_ms)
         getattr(x, fault)(x.leader)
         detection_ms = rtt_ms if fault == "kill" else max(300, 3.3 * rtt_ms)

@@ -11,7 +11,10 @@ from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.lab.simulation.campaign import CampaignResult, simulate
 from raycons.lab.simulation.caspaxos.chains import Proposal, RegisterChain
 from raycons.lab.simulation.caspaxos.invariants import RegisterInvariants
+from raycons.lab.simulation.caspaxos.run import RegisterRun
+from raycons.lab.simulation.caspaxos.scenario import draw_register_scenario
 from raycons.lab.simulation.determinism import check_determinism
+from raycons.lab.simulation.mutants.register_scenarios import deleting_registers
 from raycons.lab.simulation.world import Violation
 from raycons.machines.kv.commands import Delete, DeleteDone, Put, PutDone
 from raycons.machines.register import RegisterRecord, Request, Session
@@ -57,6 +60,14 @@ def check(campaign: CampaignResult) -> None:
 def test_a_short_campaign_finds_nothing_in_a_world_full_of_faults() -> None:
     campaign = simulate("caspaxos", FIRST_SEEDS, seconds=SECONDS, jobs=1)
     check(campaign)
+
+
+def test_distant_members_do_not_keep_interrupting_each_others_collections() -> None:
+    drawn = deleting_registers(draw_register_scenario(0))
+    far = msgspec.structs.replace(drawn, rtt_s=0.3, timeout_s=10.0, voters=5, clients=1, rates={})
+    result = RegisterRun(0, far).execute(SECONDS)
+    assert result.violation is None
+    assert result.time_s < 120
 
 
 @pytest.mark.long

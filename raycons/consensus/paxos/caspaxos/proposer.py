@@ -76,14 +76,16 @@ class Proposer(Rounds):
             return False
         return len(slot.readers if reads else slot.queue) >= self.settings.max_waiting
 
-    def submit(self, key: Key, request: Any, now: float, *, everywhere: bool = False) -> None:
+    def submit(
+        self, key: Key, request: Any, now: float, *, everywhere: bool = False, deadline: float = 0.0
+    ) -> None:
         """Apply `request` to the register of `key`.
 
         With `everywhere`, all acceptors must accept the change, and it asks them for no promise for
-        the next change.
+        the next change. It is given up at the first timeout after `deadline`.
         """
         self.waiting += 1
-        self._slot(key).queue.append(Waiting(request, now, False, everywhere))
+        self._slot(key).queue.append(Waiting(request, now, False, everywhere, deadline))
         self._touched[key] = None
 
     def read(self, key: Key, request: Any, now: float) -> None:
@@ -127,6 +129,8 @@ class Proposer(Rounds):
                 self._receive_reading(slot, sender, message, now)
             case Refusal(key, ballot) | Outdated(key, ballot):
                 self._refused(key, slot, ballot, now)
+                if not self._rtt.smoothed_s:  # in a duel, no phase may ever complete
+                    self._probe(key, slot, now)
 
     def notice(self, message: Prepare | Accept, now: float) -> None:
         """Another proposer uses these ballots: this proposer's next one must be above them."""
@@ -151,8 +155,7 @@ class Proposer(Rounds):
                     self._change_nothing(slot, number)
             if slot.round is not None and slot.round.deadline <= now:
                 self._timed_out(key, slot, slot.round, now)
-                if not slot.readings:
-                    self._query(key, slot, [], now, self.settings.give_up_s)
+                self._probe(key, slot, now)
 
     def next_deadline(self) -> float:
         """When to call `tick` next."""
@@ -267,6 +270,11 @@ class Proposer(Rounds):
         self._query(key, slot, slot.readers, now, patience_s)
         slot.readers = []
 
+    def _probe(self, key: Key, slot: Slot, now: float) -> None:
+        """Measure the round trip with a query, unless one is in progress."""
+        if not slot.readings and self._quorums is not None:
+            self._query(key, slot, [], now, self.settings.give_up_s)
+
     def _query(
         self, key: Key, slot: Slot, readers: list[Waiting], now: float, patience_s: float
     ) -> None:
@@ -295,6 +303,7 @@ class Proposer(Rounds):
                 decided = Decided(message.key, waiting.request, outcome, message.accepted, False)
                 self._effects.append(decided)
         elif answers.keys() >= self._quorums.acceptors:
+            self._rtt.observe(reading.sent_at, now)
             self._change_nothing(slot, message.number)
         elif self._quorums.prepares(answers.keys()) and self._quorums.chooses(answers.keys()):
             # The others may be down, and the deadline may be from before the first measurement.

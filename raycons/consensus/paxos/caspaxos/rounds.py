@@ -282,6 +282,8 @@ class Rounds:
         # Other acceptors may still answer, but the two proposers would continue to reject each
         # other's ballots: pause instead.
         self._drop_round(slot)
+        if round.everywhere:  # or the requests of abandoned collections would pile up in a duel
+            self._give_up(key, slot, now, everywhere=False)
         first_s = self.round_trips_s(FIRST_BACKOFF_RTTS, self.settings.first_backoff_s)
         last_s = self.round_trips_s(LAST_BACKOFF_RTTS, self.settings.last_backoff_s)
         pause_s = doubled(first_s, last_s, times=slot.refusals) * self._random.uniform(0.5, 1.5)
@@ -315,7 +317,7 @@ class Rounds:
 
     def _is_overdue(self, waiting: Waiting, now: float) -> bool:
         if waiting.everywhere:
-            return now - waiting.since > self.step_patience_s
+            return now >= waiting.deadline
         return now - waiting.since > self.round_trips_s(GIVE_UP_RTTS, self.settings.give_up_s)
 
     def _give_up(self, key: Key, slot: Slot, now: float, *, everywhere: bool) -> None:

@@ -20,6 +20,7 @@ class Waiting(msgspec.Struct, gc=False):
     since: float
     reads: bool  # it changes nothing
     everywhere: bool  # all acceptors must accept the change, not only a quorum
+    deadline: float = 0.0  # until when to wait for all of them
     proposals: int = 0  # the number of changes that included it; all of them may still be chosen
 
 

@@ -33,6 +33,7 @@ from raycons.member.caspaxos.tombstones import MAX_BACKOFF
 # The longest time that a collection needs to find leftovers, wait for other collectors, and try
 # again; in multiples of `collect_after_s`, or of the duration of a collection if that is longer.
 COLLECTION_STEPS = 4 * MAX_BACKOFF
+SLOW_RTT_S = 1.0  # a member may have scheduled its next attempt while its links were clogged
 
 
 class RegisterRun(PhasedRun):
@@ -123,7 +124,7 @@ class RegisterRun(PhasedRun):
         if configuration.joint or not all(member.is_healthy for member in members):
             self.events["collection skipped"] += 1  # it needs all acceptors
             return
-        step_s = max(self.scenario.registers.collect_after_s, COLLECTION_RTTS * self.scenario.rtt_s)
+        step_s = max(self.scenario.registers.collect_after_s, COLLECTION_RTTS * SLOW_RTT_S)
         patience_s = COLLECTION_STEPS * step_s + RECOVERY_S
         self.world.run(self.world.now + patience_s, lambda: not self._tombstoned_keys())
         if keys := self._tombstoned_keys():
