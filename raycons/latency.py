@@ -11,10 +11,11 @@ _MIN_SAMPLE_S = 1e-6  # an estimate of 0 would mean that there is none
 
 
 class LatencyEstimator(RttEstimator):
-    """Ignores a single outage, but follows a lasting change after two requests.
+    """Ignores a single outage, but follows a lasting change within a few requests.
 
     It times only requests that do not overlap, so an outage prolongs one sample at most, and it
-    uses the shorter of the last two samples.
+    uses the shorter of the last two samples. In case outages follow each other, a sample can at
+    most double the estimate.
 
     >>> latency = LatencyEstimator(max_first_s=1.0)
     >>> latency.observe(0.0, 0.25), latency.observe(1.0, 9.0), latency.observe(2.0, 9.0)
@@ -22,15 +23,16 @@ class LatencyEstimator(RttEstimator):
     >>> latency.smoothed_s
     0.25
     >>> latency.observe(10.0, 12.0), latency.smoothed_s
-    (True, 2.0)
+    (True, 0.5)
     """
 
-    __slots__ = ("_last_s", "_sampled_at")
+    __slots__ = ("_always_plausible_s", "_last_s", "_sampled_at")
 
     def __init__(self, max_first_s: float) -> None:
         """`max_first_s` limits the first sample, which has no predecessor."""
         super().__init__()
         self._last_s = max_first_s
+        self._always_plausible_s = max_first_s / 3
         self._sampled_at = -math.inf
 
     def observe(self, sent_at: float, now: float) -> bool:
@@ -39,6 +41,8 @@ class LatencyEstimator(RttEstimator):
             return False
         took_s = max(now - sent_at, _MIN_SAMPLE_S)
         sample_s = min(took_s, self._last_s)
+        if self.smoothed_s:
+            sample_s = min(sample_s, max(2 * self.smoothed_s, self._always_plausible_s))
         self._last_s, self._sampled_at = took_s, now
         if not self.smoothed_s / _JUMP < sample_s < self.smoothed_s * _JUMP:
             self.smoothed_s = 0.0  # start over: the mean would lag for dozens of requests

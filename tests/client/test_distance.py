@@ -27,10 +27,26 @@ def attempts(driver: Driver, latency_s: float) -> int:
 
 def test_writes_to_a_distant_leader_are_soon_sent_only_once(driver: Driver) -> None:
     counts = []
-    for name in "abcd":
+    for name in "abcdef":
         driver.put(name)
         counts.append(attempts(driver, 1.2))
-    assert counts == [2, 2, 1, 1]
+    assert counts == [2, 2, 2, 2, 1, 1]
+
+
+def test_two_outages_in_a_row_do_not_delay_the_next_retry(driver: Driver) -> None:
+    for name in "ab":
+        driver.put(name)
+        attempts(driver, 0.9)
+    driver.put("c")
+    assert attempts(driver, 1.1) == 2
+
+
+def test_a_read_does_not_overtake_writes_that_wait_for_a_late_leader(driver: Driver) -> None:
+    for number in range(30):
+        driver.put(f"key{number}")
+        driver.tick(0.001)
+    driver.get("a")
+    assert [type(message).__name__ for _, message in driver.turn()] == ["Submit", "Read"]
 
 
 def test_reads_from_a_distant_follower_are_soon_sent_only_once(driver: Driver) -> None:
@@ -43,11 +59,11 @@ def test_reads_from_a_distant_follower_are_soon_sent_only_once(driver: Driver) -
 
 
 def test_distant_followers_get_more_time_to_learn_of_a_write(driver: Driver) -> None:
-    for name in "ab":
+    for name in "abc":
         driver.put(name)
         attempts(driver, 0.3)
     driver.tick(0.12)
-    driver.get("c", level=SESSION)
+    driver.get("d", level=SESSION)
     assert [member for member, _ in driver.turn()] == [1]
 
 

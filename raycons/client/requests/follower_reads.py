@@ -253,7 +253,7 @@ class ReadRouter:
         settings, routing = self._settings, self._routing
         member = call.requests[call.latest]
         usual_s = self._latencies[member].timeout_s(0.0) if member in self._latencies else 0.0
-        lost_at = call.sent_at + max(settings.attempt_timeout_s, usual_s)
+        lost_at = call.sent_at + routing.attempt_timeout_s
         if len(routing.connected) == 1:
             return lost_at
         heard_at = max(call.sent_at, routing.heard_at.get(member, 0.0))

@@ -179,8 +179,11 @@ class Outbox:
         While the leader is late, writes wait for a full frame. Otherwise a pause would leave
         hundreds of small frames, which the next leader has to apply one by one.
         """
-        if not self._pending_ops.writes.members:
+        pending_ops = self._pending_ops
+        if not pending_ops.writes.members:
             return False
+        if pending_ops.coordination.members or pending_ops.linearizable.members:
+            return True  # they must not overtake the writes
         session = self._registration.session
         has_room = session is None or len(session.open) < MAX_LATE_FRAMES
         return has_room or not self._routing.is_leader_late(now)
