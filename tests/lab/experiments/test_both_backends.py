@@ -33,6 +33,15 @@ class Backends:
 
             yield start
 
+    @pytest.mark.parametrize("protocol", ["raft", "multipaxos", "caspaxos"])
+    def test_distant_members_survive_a_kill(self, start: Start, protocol: str) -> None:
+        timing = {} if protocol == "caspaxos" else {"election_timeout_ms": 1000}
+        x = start(protocol, rtt_ms=200, **timing)
+        x.kill(x.leader)
+        serve(x)
+        assert x.operations().ok.all()
+        assert x.check()
+
     @pytest.mark.quick
     def test_a_killed_leader_is_replaced_and_the_results_outlive_the_run(
         self, start: Start
