@@ -99,7 +99,7 @@ class Collector:
         proposer = self._proposer
         # In a duel, no step may complete, so timeouts are the only sign of a distant member.
         suspected_s = proposer.round_trips_s(COLLECTION_RTTS * 2**self._doublings, 0.0)
-        limit_s = 2**MAX_DOUBLINGS * proposer.settings.step_patience_s
+        limit_s = 2.0**MAX_DOUBLINGS * proposer.settings.step_patience_s
         return max(COLLECTION_RTTS * self._rtt.smoothed_s, min(suspected_s, limit_s))
 
     def begin(
