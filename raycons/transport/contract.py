@@ -83,11 +83,11 @@ class Greeting(msgspec.Struct, frozen=True, array_like=True):
     incarnation: int  # how often the store was opened
     opening: int  # random, drawn at that opening; it distinguishes two copies of one image
     address: tuple[str, int] | None  # where the sender listens, for peers that do not know it yet
-    accepts_watches: bool = False  # peers on other hosts may dial the sender with `is_watch`
-    is_watch: bool = False  # this connection carries no frames; see `remote_liveness`
     # The `opening` numbers before this one, the newest first. A copy of a store that is opened
     # often reaches a high incarnation, but lacks the numbers of the original.
     earlier: tuple[int, ...] = ()
+    accepts_watches: bool = False  # peers on other hosts may dial the sender with `is_watch`
+    is_watch: bool = False  # this connection carries no frames; see `remote_liveness`
 
 
 class Admission(Protocol):

@@ -266,3 +266,8 @@ def test_garbage_never_gets_in(make: Callable[[], Handshake], pieces: list[bytes
     except HandshakeRejected:
         pass
     assert handshake.peer is None
+
+
+def test_the_released_fields_of_a_greeting_keep_their_positions() -> None:
+    released = [[*SUPPORTED_VERSIONS], "c", 1, 5, 1, 9, ["10.0.0.1", 7000], [8, 7]]
+    assert decode_greeting(msgspec.msgpack.encode(released)) == hello_of(1, earlier=(8, 7))
