@@ -7,6 +7,7 @@ import math
 from raycons.rtt import RttEstimator
 
 _JUMP = 1.5  # a sample that differs from the mean by this factor replaces it
+_MIN_INTERVAL_S = 0.005  # between samples, so that fast requests do not pay for the estimate
 _MIN_SAMPLE_S = 1e-6  # an estimate of 0 would mean that there is none
 
 
@@ -43,7 +44,7 @@ class LatencyEstimator(RttEstimator):
         sample_s = min(took_s, self._last_s)
         if self.smoothed_s:
             sample_s = min(sample_s, max(2 * self.smoothed_s, self._always_plausible_s))
-        self._last_s, self._sampled_at = took_s, now
+        self._last_s, self._sampled_at = took_s, max(now, sent_at + _MIN_INTERVAL_S)
         if not self.smoothed_s / _JUMP < sample_s < self.smoothed_s * _JUMP:
             self.smoothed_s = 0.0  # start over: the mean would lag for dozens of requests
         self.add(sample_s)

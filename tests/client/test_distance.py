@@ -14,6 +14,7 @@ from tests.client.test_without_leader import opened
 def driver() -> Driver:
     driver = Driver()
     driver.open()
+    driver.now += 0.01  # the client times at most one request in a few milliseconds
     return driver
 
 

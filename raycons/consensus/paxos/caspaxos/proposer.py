@@ -305,7 +305,11 @@ class Proposer(Rounds):
         elif answers.keys() >= self._quorums.acceptors:
             self._rtt.observe(reading.sent_at, now)
             self._change_nothing(slot, message.number)
-        elif self._quorums.prepares(answers.keys()) and self._quorums.chooses(answers.keys()):
+        elif (
+            len(same) < len(answers)
+            and self._quorums.prepares(answers.keys())
+            and self._quorums.chooses(answers.keys())
+        ):
             # The others may be down, and the deadline may be from before the first measurement.
             self._rtt.observe(reading.sent_at, now)
             deadline = reading.sent_at + self._rtt.timeout_s(self.settings.read_patience_s)
