@@ -68,7 +68,7 @@ def test_the_contents_list_every_page() -> None:
 def test_the_version_is_the_same_everywhere() -> None:
     version = raycons.__version__
     assert PROJECT["project"]["version"] == version
-    assert re.findall(r"^## (.*)", read("CHANGELOG.md"), re.MULTILINE)[0] == version
+    assert re.findall(r"^## (\d.*)", read("CHANGELOG.md"), re.MULTILINE)[0] == version
     images = "".join(path.read_text() for path in (ROOT / "deploy" / "kuberay").iterdir())
     compare("the images in deploy/kuberay", re.findall(r"raycons:([\d.]+)", images), [version])
 
