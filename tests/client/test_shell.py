@@ -270,7 +270,9 @@ async def test_each_operation_keeps_its_own_timeout(kv: AsyncKv[bytes], cluster:
     assert await asyncio.gather(*patient, unnamed) == [2, 3, 4, 6]
 
 
-def test_close_fails_thousands_of_waiting_calls() -> None:
+def test_close_fails_thousands_of_waiting_calls(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raycons.client.requests.outbox.MAX_LATE_FRAMES", 3000)  # all are sent
+
     async def main() -> None:
         cluster = Cluster()
         async with connected(cluster) as client:

@@ -66,6 +66,7 @@ class ArchiveRun(PhasedRun):
     """The simulation of one seed."""
 
     def __init__(self, seed: int, scenario: Scenario) -> None:
+        self.scenario = scenario
         self.world = world = World(seed)
         self.events = events = Counter[str]()
         self._random = world.random("faults")

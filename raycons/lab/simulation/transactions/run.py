@@ -39,6 +39,7 @@ class TransactionRun(PhasedRun):
     """The simulation of one seed."""
 
     def __init__(self, seed: int, scenario: Scenario) -> None:
+        self.scenario = scenario
         self.world = world = World(seed)
         self.events = events = Counter[str]()
         self._calls = FaultyRpc(world, scenario.weather)
