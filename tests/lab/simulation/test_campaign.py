@@ -66,6 +66,7 @@ TOO_RARE = {
     "impostor copy",
     "order batches forgotten",
     "retired",
+    "sharing ends refused",
     "sharing writes fenced",
 }
 
