@@ -76,7 +76,15 @@ class NarrowedRandom(Random):
         return self.share * super().random()
 
 
-class WithoutPreVote(RaftReplica):
+class WithUniformTimeouts(RaftReplica):
+    """Draws every timeout from the whole range, as in the paper, even as the first follower."""
+
+    def draw_election_timeouts(self, now: float) -> float:
+        """See ReplicaState."""
+        return 1 + self.random.random()
+
+
+class WithoutPreVote(WithUniformTimeouts):
     """Starts an election when its timer is due, as in the paper, without a pre-vote."""
 
     def ask_pre_votes(self, now: float, reason: str) -> None:
@@ -209,7 +217,7 @@ def times_without_leader(
     Returns:
         An array of `trials` durations; `TRIAL_TIMEOUT_S` if there was no leader by then.
     """
-    replica = RaftReplica if pre_vote else WithoutPreVote
+    replica = WithUniformTimeouts if pre_vote else WithoutPreVote
     samples = np.empty(trials)
     for number in range(trials):
         samples[number] = Trial(timeouts, replica, first_seed + number).run()
