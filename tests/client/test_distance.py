@@ -34,6 +34,13 @@ def test_writes_to_a_distant_leader_are_soon_sent_only_once(driver: Driver) -> N
     assert counts == [2, 2, 2, 2, 1, 1]
 
 
+def test_retries_do_not_add_to_a_lasting_congestion(driver: Driver) -> None:
+    for name in "abcdefghij":
+        driver.put(name)
+        count = attempts(driver, 9.0)  # above `last_attempt_timeout_s`
+    assert count == 1
+
+
 def test_two_outages_in_a_row_do_not_delay_the_next_retry(driver: Driver) -> None:
     for name in "ab":
         driver.put(name)

@@ -281,7 +281,8 @@ class Router:
         settings = self._settings
         latency_s = self.latency.smoothed_s or settings.attempt_timeout_s / PATIENCE
         patience = DUEL_PATIENCE if self._duel_answers else PATIENCE
-        longest_s = min(patience * latency_s, settings.last_attempt_timeout_s)
+        # Without a ceiling: each retry is another entry, and would keep a slow log congested.
+        longest_s = patience * latency_s
         self.attempt_timeout_s = max(settings.attempt_timeout_s, longest_s)
         floor_s = doubled(settings.silence_s, settings.attempt_timeout_s, times=self._silences)
         self._silence_s = max(settings.silence_s, floor_s, longest_s)
