@@ -521,8 +521,11 @@ def test_members_with_an_ipv6_address_are_reached_there_and_over_ipv4(play: Play
 
 
 def test_a_shut_gate_drops_frames_both_ways_without_closing_anything(
-    play: Play, gate: NetworkFilter
+    play: Play, gate: NetworkFilter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # No liveness watches: the gate would also count the handshake of one that is still connecting.
+    monkeypatch.setattr("raycons.transport.tcp.LINUX", False)
+
     async def scenario(transport_factory: Any) -> None:
         two, told_two = await transport_factory.member(2)
         one, told_one = await transport_factory.member(1, gate=gate)
