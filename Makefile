@@ -71,7 +71,9 @@ $(STAMP): pyproject.toml constraints.txt
 	@echo "Installing raycons and its pinned dependencies into $(VENV) ..."
 	@# The pip that comes with Python 3.11 takes twice as long as its successors.
 	@$(BIN)/python $(INSTALL) -c constraints.txt pip setuptools
-	@$(PINNED) '.[dev]'
+	@# pip would compile on one core, and also the packages' own tests. Like pip, ignore bad files.
+	@$(PINNED) '.[dev]' --no-compile
+	@$(BIN)/python -W ignore -m compileall -qq -j 0 -x /tests/ $(VENV)/lib raycons || true
 	@touch $@
 
 demo: $(STAMP) ## run three members under load through five leader kills, a partition and a full restart; verify and report
@@ -109,7 +111,8 @@ newest-ray: setup ## run the getting-started tests with the latest Ray release
 	@$(NEWEST)/bin/python $(INSTALL) \
 	-c $(NEWEST)/constraints.txt --no-build-isolation -e '.[dev]'
 	@$(NEWEST)/bin/python -c 'import ray; print("With Ray", ray.__version__)'
-	$(NEWEST)/bin/pytest tests/test_promises.py tests/cli/test_commands.py tests/cluster/test_addresses.py
+	$(NEWEST)/bin/pytest -n auto --fresh-workers \
+	tests/test_promises.py tests/cli/test_commands.py tests/cluster/test_addresses.py
 
 # Together these use each feature, and so each dependency, at least once.
 FEATURES := tests/test_promises.py tests/test_readme.py::test_the_python_blocks_run \
@@ -129,7 +132,7 @@ lower-bounds: setup ## test each feature once with the oldest dependencies that 
 	@$(OLDEST)/bin/python $(INSTALL) -c constraints.txt pip setuptools
 	@$(OLDEST)/bin/python $(INSTALL) -c $(OLDEST)/constraints.txt --no-build-isolation \
 	-e '.[archive,dashboard,data,metrics,notebooks,peers,pictures,postgres,dev-pytest]'
-	$(OLDEST)/bin/pytest -n auto -m '' $(FEATURES)
+	$(OLDEST)/bin/pytest -n auto --fresh-workers -m '' $(FEATURES)
 
 kubernetes: $(STAMP) ## install kube-apiserver for the long tests, if it is missing
 	@command -v kube-apiserver >/dev/null || $(call conda,$(KUBERNETES),kubernetes-server=1.34) || \

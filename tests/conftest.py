@@ -44,7 +44,9 @@ FORKED_WORKERS = str(Path(__file__).with_name("forked_workers"))
 def pytest_addoption(parser: pytest.Parser) -> None:
     """The options of this suite."""
     parser.addoption(
-        "--fresh-workers", action="store_true", help="start each worker of Ray as a new interpreter"
+        "--fresh-workers",
+        action="store_true",
+        help="start Ray as usual: with all its services, and each worker as a new interpreter",
     )
 
 
@@ -65,6 +67,12 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.collect()
         gc.freeze()
         gc.enable()
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Some long tests read Ray's metrics or run `ray status`."""
+    if any(item.get_closest_marker("long") for item in session.items):
+        os.environ["ALL_RAY_SERVICES"] = "1"
 
 
 @pytest.fixture

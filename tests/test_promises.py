@@ -80,6 +80,7 @@ def kill_worker(folder: Path) -> bool:
 def test_a_map_goes_on_after_its_program_a_worker_the_leader_and_ray_are_killed(
     sandbox: Sandbox,
 ) -> None:
+    sandbox.environment["ALL_RAY_SERVICES"] = "1"  # all of them must end with the program
     sandbox.json("up", "--name", "prod")
     with contextlib.closing(Console(sandbox)) as console:
 

@@ -26,3 +26,17 @@ def test_a_worker_gets_its_variables_as_ray_gives_them(ray_session: None) -> Non
     values = {"it's plain": "it's plain", "${HOME}/x": f"{os.environ['HOME']}/x"}
     calls = [read.options(runtime_env={"env_vars": {"GIVEN": each}}).remote() for each in values]
     assert ray.get(calls, timeout=60) == [*values.values()]
+
+
+def test_a_worker_inherits_nothing_from_the_worker_of_another_program(ray_session: None) -> None:
+    @ray.remote(num_cpus=0, max_calls=1)
+    def read() -> tuple[str | None, bytes]:
+        from raycons.batches.code.functions import _THIS_RUN  # read or drawn during the import
+
+        return os.environ.get("RAYCONS_PROGRAM"), _THIS_RUN
+
+    for program in ("first", "second"):
+        call = read.options(runtime_env={"env_vars": {"RAYCONS_PROGRAM": program}}).remote()
+        assert ray.get(call, timeout=60) == (program, program.encode())
+    call = read.options(runtime_env={"env_vars": {"RAYCONS_ENV": "third"}}).remote()
+    assert ray.get(call, timeout=60)[0] is None

@@ -32,13 +32,19 @@ OF_RAYCONS = (
     "raycons.member.process.actor",
     "raycons.member.process.lifecycle",
 )
+# Variables that differ between programs. Each child sets its own, so no import may keep them.
+PER_WORKER = frozenset(
+    {"RAY_JOB_ID", "RAY_task_oom_retries", "RAYCONS_ENV", "RAYCONS_INHERITED", "RAYCONS_PROGRAM"}
+)
+NO_JOB = "ffffffff"
 PACKAGE = os.path.normpath(f"{__file__}/../../../raycons/__init__.py")
 
 
 def start_worker() -> None:
     """Returns only in the process that runs as the worker."""
     (node,) = (each.partition("=")[2] for each in sys.argv if each.startswith("--raylet-name="))
-    circumstances = repr((sys.executable, os.getcwd(), sorted(os.environ.items())))
+    shared = sorted(each for each in os.environ.items() if each[0] not in PER_WORKER)
+    circumstances = repr((sys.executable, os.getcwd(), shared))
     path = f"{os.path.dirname(node)}/{zlib.crc32(circumstances.encode()):08x}"
     with socket.socket(socket.AF_UNIX) as own:
         try:
@@ -53,7 +59,7 @@ def _hand_over(connection: socket.socket, path: str) -> None:
     """Exit if the template takes the arguments; otherwise this worker starts in the usual way."""
     with contextlib.suppress(OSError):
         connection.connect(path)
-        connection.sendall(json.dumps(sys.argv).encode() + b"\n")
+        connection.sendall(json.dumps([sys.argv, dict(os.environ)]).encode() + b"\n")
         if connection.recv(1):
             os._exit(0)
 
@@ -63,31 +69,41 @@ def _serve(listener: socket.socket, path: str) -> None:
     node = os.getppid()
     listener.listen()
     listener.settimeout(LOOK_S)
+    # Ray's core reads the job only during the import. Without one, each child joins the job of its
+    # first task, like a worker that Ray has started in advance.
+    job, os.environ["RAY_JOB_ID"] = os.environ["RAY_JOB_ID"], NO_JOB
     found = importlib.util.find_spec("raycons")
     for module in IMPORTED + (OF_RAYCONS if found and found.origin == PACKAGE else ()):
         with contextlib.suppress(ImportError):  # another version of Ray, or another environment
             importlib.import_module(module)
+    os.environ["RAY_JOB_ID"] = job
     gc.freeze()  # or each child's collector would copy all memory
     usual = signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # children leave no zombies
     while os.fork():
-        sys.argv[:] = _next_arguments(listener, path, node)
+        sys.argv[:], variables = _next_request(listener, path, node)
+        for name in PER_WORKER:
+            os.environ.pop(name, None)
+        os.environ.update({name: variables[name] for name in PER_WORKER & variables.keys()})
+    sys.modules["ray._raylet"].Config.initialize("")  # reads Ray's variables again
     signal.signal(signal.SIGCHLD, usual)
     os.setpgid(0, 0)  # the node kills the group of a worker that has ended
 
 
-def _next_arguments(listener: socket.socket, path: str, node: int) -> list[str]:
+def _next_request(
+    listener: socket.socket, path: str, node: int
+) -> tuple[list[str], dict[str, str]]:
     idle_at = time.monotonic() + IDLE_S
     while True:
         try:
             connection, _ = listener.accept()
             with connection, connection.makefile() as lines:
-                arguments: list[str] = json.loads(lines.readline())
+                arguments, variables = json.loads(lines.readline())
                 connection.sendall(b"!")
         except (OSError, ValueError):  # no request came, or its sender was killed
             if time.monotonic() >= idle_at or os.getppid() != node:
                 _exit_without_children(path)
         else:
-            return arguments
+            return arguments, variables
 
 
 def _exit_without_children(path: str) -> None:
