@@ -10,6 +10,7 @@ from base64 import b64encode
 from collections.abc import Iterable, Iterator
 
 MIN_CHARS = 5  # shorter values, such as "1" or "true", would match all over a traceback
+MAX_SHORTENED_CHARS = 128  # that are recognized on either side of an ellipsis
 
 _patterns: list[re.Pattern[bytes]] = []  # of this process, the longest first
 
@@ -20,6 +21,7 @@ def register_secrets(values: Iterable[str]) -> None:
     texts = {it for part in parts if len(part) >= MIN_CHARS for it in (part, *_in_base64(part))}
     ordered = sorted(texts, key=len, reverse=True)
     _patterns[:] = [re.compile(b"".join(map(_spellings, each))) for each in ordered]
+    _patterns.extend(re.compile(_shortened(part)) for part in parts if len(part) > MIN_CHARS)
 
 
 def masked(text: str) -> str:
@@ -50,6 +52,15 @@ def _spellings(char: str) -> bytes:
     forms |= {html.escape(char), f"&#{code};", f"&#x{code:x};"}
     choices = "|".join(map(re.escape, sorted(forms, key=len, reverse=True)))
     return f"(?i:{choices})".encode(errors="surrogatepass")
+
+
+def _shortened(value: str) -> bytes:
+    """Return a pattern for the ends of a value that a library, such as pydantic, has shortened."""
+    lengths = range(min(len(value), MAX_SHORTENED_CHARS), MIN_CHARS - 1, -1)
+    starts = "|".join(re.escape(value[:length]) for length in lengths)
+    ends = "|".join(re.escape(value[-length:]) for length in lengths)
+    ellipsis = r"\.\.\.|…"  # three bytes each, as a lookbehind requires
+    return f"(?:{starts})(?={ellipsis})|(?<={ellipsis})(?:{ends})".encode(errors="surrogatepass")
 
 
 def _in_base64(value: str) -> Iterator[str]:

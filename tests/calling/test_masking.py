@@ -38,6 +38,11 @@ def test_any_spelling_is_masked(spell: Callable[[str], Any], outer: Callable[[st
     assert "line 1: " in text and "***" in text and "Zq81x" not in text and "Wv72y" not in text
 
 
+def test_a_value_that_a_library_has_shortened_is_masked() -> None:
+    assert masked("got 'made-up...assword' and 'made-up-pa…'") == "got '***...***' and '***…'"
+    assert masked("a made-up story about a password") == "a made-up story about a password"
+
+
 def test_a_stored_exception_keeps_its_class_and_loses_the_secrets_of_its_request() -> None:
     auth = "me", "made-up-password"
     request = requests.Request("GET", "http://127.0.0.1", params={"key": KEY}, auth=auth).prepare()
