@@ -19,6 +19,7 @@ from raycons.batches.core.bitmaps import (
     bitmap_ranges,
     bitmaps_by_page,
     from_bytes,
+    offsets_of,
     range_bitmap,
     to_bytes,
 )
@@ -72,6 +73,7 @@ async def retry_failures(
     count = sum((each.failed & selection.pages.get(n, 0)).bit_count() for n, each in pages.items())
     # Unfinished units may have failed rows.
     if count or await records.rows.awaits_last_step((await records.read_spec())[1]):
+        await _mark_reruns(batches, records, selection.pages)
         until = await records.revision()
         # First of all: the scheduler goes on with the release if this program ends in it.
         await batches.update(
@@ -112,16 +114,19 @@ async def failed_among(records: BatchRecords, units: Mapping[int, int]) -> dict[
 async def retry_some(batches: BatchCatalog, records: BatchRecords, units: Mapping[int, int]) -> int:
     """Have those of these sets of units run again that have failed; returns their number."""
     if failed := await failed_among(records, units):
+        await _mark_reruns(batches, records, failed)
         await begin_retry(batches, records, failed)
         await finish_retry(batches, records)
     return sum(some.bit_count() for some in failed.values())
 
 
-async def transient_failures(records: BatchRecords, selection: UnitSelection) -> dict[int, int]:
-    """The sets of the units that have failed with a transient error, by page."""
+async def transient_failures(
+    records: BatchRecords, units_in: Callable[[int], int]
+) -> dict[int, int]:
+    """The sets of the given units that have failed with a transient error, by page."""
     found: defaultdict[int, int] = defaultdict(int)
     for page, bitmap in (await records.results.pages()).items():
-        if failed := bitmap.failed & selection.units_in(page):
+        if failed := bitmap.failed & units_in(page):
             async for _, record in records.results.records_of(page):
                 for at, result in enumerate(record.results, record.first % PAGE):
                     with suppress(JobDeleted):  # another process has removed the failure
@@ -130,6 +135,32 @@ async def transient_failures(records: BatchRecords, selection: UnitSelection) ->
                         ):
                             found[page] |= 1 << at
     return found
+
+
+async def end_of_reruns(
+    records: BatchRecords, selection: UnitSelection, failed: Mapping[int, int]
+) -> int:
+    """Return `BatchSpec.retried_below` for a retry of these sets of units, before it begins."""
+    missing = await records.results.missing(selection)
+    return min(
+        (page * PAGE + min(offsets_of(units)) for page, units in missing.items()),
+        default=max(failed) * PAGE + failed[max(failed)].bit_length(),
+    )
+
+
+async def _mark_reruns(
+    batches: BatchCatalog, records: BatchRecords, units: Mapping[int, int]
+) -> None:
+    """Keep the transient failures among these units from pausing the batch when they recur."""
+    _, spec = await records.read_spec()
+    if spec.has_rows:  # its output folder has that information
+        return
+    if failed := await transient_failures(records, lambda page: units.get(page, 0)):
+        end = await end_of_reruns(records, await records.selection(spec), failed)
+        await batches.update(
+            records.id,
+            lambda now: msgspec.structs.replace(now, retried_below=max(now.retried_below, end)),
+        )
 
 
 async def begin_retry(

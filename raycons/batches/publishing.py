@@ -21,8 +21,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from raycons.batches.core.bitmaps import PAGE, offsets_of
-from raycons.batches.failures import begin_retry, finish_retry, transient_failures
+from raycons.batches.failures import begin_retry, end_of_reruns, finish_retry, transient_failures
 from raycons.batches.inputs.matching import InputMatcher
 from raycons.batches.liveness import check_not_stopped
 from raycons.batches.progress import progress_of
@@ -149,13 +148,11 @@ class Publisher:
     async def _retry_transient(self, records: BatchRecords, selection: UnitSelection) -> bool:
         """Call this before the spec is stored, or `max_failed` would pause the batch again."""
         if self._is_retrying is None and not (self.has_begun or self._wanted.has_rows):
-            self._is_retrying = bool(failed := await transient_failures(records, selection))
+            self._is_retrying = bool(
+                failed := await transient_failures(records, selection.units_in)
+            )
             if failed:
-                missing = await records.results.missing(selection)
-                self._retried_below = min(
-                    (page * PAGE + min(offsets_of(units)) for page, units in missing.items()),
-                    default=max(failed) * PAGE + failed[max(failed)].bit_length(),
-                )
+                self._retried_below = await end_of_reruns(records, selection, failed)
                 await begin_retry(self._batches, records, failed)
         return bool(self._is_retrying)
 

@@ -11,7 +11,7 @@ import pytest
 from raycons.batches import failures as module
 from raycons.batches.core.bitmaps import range_bitmap
 from raycons.batches.core.done_bitmap import DoneBitmap
-from raycons.batches.failures import clear_failures, list_failures, retry_failures
+from raycons.batches.failures import clear_failures, list_failures, retry_failures, retry_some
 from raycons.batches.reading import OrderedReader
 from raycons.batches.running.scheduler import BatchScheduler
 from raycons.batches.starting import BatchStarter
@@ -98,6 +98,18 @@ def test_the_next_map_retries_only_transient_failures() -> None:
         client.run(start)
         _, stored = client.run(lambda client: BatchRecords(client, id).read_spec())
     assert (page.bitmap, stored.retried_below) == ((0b101, 0b101), 4)
+
+
+@pytest.mark.parametrize(("units", "below"), [(None, 4), (0b1010, 4), (0b0101, 0)])
+def test_retried_transient_failures_count_as_a_rerun(units: int | None, below: int) -> None:
+    """Otherwise, scattered 403s would become a streak, and pause each later run."""
+    with in_memory_client() as client:
+        run_all(client, id := create_batch(client, "ask", ask, range(4)), 4)
+        call = retry_some if units else retry_failures
+        chosen = {0: units} if units else UnitSelection([(0, 4)])
+        client.run(lambda client: call(BatchCatalog(client), BatchRecords(client, id), chosen))
+        _, stored = client.run(lambda client: BatchRecords(client, id).read_spec())
+    assert stored.retried_below == below
 
 
 def test_failures_are_those_of_the_present_inputs() -> None:

@@ -487,3 +487,25 @@ BUGS: dict[str, tuple[Any, str, str, Callable[[], None]]] = {
 @pytest.mark.parametrize("name", BUGS)
 def test_a_planted_bug_is_found(name: str) -> None:
     assert_found(*BUGS[name])
+
+
+def test_a_rerun_gets_free_retries_again_after_a_long_outage() -> None:
+    def function(job: Job, process: Process, units: list[int]) -> None:
+        calls[units[0]] += 1
+        if job.now < LAST_ROWS_S + 20 or (units[0] % 5 == 0 and calls[units[0]] == 1):
+            raise status(503)
+
+    calls: Counter[int] = Counter()
+    job = Job(function, 500, call_s=1.0, retried_below=500)
+    assert not job.run() and job.failed <= {*range(50)}
+
+
+@pytest.mark.parametrize("code", [429, 503])
+def test_a_forbidden_unit_during_an_outage_does_not_pause_the_job(code: int) -> None:
+    def function(job: Job, process: Process, units: list[int]) -> None:
+        if units[0] in forbidden or 70 < job.now < 190:
+            raise status(403 if units[0] in forbidden else code)
+
+    forbidden = {*range(3, 200, 4)}
+    job = Job(function, 200, call_s=1.0)
+    assert (job.run(), job.failed) == ("", forbidden)

@@ -139,7 +139,7 @@ class FailureTracker:
         self.has_succeeded, self._blames_rows, self.gives_up = True, False, False
         self.outage = None
         self._reruns_until.pop(Symptom.THROTTLED, None)  # a rate limit lets some calls through
-        self.fails_reruns -= {Symptom.THROTTLED}
+        self.fails_reruns &= {Symptom.DENIED}  # other errors get their free retries again
         if all(each.at <= proven_at for each in worker.held):
             self._decide(worker, lambda _: True)
 

@@ -27,19 +27,21 @@ class Outage:
     probe_at: float | None = None  # None: all units may run, although none has succeeded yet
     slow_s: float = 10.0  # a probe that takes longer does not fail as the other calls did
     probes: int = 0
+    denials: int = 0  # consecutive probes that got a 401 or 403
     has_new_rows: bool = True
 
     def back_off(self, now: float) -> None:
         """The service still fails."""
         self.probe_at = now + doubled(FIRST_DELAY_S, MAX_PROBE_S, times=self.probes)
         self.probes += 1
+        self.denials = self.denials + 1 if self.symptom is Symptom.DENIED else 0
         self.began_at = min(self.began_at, now)
         self.lasted_s = now - self.began_at
 
     @property
     def is_denied(self) -> bool:
         """Whether the probes confirm a streak of 401 or 403."""
-        return self.symptom is Symptom.DENIED and self.probes >= STREAK
+        return self.symptom is Symptom.DENIED and self.denials >= STREAK
 
     @property
     def fails_last_rows(self) -> bool:
