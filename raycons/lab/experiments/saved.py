@@ -79,7 +79,10 @@ class Record(_Header):
 
     def events(self, *, messages: bool) -> list[Event]:
         """See Observations."""
-        return self.member_events if messages else without_messages([self.member_events])[0]
+        if messages:
+            return self.member_events
+        # They are stored in causal order, which can differ from that of the members' clocks.
+        return sorted(without_messages([self.member_events])[0], key=lambda event: event.at_s)
 
     def messages(self) -> MessageCounts:
         """See Observations."""

@@ -12,7 +12,9 @@ import pytest
 import ray
 
 import raycons
+from raycons.charts.events import Kind
 from raycons.lab import Experiment, load
+from raycons.lab.experiments import saved
 
 from .variants import CommitsAlone
 
@@ -80,3 +82,14 @@ def test_a_ray_task_returns_its_experiment() -> None:
         return x
 
     assert_same(ray.get(ray.remote(run).remote(7), timeout=120), run(7))
+
+
+def test_a_removed_member_is_drawn_as_such_although_clocks_differ(tmp_path: Path) -> None:
+    """A member's events wait for a message that it seems to receive before it was sent."""
+    x = Experiment("raft", replicas=4)
+    x.remove(x.followers[0])
+    x.run(0.2)
+    record = x._snapshot()
+    record.member_events.sort(key=lambda event: event.kind is Kind.CRASHED)
+    saved.write(record, file := tmp_path / "skewed.raycons")
+    assert load(file)._repr_html_() == x._repr_html_()
