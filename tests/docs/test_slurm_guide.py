@@ -22,6 +22,8 @@ ROWS = 80_000
 # In place of the model: the later half of the rows waits for the file `go`.
 MODEL = "time.sleep(1)"
 GATE = f"while batch['id'][0] >= {ROWS // 2} and not os.path.exists('go'): time.sleep(0.2)"
+# All must fit on two CPUs. Ray starts tasks in any order, so the gate could block an early one.
+WORKERS = "parallel=4,"
 
 
 def command(beginning: str) -> list[str]:
@@ -37,8 +39,9 @@ def test_the_job_of_the_guide_goes_on_after_its_time_limit(
 ) -> None:
     folder = sandbox.root
     job = Job(slurm, folder)
-    assert MODEL in FILES["job.py"]
-    (folder / "job.py").write_text("import os\n" + FILES["job.py"].replace(MODEL, GATE))
+    assert MODEL in FILES["job.py"] and WORKERS in FILES["job.py"]
+    program = FILES["job.py"].replace(MODEL, GATE).replace(WORKERS, f"{WORKERS} num_cpus=0.25,")
+    (folder / "job.py").write_text("import os\n" + program)
     (folder / "make_inputs.py").write_text(FILES["make_inputs.py"])
     shutil.copy(SCRIPT, folder)
     slurm.run(*command("python"))

@@ -136,6 +136,7 @@ def test_three_nodes_survive_many_faults(sandbox: Sandbox) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(400)
+@pytest.mark.alone  # on busy cores, the second outage begins too late
 @pytest.mark.parametrize("transport", ["tcp", "actor"])
 def test_clients_do_not_notice_that_the_control_plane_is_lost(
     sandbox: Sandbox, transport: str
