@@ -86,7 +86,13 @@ def ordered(histories: Iterable[Sequence[Event]]) -> list[Event]:
             for number in waiting.pop(event.message, ()):
                 heapq.heappush(ready, (lines[number][places[number]].at_s, number))
 
-    while ready:
+    while ready or waiting:
+        if not ready:  # a cycle, so some message was paired with a later one of the same text
+            name = min(waiting, key=lambda it: min(lines[n][places[n]].at_s for n in waiting[it]))
+            for number in waiting.pop(name):
+                event = lines[number][places[number]]
+                lines[number][places[number]] = msgspec.structs.replace(event, message=f"{name}'")
+                heapq.heappush(ready, (event.at_s, number))
         _, number = heapq.heappop(ready)
         event = lines[number][places[number]]
         if event.kind is Kind.RECEIVED and event.message not in told:

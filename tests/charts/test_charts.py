@@ -188,3 +188,16 @@ def test_several_charts_are_drawn_below_each_other() -> None:
     assert int(second.get("y", "")) >= int(first.get("height", ""))
     assert int(drawn.get("height", "")) >= int(second.get("y", "")) + int(second.get("height", ""))
     assert int(drawn.get("width", "")) >= int(first.get("width", ""))
+
+
+def test_messages_that_seem_to_cause_each_other_lose_no_event() -> None:
+    histories = [
+        [
+            received(1.0, own, peer, f"from {peer}"),
+            Event(1.1, own, Kind.SENT, "", f"from {own}", peer),
+            Event(2.0, own, Kind.CRASHED),
+        ]
+        for own, peer in ("ab", "ba")
+    ]
+    kinds = [event.kind for event in ordered(histories)]
+    assert (kinds[0], kinds.count(Kind.RECEIVED), kinds.count(Kind.CRASHED)) == (Kind.SENT, 2, 2)
