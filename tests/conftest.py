@@ -70,7 +70,7 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Some long tests read Ray's metrics or run `ray status`."""
+    """Some long tests read Ray's metrics, which need its agent."""
     if any(item.get_closest_marker("long") for item in session.items):
         os.environ["ALL_RAY_SERVICES"] = "1"
 

@@ -148,9 +148,8 @@ class Publisher:
     async def _retry_transient(self, records: BatchRecords, selection: UnitSelection) -> bool:
         """Call this before the spec is stored, or `max_failed` would pause the batch again."""
         if self._is_retrying is None and not (self.has_begun or self._wanted.has_rows):
-            self._is_retrying = bool(
-                failed := await transient_failures(records, selection.units_in)
-            )
+            failed = await transient_failures(records, selection.units_in)
+            self._is_retrying = bool(failed)
             if failed:
                 self._retried_below = await end_of_reruns(records, selection, failed)
                 await begin_retry(self._batches, records, failed)

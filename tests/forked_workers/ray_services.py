@@ -15,7 +15,7 @@ IDLE_AGENT = "--dashboard_agent_command=/bin/sh -c cat"
 
 
 class NodeLoader(SourceFileLoader):
-    """An import hook that patches Ray's `Node`, so that other programs don't import Ray."""
+    """Patches Ray's `Node` when a program imports it. Many programs never do."""
 
     @classmethod
     def find_spec(cls, name: str, path: list[str] | None, _: object = None) -> ModuleSpec | None:
