@@ -13,6 +13,7 @@ MIN_CHARS = 5  # shorter values, such as "1" or "true", would match all over a t
 MAX_SHORTENED_CHARS = 128  # that are recognized on either side of an ellipsis
 
 _patterns: list[re.Pattern[bytes]] = []  # of this process, the longest first
+_shortened_patterns: dict[bytes, re.Pattern[bytes]] = {}  # by value
 
 
 def register_secrets(values: Iterable[str]) -> None:
@@ -21,22 +22,31 @@ def register_secrets(values: Iterable[str]) -> None:
     texts = {it for part in parts if len(part) >= MIN_CHARS for it in (part, *_in_base64(part))}
     ordered = sorted(texts, key=len, reverse=True)
     _patterns[:] = [re.compile(b"".join(map(_spellings, each))) for each in ordered]
-    _patterns.extend(re.compile(_shortened(part)) for part in parts if len(part) > MIN_CHARS)
+    _shortened_patterns.clear()
+    for text in {it for part in parts if len(part) > MIN_CHARS for it in (part, repr(part)[1:-1])}:
+        _shortened_patterns[text.encode(errors="surrogatepass")] = re.compile(_shortened(text))
 
 
 def masked(text: str) -> str:
     """Return the text with `***` in place of each secret. Call this before you shorten it."""
     data = text.encode(errors="surrogatepass")
-    for pattern in _patterns:
+    for pattern in _patterns_for(data):
         data = pattern.sub(b"***", data)
     return data.decode(errors="surrogatepass")
 
 
 def masked_pickle(data: bytes) -> bytes:
     """Mask a pickled exception, which may hold a whole request. Its strings keep their lengths."""
-    for pattern in _patterns:
+    for pattern in _patterns_for(data):
         data = pattern.sub(lambda found: b"*" * len(found[0]), data)
     return data
+
+
+def _patterns_for(data: bytes) -> Iterator[re.Pattern[bytes]]:
+    yield from _patterns
+    for value, pattern in _shortened_patterns.items():
+        if value[:MIN_CHARS] in data or value[-MIN_CHARS:] in data:  # much faster than the pattern
+            yield pattern
 
 
 def _spellings(char: str) -> bytes:

@@ -40,6 +40,7 @@ def test_any_spelling_is_masked(spell: Callable[[str], Any], outer: Callable[[st
 
 def test_a_value_that_a_library_has_shortened_is_masked() -> None:
     assert masked("got 'made-up...assword' and 'made-up-pa…'") == "got '***...***' and '***…'"
+    assert masked(f"got '...{repr(KEY)[-12:]}") == "got '...***'"
     assert masked("a made-up story about a password") == "a made-up story about a password"
 
 
