@@ -141,10 +141,12 @@ async def end_of_reruns(
     records: BatchRecords, selection: UnitSelection, failed: Mapping[int, int]
 ) -> int:
     """Return `BatchSpec.retried_below` for a retry of these sets of units, before it begins."""
-    missing = await records.results.missing(selection)
-    return min(
-        (page * PAGE + min(offsets_of(units)) for page, units in missing.items()),
-        default=max(failed) * PAGE + failed[max(failed)].bit_length(),
+    _, spec = await records.read_spec()
+    missing = sorted((await records.results.missing(selection)).items())
+    numbers = (page * PAGE + at for page, units in missing for at in offsets_of(units))
+    return next(
+        (number for number in numbers if number >= spec.retried_below),  # the first new unit
+        max(failed) * PAGE + failed[max(failed)].bit_length(),
     )
 
 

@@ -112,6 +112,18 @@ def test_retried_transient_failures_count_as_a_rerun(units: int | None, below: i
     assert stored.retried_below == below
 
 
+def test_a_second_retry_extends_the_rerun_of_the_first() -> None:
+    async def retry_each(client: AsyncClient) -> BatchSpec:
+        records = BatchRecords(client, id)
+        for unit in (1, 3):
+            await retry_some(BatchCatalog(client), records, {0: 1 << unit})
+        return (await records.read_spec())[1]
+
+    with in_memory_client() as client:
+        run_all(client, id := create_batch(client, "ask", ask, range(4)), 4)
+        assert client.run(retry_each).retried_below == 4
+
+
 def test_failures_are_those_of_the_present_inputs() -> None:
     bad.clear()
     bad.update({1, 3})

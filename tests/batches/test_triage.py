@@ -352,12 +352,15 @@ def test_a_rate_limit_fails_no_unit_once_the_quota_of_a_rerun_is_back() -> None:
     assert not job.run() and len(job.failed) < 10
 
 
-def test_each_short_outage_of_a_rerun_is_waited_out() -> None:
+@pytest.mark.parametrize(("period_s", "units", "concurrency"), [(300, 500, 1), (60, 2000, 8)])
+def test_each_short_outage_of_a_rerun_is_waited_out(
+    period_s: int, units: int, concurrency: int
+) -> None:
     def function(job: Job, process: Process, units: list[int]) -> None:
-        if job.now % 300 < 30:
+        if job.now % period_s < period_s / 10:
             raise status(503)
 
-    job = Job(function, 500, call_s=1.0, retried_below=500)
+    job = Job(function, units, call_s=1.0, retried_below=units, concurrency=concurrency)
     assert (job.run(), job.failed) == ("", set())
 
 

@@ -226,6 +226,7 @@ class FailureTracker:
         for row, counts in report.retries.items():
             if counts is None:
                 self._units[row[0]].retries.pop(row, None)
+                self._reruns_until.clear()  # the service was at fault, and is back
                 self._avoided = 0
                 continue
             self._units[row[0]].retries[row] = counts
