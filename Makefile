@@ -93,7 +93,7 @@ test-rest: setup ## run the remaining tests except the long ones, or only one KI
 	@$(NEEDS_LINUX)
 	$(PYTEST) -m 'not quick and not long$(if $(KIND), and $(KIND))'
 
-test-all: test test-rest ## run test and test-rest; about an hour on two cores
+test-all: test test-rest ## run test and test-rest; about 50 minutes on two cores
 
 # The long campaigns begin with another seed each time, unless it is named.
 test-full: FIRST_SEED := $(shell date +%s)
