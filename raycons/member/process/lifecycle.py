@@ -225,9 +225,8 @@ class MemberProcess:
         self.shell = shell
         if self.local.link is not None:
             shell.archiving.open(self.local.link, boottime())
-        self._transports = self.faults.transports = await start_transports(
-            spec, greeting, shell, store
-        )
+        self._transports = await start_transports(spec, greeting, shell, store)
+        self.faults.attach(self._transports)
         self.local.save_address(self._transports.transport.address)
         self._serving_since = boottime()
         shell.start(self._transports.transport)
