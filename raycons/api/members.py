@@ -31,7 +31,7 @@ from raycons.member.runtime.naming import member_name, supervisor_name
 from raycons.numeric import whole_number
 from raycons.transport.contract import PeerId
 
-UNRESPONSIVE_S = 1.0  # after this time, Ray kills a member that has not killed itself
+UNRESPONSIVE_S = 1.0  # a member that is silent for this long cannot kill itself, so Ray kills it
 
 
 def _member_id(value: object) -> PeerId:
@@ -39,6 +39,14 @@ def _member_id(value: object) -> PeerId:
     if id is None:
         raise BadArgument(f"member {value!r}: expected the id of a member, as members() lists them")
     return id
+
+
+async def _responds(actor: Any) -> bool:
+    try:
+        await asyncio.wait_for(actor.__ray_ready__.remote(), UNRESPONSIVE_S)
+    except TimeoutError:
+        return False
+    return True
 
 
 async def find_supervisor(name: str) -> Any:
@@ -166,14 +174,15 @@ class AsyncMembership(AsyncHandleBase):
             actor = await call_in_thread(actor_named, member_name(self.name, member))
             if actor is None:
                 raise Unavailable(f"cluster {self.name!r} has no running member {member}")
-            # `ray.kill` only asks for the kill. This call fails when the process has died.
-            dying = actor.__ray_call__.remote(lambda _: os.kill(os.getpid(), signal.SIGKILL))
             with contextlib.suppress(ray.exceptions.RayActorError):
-                try:
-                    await asyncio.wait_for(dying, UNRESPONSIVE_S)
-                except TimeoutError:
+                # Ask first. Ray may restart an actor before it reports the death, so a `ray.kill`
+                # that follows a timeout of `dying` could end the next process.
+                responds = await _responds(actor)
+                # `ray.kill` only asks for the kill. This call fails when the process has died.
+                dying = actor.__ray_call__.remote(lambda _: os.kill(os.getpid(), signal.SIGKILL))
+                if not responds:
                     await call_in_thread(lambda: ray.kill(actor, no_restart=False))
-                    await dying
+                await dying
 
     async def _check_member(self, id: PeerId, timeout: float) -> Peer:
         configuration = await self._configuration(timeout)

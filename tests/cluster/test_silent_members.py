@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 import ray
 
 import raycons
 from raycons import errors
+from raycons.api import members
 from raycons.api.handle import connect_cluster
 from raycons.cluster import member_actors
 from raycons.cluster.naming import running_members
@@ -79,3 +82,18 @@ def test_kill_member_returns_when_the_process_is_dead(cluster_factory: ClusterFa
     os.kill(paused.pid, signal.SIGSTOP)
     cluster.kill_member(paused.id, timeout=60)
     assert has_ended(paused.pid)
+
+
+def test_kill_member_spares_the_next_process(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def report_the_death_late(_: object) -> None:
+        await asyncio.sleep(2 * members.UNRESPONSIVE_S)  # Ray has restarted the member by then
+        raise ray.exceptions.RayActorError
+
+    actor = SimpleNamespace(
+        __ray_ready__=SimpleNamespace(remote=mock.AsyncMock()),
+        __ray_call__=SimpleNamespace(remote=report_the_death_late),
+    )
+    monkeypatch.setattr(members, "UNRESPONSIVE_S", 0.05)
+    monkeypatch.setattr(members, "actor_named", lambda name: actor)
+    monkeypatch.setattr(ray, "kill", lambda *_, **__: pytest.fail("killed a second time"))
+    asyncio.run(members.AsyncMembership.kill_member(mock.Mock(), 1))
