@@ -222,11 +222,11 @@ def test_kill_the_leader_and_see_the_next_then_lose_the_quorum_and_get_it_back(
     assert served.data("keys.json", lambda data: data["is_stale"])
     for id in others:
         click(browser, f"#member-{id} form[action^=member-heal] button")
+        shows(browser, "Isolate", f"#actions-{id}")
     shows(browser, "serving", "#state")
-    assert not text(browser, "#banners")
+    until(lambda: not text(browser, "#banners"), "the banner is gone")
 
-    follower = next(
-        id for id in before.voters if id != until(lambda: cluster.status().leader, "a leader")
-    )
+    leader = until(lambda: cluster.status().leader, "a leader")
+    follower = next(id for id in before.voters if id != leader)
     click(browser, f"#member-{follower} form[action^=member-lead] button")
     shows(browser, f"Member {follower} is the leader", "#toast")
