@@ -170,7 +170,8 @@ class AsyncMembership(AsyncHandleBase):
         member, timeout = _member_id(member), check_seconds("timeout", timeout)
         if not self.cluster_spec.settings.fault_injection:
             raise BadArgument(f"cluster {self.name!r} was started without fault_injection=True")
-        async with with_deadline(timeout, "Ray did not answer; its head may be down"):
+        silent = f"Ray did not confirm that member {member} died; status() may say why"
+        async with with_deadline(timeout, silent):
             actor = await call_in_thread(actor_named, member_name(self.name, member))
             if actor is None:
                 raise Unavailable(f"cluster {self.name!r} has no running member {member}")
