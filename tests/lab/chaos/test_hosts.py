@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -21,6 +22,7 @@ from raycons.lab.chaos.hosts import HostPartition
 from raycons.lab.chaos.kinds import create_fault, select_kinds
 from raycons.lab.chaos.namespaces import BOTH_WAYS, SUBNET_6, Chain, Namespaces, missing_requirement
 from raycons.lab.chaos.schedule import PlannedFault
+from raycons.system.processes import has_ended
 from raycons.transport.ports import listen_on_first_free, wildcard_host
 from tests.cli.sandbox import Sandbox
 from tests.lab.chaos.test_rounds import status
@@ -217,4 +219,6 @@ def test_a_cluster_on_three_hosts_survives_cuts_of_its_leaders_host(sandbox: San
     assert all(one["failovers"] == one["count"] for one in report["faults"])
     assert report["acknowledged"] > 2000
     assert report["recorded"] > 1000
-    assert "raycons-" not in namespaces()
+    # A test that runs at the same time may have namespaces, too.
+    owners = re.findall(r"raycons-(\d+)-", namespaces())
+    assert [pid for pid in owners if has_ended(int(pid))] == []
