@@ -70,6 +70,10 @@ class ActorClients:
 
     async def exchange(self, token: bytes, greeting: bytes, payload: bytes) -> bytes:
         """Handle a client's hello or frames; a numbered call then waits for frames to return."""
+        if not payload and self._common.gate.separates(CLIENTS):
+            # Otherwise the client would miss what a member sends only when a client connects.
+            self._common.counters["dropped_gate"] += 1
+            return self._reply("cut off by fault injection")
         was_known = token in self._clients
         client = self._admit_client(token, greeting)
         if isinstance(client, str):

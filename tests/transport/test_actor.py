@@ -21,6 +21,7 @@ from raycons.transport.actor_channel import Reply, decode_reply, encode_reply
 from raycons.transport.actor_clients import ActorClients, WithActorClients
 from raycons.transport.contract import SUPPORTED_VERSIONS, Address
 from raycons.transport.handshake import encode_greeting
+from raycons.transport.network_filter import NetworkFilter
 from raycons.transport.versions import VersionRange
 from raycons.transport.wire import encode_frame
 
@@ -399,6 +400,21 @@ def test_a_client_that_stops_collecting_is_gone(
         assert await told.until_named("client_disconnected") == [(id,)]
         await member.exchange(b"token", hello, b"")  # the same token is a new client
         assert told.named("client_connected")[1] != (id,)
+
+    play(scenario)
+
+
+def test_no_client_connects_through_a_shut_gate(play: Play, gate: NetworkFilter) -> None:
+    async def scenario(transport_factory: Any) -> None:
+        member, told = alone(transport_factory, gate=gate)
+        hello = encode_greeting(transport_factory.greeting(0, 0))
+        for connections in range(2):  # a new client, which then reconnects
+            gate.isolate(clients=True)
+            assert "cut off" in decode_reply(await member.exchange(b"token", hello, b"")).refusal
+            assert len(told.named("client_connected")) == connections
+            gate.heal()
+            assert not decode_reply(await member.exchange(b"token", hello, b"")).refusal
+            assert len(told.named("client_connected")) == connections + 1
 
     play(scenario)
 
