@@ -54,6 +54,7 @@ _TRANSFER_CLASSES = _NETWORK_CLASSES | {  # without those that also wrap a failu
     "openai": set(),
     "requests": {"ChunkedEncodingError", "ReadTimeout", "RetryError"},
 }
+_GRPC_CLASSES = {"grpc": {"RpcError"}, "google": {"GoogleAPICallError"}}
 _GRPC_STATUSES = {
     "UNAUTHENTICATED": 401,
     "PERMISSION_DENIED": 403,
@@ -67,6 +68,11 @@ _GRPC_STATUSES = {
 _GRPC_PERMANENT = re.compile(
     "larger than max|exceeds maximum size|metadata size exceeds hard limit"
     "|CERTIFICATE_VERIFY_FAILED|Hostname Verification Check failed|is not in peer certificate"
+)
+# A connection that breaks in the middle of a call is UNAVAILABLE, too.
+_GRPC_LOST = re.compile(
+    "Stream removed|(Socket|Transport) closed|Connection reset|Broken pipe|recvmsg|sendmsg"
+    "|(ping|keepalive|watchdog) timeout|Cancelling all calls"
 )
 _CERTIFICATE_CLASSES = {
     "aiohttp": {"ServerFingerprintMismatch"},
@@ -176,7 +182,7 @@ def _chain(error: BaseException) -> Iterator[BaseException]:
 def _is_permanent(error: Any) -> bool:
     """Whether no retry can help, although the class or the status of the error suggests it."""
     with suppress(Exception):  # the user's properties may raise anything
-        if _is_among(error, {"grpc": {"RpcError"}, "google": {"GoogleAPICallError"}}):
+        if _is_among(error, _GRPC_CLASSES):
             return bool(_GRPC_PERMANENT.search(str(error)))
         if _is_among(error, {"openai": {"ConflictError", "InternalServerError"}}):
             return bool(error.response.headers.get("x-should-retry") == "false")
@@ -215,11 +221,20 @@ def _may_have_effect(error: BaseException) -> bool:
         if _is_connect_error(each):
             if type(each).__module__ not in ("builtins", "socket"):  # it wraps the socket's error
                 harmless |= {id(it) for it in links[:1] if type(it).__module__ == "builtins"}
-        elif _BY_STATUS.get(_status_of(each)) is Symptom.SERVICE or (
-            _is_among(each, _TRANSFER_CLASSES) and id(each) not in harmless
+        elif (
+            _BY_STATUS.get(_status_of(each)) is Symptom.SERVICE
+            or (_is_among(each, _TRANSFER_CLASSES) and id(each) not in harmless)
+            or _is_lost_grpc_call(each)
         ):
             return True
         errors.extend(it for it in links if not any(it is seen for seen in errors))
+    return False
+
+
+def _is_lost_grpc_call(error: BaseException) -> bool:
+    with suppress(Exception):  # the user's `__str__` may raise anything
+        text = str(error) if _is_among(error, _GRPC_CLASSES) else ""
+        return "failed to connect" not in text and bool(_GRPC_LOST.search(text))
     return False
 
 

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import socket
 import ssl
+import struct
 import threading
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -226,6 +227,35 @@ def test_a_grpc_message_that_is_too_large_is_no_rate_limit() -> None:
         is symptom_of(google.from_grpc_error(raised.value))
         is Symptom.UNKNOWN
     )
+
+
+@pytest.mark.parametrize("resets", [False, True])
+def test_a_grpc_call_may_have_had_an_effect_once_it_was_sent(resets: bool) -> None:
+    import grpc
+
+    google = pytest.importorskip("google.api_core.exceptions")
+
+    def call(after: bytes) -> set[Symptom]:
+        """The server hangs up when it has received `after`."""
+        with (
+            socket.create_server(("127.0.0.1", 0)) as server,
+            grpc.insecure_channel(f"127.0.0.1:{server.getsockname()[1]}", DIRECT) as channel,
+        ):
+            reply = channel.unary_unary("/s/m").future(b"request", timeout=60)
+            server.settimeout(60)
+            with server.accept()[0] as peer:
+                peer.settimeout(60)
+                peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
+                if after:
+                    peer.sendall(b"\0\0\0\4\0\0\0\0\0")  # an empty SETTINGS frame of HTTP/2
+                received = b""
+                while after not in received and (more := peer.recv(4096)):
+                    received += more
+            assert reply.code() is grpc.StatusCode.UNAVAILABLE
+            return {symptom_of(reply), symptom_of(google.from_grpc_error(reply))}
+
+    assert call(after=b"") == {Symptom.UNAVAILABLE}
+    assert call(after=b"request") == {Symptom.SERVICE}
 
 
 def with_grpc(url: str, timeout: float) -> None:
