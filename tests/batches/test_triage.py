@@ -15,6 +15,7 @@ import pytest
 from raycons import GiveUp, RetryAfter
 from raycons.batches.core.attribution import FailureTracker
 from raycons.batches.core.bitmaps import PAGE, offsets_of
+from raycons.batches.core.blame import MIN_DEATHS, WorkerDeath
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.execution import Call, RunExecution, UnitResult
 from raycons.batches.core.outages import (
@@ -24,7 +25,7 @@ from raycons.batches.core.outages import (
     BlockedWriters,
     Outage,
 )
-from raycons.batches.core.planner import Run
+from raycons.batches.core.planner import Run, RunReport
 from raycons.batches.core.runs import RunOptions
 from raycons.batches.core.streaks import (
     FREE_RETRIES,
@@ -352,6 +353,23 @@ def test_by_default_six_calls_may_have_had_an_effect(bad: Any, shape: Any) -> No
 def test_six_calls_outlast_an_outage(seconds: float, after_units: int, shape: Any) -> None:
     job = Job(down_for(seconds, after_units, TimeoutError), 100, **shape)
     assert (job.run(), job.failed) == ("", set()) and max(job.calls.values()) <= 6
+
+
+@pytest.mark.parametrize("max_deaths", [0, 2])
+@pytest.mark.parametrize("timeouts", [0, 2, FREE_RETRIES])
+def test_default_retries_leave_a_unit_all_its_crashes(timeouts: int, max_deaths: int) -> None:
+    options = RunOptions(max_deaths=max_deaths)
+    planner = TriagePlanner(options, slots=1, random=Random(0))
+    planner.replan({0: 1}, options)
+    for call in range(timeouts + (max_deaths or MIN_DEATHS)):
+        run = planner.next_run(now := 100.0 * call)
+        assert run and not run.given_up
+        if call < timeouts:
+            planner.finished(run, RunReport(recorded=0, raised=1, executed=1, took_s=1.0), now)
+        else:
+            planner.died(run, 0, WorkerDeath("killed"), now)
+    run = planner.next_run(1e6)
+    assert run and run.given_up == "killed"
 
 
 @pytest.mark.parametrize("attempts", [1, 3])

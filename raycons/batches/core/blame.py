@@ -61,9 +61,14 @@ class AttemptHistory:
     alone: int = 0  # units that run only while no other one does
     # The run, cause and reason, for units that look for the cause among their rows
     last_deaths: dict[int, tuple[int, DeathCause, str]] = field(default_factory=dict)
+    # Those of `tries` that were granted for transient errors, and leave a unit all its deaths.
+    # They are not stored, so the next coordinator counts them like any other.
+    extra_tries: dict[int, int] = field(default_factory=dict, compare=False)
 
-    def count_try(self, offset: int) -> int:
+    def count_try(self, offset: int, *, is_extra: bool = False) -> int:
         """An attempt has failed; returns how many have."""
+        if is_extra:
+            _count(self.extra_tries, offset)
         return _count(self.tries, offset)
 
     def suspect(self, units: int, run_size: int) -> None:
@@ -105,11 +110,13 @@ class AttemptHistory:
         """
         for offset in offsets_of(units):
             self.tries.pop(offset, None)
+            self.extra_tries.pop(offset, None)
 
     def _count_death(self, offset: int, death: WorkerDeath, allowed: int) -> None:
         is_certain = death.cause is DeathCause.CRASH or self.alone >> offset & 1
         _count(self.tries if is_certain else self.shared_deaths, offset)
-        remaining = allowed - self.tries.get(offset, 0) - self.shared_deaths.get(offset, 0)
+        tries = self.tries.get(offset, 0) - self.extra_tries.get(offset, 0)
+        remaining = allowed - tries - self.shared_deaths.get(offset, 0)
         if remaining <= 0 and is_certain:
             self.given_up[offset] = death.reason
         elif remaining <= 1 and not is_certain:
@@ -119,6 +126,7 @@ class AttemptHistory:
         """Forget all other units: one that `retry` releases begins like any other."""
         for counts in (
             self.tries,
+            self.extra_tries,
             self.shared_deaths,
             self.losses,
             self.given_up,

@@ -173,11 +173,10 @@ class TriagePlanner(RunPlanner):
         super()._make_ready(page, units & ~self._parked[page], again=again | self._tracked[page])
 
     def _retry(self, page: int, units: int, now: float) -> None:
+        is_default = not self._options.policy.attempts  # which retries only transient errors
         for at in offsets_of(units):
-            tries = self._histories[page].count_try(at)
-            delay_s = (
-                self._delay_after(tries) if self._options.policy.attempts else backoff_s(tries)
-            )
+            tries = self._histories[page].count_try(at, is_extra=is_default)
+            delay_s = backoff_s(tries) if is_default else self._delay_after(tries)
             if self.tracker.is_requeued(page * PAGE + at):
                 # It stays urgent and gets no jitter, to precede the unit that broke its worker.
                 heapq.heappush(self._delayed, (now + delay_s, page, 1 << at))
