@@ -62,8 +62,7 @@ class AttemptHistory:
     # The run, cause and reason, for units that look for the cause among their rows
     last_deaths: dict[int, tuple[int, DeathCause, str]] = field(default_factory=dict)
     # Those of `tries` that were granted for transient errors, and leave a unit all its deaths.
-    # They are not stored, so the next coordinator counts them like any other.
-    extra_tries: dict[int, int] = field(default_factory=dict, compare=False)
+    extra_tries: dict[int, int] = field(default_factory=dict)
 
     def count_try(self, offset: int, *, is_extra: bool = False) -> int:
         """An attempt has failed; returns how many have."""
@@ -153,7 +152,7 @@ class AttemptHistory:
         return {offset: self.tries[offset] for offset in offsets_of(units) if offset in self.tries}
 
     def encode(self) -> bytes:
-        """The stored form.
+        """The stored form, without `extra_tries`, for which earlier releases leave no room.
 
         >>> history = AttemptHistory(tries={3: 1}, suspects={16: 1 << 999}, alone=8)
         >>> history.last_deaths[3] = 1 << 70, DeathCause.LOST, "preempted"

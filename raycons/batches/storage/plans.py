@@ -33,6 +33,7 @@ class _StoredDeaths(msgspec.Struct, frozen=True, array_like=True):
     history: bytes
     runs: list[tuple[bytes, bytes, bool, str]]  # see `Run`
     job: str  # of the coordinator; see `jobs`
+    extra_tries: dict[int, int] = {}  # see `AttemptHistory`; absent before 0.6.0
 
 
 class StoredPlans:
@@ -93,7 +94,9 @@ def _plan_of(stored: _StoredDeaths, page: int) -> PagePlan:
         Run(from_bytes(number), page, from_bytes(units), {}, careful, given_up)
         for number, units, careful, given_up in stored.runs
     ]
-    return PagePlan(AttemptHistory.decode(stored.history), runs)
+    history = AttemptHistory.decode(stored.history)
+    history.extra_tries = stored.extra_tries
+    return PagePlan(history, runs)
 
 
 def _encode(plan: PagePlan, spec: BatchSpec, job: str) -> bytes | None:
@@ -102,7 +105,8 @@ def _encode(plan: PagePlan, spec: BatchSpec, job: str) -> bytes | None:
     runs = [
         (to_bytes(run.number), to_bytes(run.units), run.careful, run.given_up) for run in plan.runs
     ]
-    stored = _StoredDeaths(_version(spec), plan.history.encode(), runs, job)
+    history = plan.history
+    stored = _StoredDeaths(_version(spec), history.encode(), runs, job, history.extra_tries)
     return msgspec.msgpack.encode(stored)
 
 
