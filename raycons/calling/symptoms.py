@@ -72,8 +72,9 @@ _GRPC_PERMANENT = re.compile(
 # A connection that breaks in the middle of a call is UNAVAILABLE, too.
 _GRPC_LOST = re.compile(
     "Stream removed|(Socket|Transport) closed|Connection reset|Broken pipe|recvmsg|sendmsg"
-    "|(ping|keepalive|watchdog) timeout|Cancelling all calls"
+    "|(ping|keepalive|watchdog) timeout|Cancelling all calls|Too many pings"
 )
+_GRPC_UNSENT = re.compile("failed to connect|last error:")  # which may quote one of those
 _CERTIFICATE_CLASSES = {
     "aiohttp": {"ServerFingerprintMismatch"},
     "ssl": {"SSLCertVerificationError"},
@@ -234,7 +235,7 @@ def _may_have_effect(error: BaseException) -> bool:
 def _is_lost_grpc_call(error: BaseException) -> bool:
     with suppress(Exception):  # the user's `__str__` may raise anything
         text = str(error) if _is_among(error, _GRPC_CLASSES) else ""
-        return "failed to connect" not in text and bool(_GRPC_LOST.search(text))
+        return not _GRPC_UNSENT.search(text) and bool(_GRPC_LOST.search(text))
     return False
 
 

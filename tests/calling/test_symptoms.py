@@ -230,16 +230,18 @@ def test_a_grpc_message_that_is_too_large_is_no_rate_limit() -> None:
 
 
 @pytest.mark.parametrize("resets", [False, True])
-def test_a_grpc_call_may_have_had_an_effect_once_it_was_sent(resets: bool) -> None:
+@pytest.mark.parametrize("policy", ["pick_first", "round_robin"])
+def test_a_grpc_call_may_have_had_an_effect_once_it_was_sent(policy: str, resets: bool) -> None:
     import grpc
 
+    options = [*DIRECT, ("grpc.lb_policy_name", policy)]
     google = pytest.importorskip("google.api_core.exceptions")
 
     def call(after: bytes) -> set[Symptom]:
         """The server hangs up when it has received `after`."""
         with (
             socket.create_server(("127.0.0.1", 0)) as server,
-            grpc.insecure_channel(f"127.0.0.1:{server.getsockname()[1]}", DIRECT) as channel,
+            grpc.insecure_channel(f"127.0.0.1:{server.getsockname()[1]}", options) as channel,
         ):
             reply = channel.unary_unary("/s/m").future(b"request", timeout=60)
             server.settimeout(60)
