@@ -30,7 +30,10 @@ def mentions(protocol: type[Node], word: str) -> bool:
     values = [value for name, value in _attributes(protocol) if not name.startswith("__")]
     for code, function in _code_of(protocol):
         values += [each for each in code.co_consts if each is not function.__doc__]
-        values += [*filter(str.isupper, code.co_names), *_variables(code, function).values()]
+        variables = _variables(code, function)
+        values += [*filter(str.isupper, code.co_names), *variables.values()]
+        values += _loaded(code, variables)
+    values += [inspect.getattr_static(each, word, None) for each in values]  # `roles.leader`
     values += [list(each) for each in values if isinstance(each, EnumType)]
     return any(word in str(v).lower() for v in values if isinstance(v, str | tuple | list | dict))
 

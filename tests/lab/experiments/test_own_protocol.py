@@ -7,6 +7,7 @@ import runpy
 import time
 from dataclasses import dataclass
 from enum import Enum
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 import pytest
@@ -280,3 +281,18 @@ def test_a_field_named_leader_needs_no_election_and_a_large_field_is_not_traced(
     x.run(0.1)
     assert x.now < 1
     assert any("data=<large dict>" in event.text for event in x.trace().events)
+
+
+@pytest.mark.parametrize(
+    "roles", [type("Role", (), {"leader": "leader"}), SimpleNamespace(leader="leader")]
+)
+def test_an_experiment_waits_for_a_leader_whose_role_is_an_attribute(roles: Any) -> None:
+    class Slow(Node):
+        def on_start(self) -> None:
+            if self.name == "m2":
+                self.set_timer("win", 0.5)
+
+        def on_win(self) -> None:
+            self.announce(roles.leader, 1)
+
+    assert Experiment(Slow).leader == "m2"
