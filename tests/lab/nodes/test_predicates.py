@@ -146,7 +146,15 @@ def test_eventually_waits_for_a_long_timer(protocol):
     assert x.check()
 
 
-@pytest.mark.parametrize("result", [(False, "why"), {"m1": False}, iter([False])])
+def test_eventually_says_when_it_has_run_out_of_timer_calls():
+    x = Scenario(LateAndBusy, eventually=lambda nodes: False)
+    x.settle()
+    assert "limit of 5,000 timer calls" in str(x.check())
+
+
+@pytest.mark.parametrize(
+    "result", [(False, "why"), {"m1": False}, iter([False]), {False}, {1: False}.values()]
+)
 def test_a_collection_is_no_verdict(result):
     with pytest.raises(NodeError, match="no truth value"):
         Predicate("always", lambda nodes: result).objection({})
@@ -155,6 +163,11 @@ def test_a_collection_is_no_verdict(result):
 def test_a_printed_lambda_has_the_values_of_its_closure():
     limit = 2
     assert_program_fails(shortest(Ticks, seeds=1, always=lambda n: n["m1"].count < limit), Ticks)
+
+
+def test_a_printed_lambda_has_the_values_of_its_defaults():
+    always = [lambda n, limit=limit: n["m1"].count < limit for limit in (2, 3)]
+    assert_program_fails(shortest(Ticks, seeds=1, always=always), Ticks)
 
 
 def test_a_comma_after_the_faults_is_an_error():

@@ -92,6 +92,10 @@ def _converge(cluster: Cluster, random: Random) -> Violation | None:
     else:
         if stable_at_s is not None and (not relapses or false_at_s < (start_s + cluster.now) / 2):
             return None
+        objection += (
+            f" The run reached its limit of {MAX_TIMERS_PER_MEMBER:,} timer calls per member. If "
+            "the protocol needs longer, lengthen its shortest timer."
+        )
     outcome = "did not stay true" if relapses else "did not become true"
     text = f"A predicate {outcome} in {cluster.now - start_s:.3g} s without clients"
     return Violation("eventually", f"{text}, {_circumstances(cluster)}: {objection}")

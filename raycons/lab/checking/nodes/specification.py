@@ -6,7 +6,7 @@ import ast
 import inspect
 import linecache
 from bdb import BdbQuit
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, MappingView
 from contextlib import suppress
 from typing import Any
 
@@ -20,6 +20,8 @@ from raycons.lab.nodes.values import SCALARS
 
 NodesFunction = Callable[[dict[str, Any]], object]
 Predicates = NodesFunction | Iterable[NodesFunction] | None
+
+_COLLECTIONS = Iterator, MappingView, list, tuple, dict, set, frozenset
 
 
 class Predicate:
@@ -41,7 +43,7 @@ class Predicate:
         """Why it does not hold, or "". Raises NodeError if it fails other than by an assertion."""
         try:
             result = self.function(nodes)
-            if isinstance(result, Iterator | list | tuple | dict) or inspect.iscoroutine(result):
+            if isinstance(result, _COLLECTIONS) or inspect.iscoroutine(result):
                 raise TypeError(f"a {type(result).__name__} is no truth value; use all or any")
             hint = " If it only asserts, end it with `return True`." if result is None else ""
             return "" if result else f"`{self.label}` returned {result!r}.{hint}"
@@ -131,6 +133,9 @@ def _source(function: Any) -> str:
 
 def _with_closure(node: ast.Lambda, function: Any) -> ast.Lambda:
     """Add the simple values that a lambda takes from enclosing functions, as default arguments."""
+    for index, value in enumerate(function.__defaults__ or ()):
+        if type(value) in SCALARS:
+            node.args.defaults[index] = ast.Constant(value)
     for name, value in inspect.getclosurevars(function).nonlocals.items():
         if type(value) in SCALARS:
             node.args.args.append(ast.arg(name))
