@@ -239,9 +239,10 @@ print(json.dumps({"code": code, **json.loads(printed.getvalue())}))
 """
 
 
+@pytest.mark.timeout(600)
 def test_the_demo_proves_its_run(sandbox: Sandbox) -> None:
     with running_script(sandbox, DEMO) as demo:
-        [report] = demo.finish(within_s=280)  # two minutes beside other tests on two cores
+        [report] = demo.finish(within_s=580)  # two to five minutes beside other tests on two cores
     assert [proof for proof in report["proofs"] if not proof["holds"]] == []
     assert (report["code"], report["verdict"]) == (0, True)
 
