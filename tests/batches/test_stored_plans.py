@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 
 import msgspec
+import pytest
 
 from raycons.batches.core.blame import AttemptHistory
 from raycons.batches.core.planner import RunReport
@@ -15,7 +16,8 @@ from raycons.batches.storage.spec import BatchSpec
 from tests.batches.in_memory import create_batch, in_memory_client
 
 
-def test_extra_tries_are_stored_and_a_plan_without_them_opens() -> None:
+@pytest.mark.parametrize("tail", [[True], []], ids=["0.4.0", "other releases"])
+def test_extra_tries_are_stored_and_a_plan_without_them_opens(tail: list[bool]) -> None:
     spec = BatchSpec("a", total=1)
     planner = TriagePlanner(spec.run_options, slots=1, random=Random(0))
     planner.replan({0: 1}, spec.run_options)
@@ -27,7 +29,7 @@ def test_extra_tries_are_stored_and_a_plan_without_them_opens() -> None:
         plans = StoredPlans(records)
         await plans.store(planner, spec)
         assert (await plans.load(spec))[0].history == AttemptHistory({0: 1}, extra_tries={0: 1})
-        earlier = msgspec.msgpack.decode(await records.runs.plan(0))[:4]  # as in 0.5.0
+        earlier = msgspec.msgpack.decode(await records.runs.plan(0))[:4] + tail
         await records.runs.put_plans({0: msgspec.msgpack.encode(earlier)}, [])
         assert (await plans.load(spec))[0].history == AttemptHistory({0: 1})
 

@@ -33,6 +33,7 @@ class _StoredDeaths(msgspec.Struct, frozen=True, array_like=True):
     history: bytes
     runs: list[tuple[bytes, bytes, bool, str]]  # see `Run`
     job: str  # of the coordinator; see `jobs`
+    reserved: bool = False  # 0.4.0 stored a flag in this position
     extra_tries: dict[int, int] = {}  # see `AttemptHistory`; absent before 0.6.0
 
 
@@ -105,8 +106,9 @@ def _encode(plan: PagePlan, spec: BatchSpec, job: str) -> bytes | None:
     runs = [
         (to_bytes(run.number), to_bytes(run.units), run.careful, run.given_up) for run in plan.runs
     ]
-    history = plan.history
-    stored = _StoredDeaths(_version(spec), history.encode(), runs, job, history.extra_tries)
+    stored = _StoredDeaths(
+        _version(spec), plan.history.encode(), runs, job, extra_tries=plan.history.extra_tries
+    )
     return msgspec.msgpack.encode(stored)
 
 
