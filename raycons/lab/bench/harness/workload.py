@@ -128,7 +128,7 @@ async def closed_loop(
     clients: int,
     seconds: float,
     warm_up_s: float = 0.5,
-    clock: Clock = time.perf_counter,
+    clock: Clock | None = None,
     tolerated: tuple[type[Exception], ...] = (),
 ) -> ClosedLoopResult:
     """Run `clients` coroutines that repeatedly call an operation, and measure the calls.
@@ -139,7 +139,7 @@ async def closed_loop(
         clients: how many coroutines, at least 1.
         seconds: how long to measure, after the warm-up.
         warm_up_s: how long the load runs before the measurement.
-        clock: a monotonic clock, in seconds.
+        clock: a monotonic clock, in seconds; by default `time.perf_counter`.
         tolerated: the errors that are counted as failed operations.
 
     Returns:
@@ -152,6 +152,7 @@ async def closed_loop(
     if clients < 1:
         raise ValueError(f"clients: expected at least 1, got {clients}")
     latencies = np.empty(int(seconds * MAX_OPERATIONS_PER_SECOND) + clients, dtype=np.float64)
+    clock = clock or time.perf_counter
     begin = clock() + warm_up_s
     end = begin + seconds
     issued = completed = failed = 0
@@ -195,7 +196,7 @@ async def open_loop(
     warm_up_s: float = 0.5,
     patience_s: float = 5.0,
     max_in_flight: int = MAX_IN_FLIGHT,
-    clock: Clock = time.perf_counter,
+    clock: Clock | None = None,
     pause: Pause = _sleep_precisely,
 ) -> OpenLoopResult:
     """Call an operation at a fixed rate, and measure from when each call was due.
@@ -207,7 +208,7 @@ async def open_loop(
         warm_up_s: how long the load runs before the measurement.
         patience_s: how long to wait for answers after the last operation began.
         max_in_flight: with this many unanswered operations, the next ones wait.
-        clock: a monotonic clock, in seconds.
+        clock: a monotonic clock, in seconds; by default `time.perf_counter`.
         pause: sleeps for a number of seconds.
 
     Raises:
@@ -219,6 +220,7 @@ async def open_loop(
         raise ValueError(
             f"operations_per_second={operations_per_second}: none is due within {seconds} s"
         )
+    clock = clock or time.perf_counter
     start = clock()
     due, ended = array("d"), array("d")  # of each operation that was sent
     succeeded = bytearray()

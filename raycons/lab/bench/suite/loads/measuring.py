@@ -34,7 +34,7 @@ async def measure_load(
         before = group.create_task(probe_after(planned.warm_up_s / 2))
         after = group.create_task(probe_after(planned.warm_up_s + planned.seconds))
         if rate:
-            measured, commits = pool_open_loops(await clients.open_loop(rate))
+            measured, commits = pool_open_loops(await clients.open_loop(rate, planned.seconds))
         else:
             measured, commits = pool_closed_loops(await clients.closed_loop())
     if any(measured.figures.get(name) for name in ("failed", "unanswered", "dropped")):

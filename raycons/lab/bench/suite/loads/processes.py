@@ -89,13 +89,13 @@ class ClientProcess:
             tolerated=OVERLOAD_ERRORS,
         )
 
-    async def open_loop(self, rate: float, delay_s: float) -> OpenLoopResult:
+    async def open_loop(self, rate: float, seconds: float, delay_s: float) -> OpenLoopResult:
         """Measure this rate, after a delay."""
         await asyncio.sleep(delay_s)
         return await open_loop(
             *self._operations,
             operations_per_second=rate,
-            seconds=max(self._share.seconds, 1 / rate),
+            seconds=max(seconds, 1 / rate),
             warm_up_s=self._share.warm_up_s,
             max_in_flight=self._max_in_flight,
         )
@@ -191,10 +191,11 @@ class ClientProcessPool:
         """Run the clients in all processes at the same time; returns the result of each."""
         return await self._call("closed_loop")
 
-    async def open_loop(self, rate: float) -> list[OpenLoopResult]:
+    async def open_loop(self, rate: float, seconds: float) -> list[OpenLoopResult]:
         """Offer this rate in total. The schedules are staggered, or they would form bursts."""
         count = len(self._actors) or 1
-        return await self._call("open_loop", [(rate / count, n / rate) for n in range(count)])
+        shares = [(rate / count, seconds, n / rate) for n in range(count)]
+        return await self._call("open_loop", shares)
 
     async def drain(self) -> None:
         """Wait until the cluster has worked off its backlog. Raises if it is down instead."""
