@@ -33,11 +33,15 @@ import numpy.typing as npt
 from raycons.errors import BadArgument
 
 FORMAT = 2
+# Increases when the same system would get other figures. Method 1, until 0.6.0, did not confirm a
+# search or place the leader, and left out the operations in flight at the end of a closed loop.
+METHOD = 2
 SUITE = "suite.json"
 GRID = "grid"  # the profile of a sweep
 PER_CLIENT = "one per client"  # the parameter `connections` of independent clients
 PER_PROCESS = "one per process"
 AUTO = "auto"  # the parameter `offered_per_second` of a search for the highest rate
+CONFIRMATION_FACTOR = 5  # the run that confirms such a rate takes this many times `seconds`
 NAME = re.compile(r"[a-z0-9][a-z0-9.-]*")  # of a case and its files
 DIRECTORY_ADVICE = "name another directory"
 
@@ -90,6 +94,7 @@ class Suite(msgspec.Struct, frozen=True, kw_only=True):
     """What a run measures, where and when."""
 
     format: int = FORMAT
+    method: int = 1  # see `METHOD`
     profile: str
     started: str  # ISO 8601, UTC
     environment: Environment
@@ -138,12 +143,17 @@ class NodeUse(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RateStep(msgspec.Struct, frozen=True, kw_only=True):
-    """One rate in a search for the highest one."""
+    """One rate in a search for the highest one.
+
+    Its samples, latencies and counts cover all runs at this rate. The rest is from the last run.
+    """
 
     rate: float
     figures: Mapping[str, float]  # as in `Round`
     limited_by: str
     samples: int  # their number
+    seconds: float | None = None  # of all runs together
+    confirming: bool = False  # whether the last run was a long one, which may have failed
 
 
 class Round(msgspec.Struct, frozen=True, kw_only=True):
@@ -157,6 +167,11 @@ class Round(msgspec.Struct, frozen=True, kw_only=True):
     # Of a search, by rate. `figures` are then those of the highest sustained rate, and `limited_by`
     # is that of the next one.
     steps: tuple[RateStep, ...] = ()
+    # The result of a search, except with method 1. If no rate passed, it is 0, and `figures` has
+    # only a throughput of 0.
+    confirmed_rate: float | None = None
+    leader: int | None = None  # the member that led when the measurement began
+    leader_changed: bool = False  # whether another one took over during a load
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):

@@ -22,6 +22,7 @@ from raycons.lab.bench.suite.failures import failure_reason
 from raycons.lab.bench.suite.plan import NotMeasurable, Plan, PlannedCase
 from raycons.lab.bench.suite.records import (
     GRID,
+    METHOD,
     Environment,
     NodeUse,
     RateStep,
@@ -48,6 +49,9 @@ class Measurement(msgspec.Struct, frozen=True):
     nodes: tuple[NodeUse, ...] = ()
     limited_by: str = ""
     steps: tuple[RateStep, ...] = ()
+    confirmed_rate: float | None = None
+    leader: int | None = None
+    leader_changed: bool = False
 
 
 Measure = Callable[[PlannedCase, int], Awaitable[Measurement]]  # takes a case and a round's number
@@ -71,6 +75,7 @@ def begin_suite(
     if held is None:
         _check_empty(records)
         held = Suite(
+            method=METHOD,
             profile=plan.profile,
             started=now().isoformat(timespec="seconds"),
             environment=environment,
@@ -149,6 +154,9 @@ async def run_rounds(
                 nodes=measured.nodes,
                 limited_by=measured.limited_by,
                 steps=measured.steps,
+                confirmed_rate=measured.confirmed_rate,
+                leader=measured.leader,
+                leader_changed=measured.leader_changed,
             )
             records.save(
                 msgspec.structs.replace(result, rounds=(*result.rounds, taken)),

@@ -12,7 +12,7 @@ from raycons.aio import AsyncCluster
 from raycons.api.arguments import settings_of_start
 from raycons.batches.code.fingerprint import fingerprint
 from raycons.cluster.settings import ClusterSettings
-from raycons.config import Roles
+from raycons.config import WITH_A_LOG, Roles
 from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.suite.plan import PlannedCase
 from raycons.lab.variants.rules import Rules
@@ -44,6 +44,14 @@ class Setup(msgspec.Struct, frozen=True):
     def election_timeout_ms(self) -> int:
         """The shortest election timeout."""
         return round(1e3 * (self.shape.raft or self.settings.raft).election_timeout_s)
+
+    @property
+    def heartbeat(self) -> dict[str, float]:
+        """The interval of the leader's heartbeats, as a setting. CASPaxos has none."""
+        if self.shape.protocol not in WITH_A_LOG:
+            return {}
+        interval_s = (self.shape.raft or self.settings.raft).heartbeat_interval_s
+        return {"heartbeat_ms": round(1e3 * interval_s, 3)}
 
     @property
     def code(self) -> dict[str, int]:

@@ -46,8 +46,8 @@ class ElectionCase(ClusterCase, frozen=True, kw_only=True):
 
     @property
     def settings(self) -> dict[str, int | float]:
-        """The number of faults in a round, as a setting."""
-        return {"trials": self.trials, **self.setup.code}
+        """The number of faults in a round, and the cluster's heartbeat."""
+        return {"trials": self.trials, **self.setup.heartbeat, **self.setup.code}
 
     @property
     def round_s(self) -> float:

@@ -13,6 +13,7 @@ import msgspec
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.loads.placement import MAX_PROCESSES
 from raycons.lab.bench.suite.loads.search import USUAL_MEASUREMENTS
+from raycons.lab.bench.suite.loads.table import RECORDS
 from raycons.lab.bench.suite.loads.ycsb import CORE_WORKLOADS, OperationMix
 from raycons.lab.bench.suite.plan import PlannedCase
 from raycons.lab.bench.suite.records import AUTO, PER_CLIENT, Case, Family
@@ -63,8 +64,9 @@ class LoadCase(ClusterCase, frozen=True, kw_only=True):
 
     @property
     def settings(self) -> dict[str, int | float]:
-        """The duration of a round, as a setting."""
-        return {"seconds": self.seconds, "warm_up_s": self.warm_up_s, **self.setup.code}
+        """The duration of a round, the number of keys, and the cluster's heartbeat."""
+        load = {"seconds": self.seconds, "warm_up_s": self.warm_up_s, "keys": RECORDS}
+        return {**load, **self.setup.heartbeat, **self.setup.code}
 
     @property
     def round_s(self) -> float:
