@@ -1,14 +1,14 @@
 """The messages between clients and members.
 
-    client --Submit--> leader      a command for the log          --Answer | Refused-->
-    client --Read-->   member      a question                     --Answer | Refused-->
-    client --Manage--> leader      change members, transfer       --Managed | Refused-->
-    client --Inspect--> member     status, digest                 --Inspected-->
-    client --Holds-->  members     what it holds while it is connected
-    replica --Submit--> leader     for a client (separate roles)  --Placed | Refused-->
-    member --Cramped--> members    the sender's disk is nearly full: see `disk_space`
-    member --Leader--> clients     after a connection, and after each change of the leader
-    member --ArchiveNews--> clients   the cluster has an archive, or has lost it: see `archiving`
+    client --Submit--> leader            a command for the log    --Answer | Refused-->
+    client --Read--> member              a question               --Answer | Refused-->
+    client --ChangeMembership--> leader  also a transfer          --MembershipChanged | Refused-->
+    client --GetStatus--> member         status, digest           --StatusReply-->
+    client --HeldLeases--> members       what it holds while it is connected
+    replica --Submit--> leader           with separate roles      --IndexAssigned | Refused-->
+    member --DiskFull--> members         the sender's disk is nearly full: see `disk_space`
+    member --LeaderHint--> clients       after a connection, and after each change of the leader
+    member --ArchiveNews--> clients      the cluster has an archive, or has lost it: see `archiving`
 
 The client chooses `request`, which is unique in its connection and returned in the answer.
 """

@@ -28,9 +28,11 @@ Reading order, and where the state is
 -------------------------------------
 
 `RaftReplica` is a single object, assembled from one class per duty. From `core` to `replica`, each
-class extends the previous one, and calls later ones through hooks. For figure 2 of the paper,
-`core`, `election` and `replication` are enough. The last column shows the state that a file
-maintains. Most of it is declared in `core` or `replica_state`.
+class extends the previous one, and calls later ones through hooks. For figure 2 of the paper, read
+`core`, `election`, `replication` and `replica`. There, `receive` refuses a lower term and adopts a
+higher one before it calls a handler; only the handlers of elections compare terms themselves. The
+last column shows the state that a file maintains. Most of it is declared in `core` or
+`replica_state`.
 
     messages      the messages above
     log           entries in memory and on disk   `Log`
@@ -43,7 +45,7 @@ maintains. Most of it is declared in `core` or `replica_state`.
     snapshot      sending and installing state    `incoming`
     change        joint consensus, learners       `configurations`
     upgrade       halting at an unknown format
-    replica       message dispatch, `drain`
+    replica       term checks, dispatch, `drain`
 
 The other five base classes are in the parent package, because MultiPaxos shares them:
 

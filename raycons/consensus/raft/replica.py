@@ -1,6 +1,7 @@
 """A Raft replica: events in, effects out.
 
-This file dispatches messages and drains effects. The package's docstring introduces the others.
+This file compares terms, dispatches messages and drains effects. The package's docstring
+introduces the others.
 
 Section numbers refer to Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm"
 (extended version), and to Ongaro's dissertation.

@@ -1,6 +1,6 @@
 """Client requests in MultiPaxos clusters with separate roles.
 
-    client --Submit--> replica --Submit--> leader   assigns a slot        --Placed--> replica
+    client --Submit--> replica --Submit--> leader   assigns a slot   --IndexAssigned--> replica
     client <--Answer-- replica                      once it has applied that slot
 
 Clients connect to any replica. The replica forwards commands to the leader, as a client of it, but

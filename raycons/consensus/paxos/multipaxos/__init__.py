@@ -28,8 +28,10 @@ Reading order, and where the state is
 
 `MultiPaxosReplica` is a single object, assembled from one class per duty. From `core` to `replica`,
 each class extends the previous one, and calls later ones through hooks. For the paper's algorithm,
-`core`, `leadership` and `deciding` are enough. The last column shows the state that a file
-maintains. Five more base classes are shared with Raft, and `consensus.raft` lists them.
+read `core`, `leadership`, `deciding` and `replica`. There, `receive` refuses an `Accept` with a
+lower ballot, and promises a higher one, before it calls the handler. The last column shows the
+state that a file maintains. Five more base classes are shared with Raft, and `consensus.raft` lists
+them.
 
     messages          the messages above
     ballots           a round and an id in one number
@@ -44,7 +46,7 @@ maintains. Five more base classes are shared with Raft, and `consensus.raft` lis
     reads             when a read is safe
     snapshot          sending and installing state      `incoming`, `outgoing`
     reconfiguration   changes of members and leader     `change_at`
-    replica           message dispatch, `drain`
+    replica           ballot checks, dispatch, `drain`
     proxy             a proxy leader, with no disk      `ProxyLeader`
     proxy_times       how fast each proxy is            `ProxyTimes`
 

@@ -1,6 +1,7 @@
 """A MultiPaxos replica: events in, effects out.
 
-This file dispatches messages and drains effects. The package's docstring introduces the others.
+This file compares ballots, dispatches messages and drains effects. The package's docstring
+introduces the others.
 
 It follows Lamport, "Paxos Made Simple" (2001), and van Renesse and Altinbuken, "Paxos Made
 Moderately Complex" (2015). A replica plays all roles unless its `duty` names one; then it leaves
