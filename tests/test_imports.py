@@ -16,6 +16,12 @@ import raycons
 assert not {"ray", "raycons.aio"} & sys.modules.keys()
 raycons.aio.start, raycons.verify.check, raycons.charts.__all__, raycons.trace.record
 """
+ALL_COMMANDS = """
+from raycons.cli.main import cli
+
+for name in cli.list_commands(None):
+    cli.get_command(None, name)
+"""
 
 
 @pytest.mark.usefixtures("processes")
@@ -42,12 +48,19 @@ def test_only_the_process_of_a_gateway_loads_the_gateway() -> None:
     loaded = loaded_by(
         "import raycons.aio, raycons.actors.handles, raycons.lab.chaos.run",
         "import raycons.cluster.supervision.supervising, raycons.member.process.lifecycle",
-        "from raycons.cli.main import run",
-        "run(['--help'])",
+        ALL_COMMANDS,
     )
     of_etcd = {name for name in loaded if name.startswith(("raycons.etcd.", "h11", "hpack"))}
     assert {name for name in of_etcd if ".hosting" not in name} == {"raycons.etcd.settings"}
     assert "raycons.etcd.hosting.process" not in loaded
+
+
+@pytest.mark.quick
+@pytest.mark.usefixtures("processes")
+def test_the_help_loads_no_command() -> None:
+    loaded = loaded_by("from raycons.cli.main import run", "run(['--help'])")
+    assert sum(name.startswith("raycons") for name in loaded) <= 25
+    assert not loaded & {"ray", "numpy", "asyncio", "msgspec"}
 
 
 def test_no_modules_import_each_other_in_a_circle() -> None:

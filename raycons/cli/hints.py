@@ -41,14 +41,19 @@ class AliasGroup(click.Group):
         """Return the names of the commands under each heading of the help."""
         return {"Commands": self.list_commands(ctx)}
 
+    def summary(self, ctx: click.Context, name: str) -> str | None:
+        """Return a command's line in the help; None if it is hidden."""
+        command = self.get_command(ctx, name)
+        return command.get_short_help_str(sys.maxsize) if command and not command.hidden else None
+
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands by section, and wrap the summaries that click would truncate."""
         width = max(map(len, self.list_commands(ctx)))
         for heading, names in self.sections(ctx).items():
             rows = [
-                (name.ljust(width), command.get_short_help_str(sys.maxsize))
+                (name.ljust(width), summary)
                 for name in names
-                if (command := self.get_command(ctx, name)) and not command.hidden
+                if (summary := self.summary(ctx, name)) is not None
             ]
             with formatter.section(heading):
                 formatter.write_dl(rows)

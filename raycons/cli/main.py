@@ -20,53 +20,13 @@ from typing import Any
 
 import click
 
+from raycons.cli.catalog import COMMANDS, SECTIONS
 from raycons.cli.hints import AliasGroup
 from raycons.errors import BadArgument, RayconsError
 from raycons.formatting import printable, printable_lines
 from raycons.version import __version__
 
 DEBUG_VARIABLE = "RAYCONS_DEBUG"
-
-# The sections of the help, with the module and name of each command. A command is imported when it
-# is used: Ray takes a second to import, and `raycons --help` and `raycons simulate` need no Ray.
-SECTIONS = {
-    "Run a cluster": {
-        "up": ("raycons.cli.clusters", "up"),
-        "down": ("raycons.cli.clusters", "down"),
-        "status": ("raycons.cli.clusters", "status"),
-        "clusters": ("raycons.cli.clusters", "clusters"),
-        "members": ("raycons.cli.members", "members"),
-        "dashboard": ("raycons.cli.dashboard", "command"),
-        "backup": ("raycons.cli.backup", "backup"),
-        "restore": ("raycons.cli.backup", "restore"),
-        "runtime-env": ("raycons.cli.runtime_env", "command"),
-    },
-    "Break and verify the protocols": {
-        "demo": ("raycons.cli.tools.demo", "demo"),
-        "chaos": ("raycons.cli.tools.chaos", "chaos"),
-        "simulate": ("raycons.cli.tools.simulate", "command"),
-        "explore": ("raycons.cli.tools.explore", "command"),
-        "mutants": ("raycons.cli.tools.mutants", "command"),
-        "check": ("raycons.cli.tools.check", "command"),
-    },
-    "Measure the protocols": {
-        "bench": ("raycons.cli.bench", "bench"),
-        "report": ("raycons.cli.tools.report", "command"),
-    },
-    "Build on a cluster": {
-        "kv": ("raycons.cli.keyvalue", "kv"),
-        "watch": ("raycons.cli.watch", "watch"),
-        "lock": ("raycons.cli.locks", "lock"),
-        "locks": ("raycons.cli.locks", "locks"),
-        "elect": ("raycons.cli.locks", "elect"),
-        "job": ("raycons.cli.batch", "command"),
-        "queue": ("raycons.cli.queue", "command"),
-        "actors": ("raycons.cli.actors", "actors"),
-        "transactions": ("raycons.cli.transactions", "transactions"),
-        "etcd": ("raycons.cli.etcd", "command"),
-    },
-}
-COMMANDS = {name: path for section in SECTIONS.values() for name, path in section.items()}
 
 # Names that users type at this level, with the command that does it.
 COMMAND_HINTS = {
@@ -95,14 +55,18 @@ class LazyGroup(AliasGroup):
         """The command, or None if there is none of that name."""
         if cmd_name not in COMMANDS:
             return None
-        module, attribute = COMMANDS[cmd_name]
-        command = getattr(importlib.import_module(module), attribute)
+        module, attribute = COMMANDS[cmd_name].path.split(":")
+        command = getattr(importlib.import_module(f"raycons.cli.{module}"), attribute)
         assert isinstance(command, click.Command)
         return command
 
     def sections(self, ctx: click.Context) -> Mapping[str, Iterable[str]]:
         """See AliasGroup."""
         return SECTIONS
+
+    def summary(self, ctx: click.Context, name: str) -> str | None:
+        """See AliasGroup."""
+        return COMMANDS[name].summary
 
 
 @click.group(

@@ -188,6 +188,12 @@ def test_every_command_has_help(command: str, capsys: pytest.CaptureFixture[str]
     assert "Usage: raycons" in capsys.readouterr().out
 
 
+@pytest.mark.parametrize("name", list(main.COMMANDS))
+def test_the_catalog_has_the_summary_of_each_command(name: str) -> None:
+    command = main.cli.get_command(click.Context(main.cli), name)
+    assert main.COMMANDS[name].summary == command.get_short_help_str(sys.maxsize)
+
+
 def test_the_help_groups_the_commands(capsys: pytest.CaptureFixture[str]) -> None:
     assert main.run(["--help"]) == 0
     shown = capsys.readouterr().out
