@@ -83,6 +83,8 @@ class ClientDriver(NotPicklable):
         )
         self._begin_turn()
         self._core.update_addresses(members, self._now)
+        if members:
+            self._core.postpone_discovery(self._now)
 
     @property
     def closed(self) -> bool:

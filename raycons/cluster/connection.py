@@ -17,6 +17,7 @@ from raycons.cluster.naming import running_members
 from raycons.cluster.runtime.addresses import is_head_down
 from raycons.cluster.runtime.private_ray import check_ray_alive, in_private_ray
 from raycons.cluster.settings import FRAME_MARGIN_BYTES
+from raycons.cluster.single_flight import SingleFlight
 from raycons.config import MemberSettings
 from raycons.errors import ClusterLost, Unavailable, Unreachable
 from raycons.exit_hooks import is_ending
@@ -57,6 +58,17 @@ from raycons.transport.tls import ray_tls_contexts
 
 RAY_S = 5.0  # Ray itself waits a minute for its head, and the process may join another Ray
 CONNECT_S = 2.0  # a port that has not accepted a connection by then is unreachable
+
+_searches: SingleFlight[Mapping[PeerId, FoundMember]] = SingleFlight()
+
+
+async def search_members(cluster_spec: ClusterSpec) -> Mapping[PeerId, FoundMember]:
+    """As `find_live_members`, for a client that has lost its members or never had any.
+
+    A fault hits all clients of a process at once, so those that search together share one search.
+    """
+    key = ray_connection_id(), cluster_spec.name, cluster_spec.uuid, cluster_spec.secret
+    return await _searches.run(key, partial(find_live_members, cluster_spec, REST_S))
 
 
 async def find_live_members(
@@ -188,7 +200,17 @@ async def open_client(
     """
     if known is None:
         known = await find_live_members(cluster_spec)
-    reach = ClusterLocator(cluster_spec, await transport_to(cluster_spec, known))
+    return new_client(cluster_spec, settings, known, await transport_to(cluster_spec, known))
+
+
+def new_client(
+    cluster_spec: ClusterSpec,
+    settings: ClientSettings | None,
+    known: Mapping[PeerId, FoundMember],
+    make: MakeTransport,
+) -> AsyncClient:
+    """As `open_client`, with a transport from `transport_to`, which many clients can reuse."""
+    reach = ClusterLocator(cluster_spec, make)
     if settings is None:
         settings = client_settings(cluster_spec.settings.member)
     client = AsyncClient(
@@ -231,7 +253,7 @@ class ClusterLocator:
         """The members' addresses; raises the same as `find_live_members`."""
         try:
             async with self.asking:
-                found = await find_live_members(self.cluster_spec, REST_S)
+                found = await search_members(self.cluster_spec)
         except (Unavailable, RuntimeError) as error:
             if is_ending():  # Python starts no thread for the search, and Ray ends, too
                 await asyncio.Event().wait()

@@ -233,6 +233,10 @@ class ClientCore:
         self.routing.update_addresses(addresses)
         self._outbox.update_addresses(self.routing.addresses)
 
+    def postpone_discovery(self, now: float) -> None:
+        """The first addresses are fresh, so give their connections time to open before a search."""
+        self._searching.note_started(now)
+
     def discovery_failed(self, now: float) -> None:
         """No member can be found, as `absence` says, and waiting does not change that.
 

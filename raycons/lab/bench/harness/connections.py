@@ -6,25 +6,36 @@ clients that share one move in waves, and cost the members much less than indepe
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
 from raycons.aio import AsyncCluster
-from raycons.cluster.connection import find_live_members
+from raycons.cluster.connection import find_live_members, new_client, transport_to
+from raycons.machines.kv.commands import Range
 from raycons.transport.files import raise_file_limit
+
+MAX_OPENING = 32  # at a time, because members limit the number and duration of handshakes
 
 
 @contextlib.asynccontextmanager
 async def open_connections(cluster: AsyncCluster, count: int) -> AsyncIterator[list[AsyncCluster]]:
-    """`count` handles with their own sessions and sockets. The first one is `cluster`."""
-    handles = [cluster]
+    """`count` handles, each with its own sockets and an open session. The first is `cluster`."""
+    handles, spec = [cluster], cluster.cluster_spec
+    await _open_session(cluster)
     async with contextlib.AsyncExitStack() as opened:
         if count > 1:
             raise_file_limit()
-            found = await find_live_members(cluster.cluster_spec)
-            for _ in range(count - 1):
-                handle = await AsyncCluster.open(cluster.cluster_spec, None, found)
-                handles.append(await opened.enter_async_context(handle))
-                # One at a time, because members limit concurrent handshakes.
-                await handle.client.inspect()
+            found = await find_live_members(spec)
+            transport = await transport_to(spec, found)
+            for first in range(1, count, MAX_OPENING):
+                for _ in range(min(MAX_OPENING, count - first)):
+                    handle = AsyncCluster(spec, new_client(spec, None, found, transport))
+                    handles.append(await opened.enter_async_context(handle))
+                await asyncio.gather(*map(_open_session, handles[first:]))
         yield handles
+
+
+async def _open_session(handle: AsyncCluster) -> None:
+    """A client's first command takes an extra commit for its session. This one changes no key."""
+    await handle.client.submit(Range(b"bench", count_only=True))
