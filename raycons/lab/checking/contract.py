@@ -52,6 +52,8 @@ class Run(NamedTuple):
     model: str = ""  # the faults that it could have, in plain words
     remarks: Mapping[str, str] = {}  # by topic; the result keeps the first of each
     deciders: Mapping[str, bool] = {}  # whether each member called `decide`
+    progress_checked: bool = True  # whether a stall would have been a violation
+    exhausted: bool = False  # whether it ran out of timer calls; `flaw` then says so
 
 
 class Search(Protocol):

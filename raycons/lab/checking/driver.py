@@ -14,6 +14,7 @@ from rich.console import Console
 from raycons.errors import BadArgument, Unavailable
 from raycons.lab.bench.suite.progress import ShowStep, progress_bar
 from raycons.lab.checking.contract import Counterexample, Run, Search
+from raycons.lab.checking.nodes.faults import check_switch
 from raycons.lab.checking.nodes.search import NodeSearch
 from raycons.lab.checking.nondeterminism import likely_cause
 from raycons.lab.checking.result import MAX_VIOLATIONS, CheckResult
@@ -33,6 +34,7 @@ def check(
     seeds: int | None = None,
     first_seed: int = 0,
     parallel: int = 1,
+    strict: bool = False,
     **options: Any,
 ) -> CheckResult:
     """Run a protocol through random faults in the simulator, and shrink the runs that are unsafe.
@@ -59,6 +61,7 @@ def check(
             three violations.
         first_seed: the seed of the first one.
         parallel: above 1, the number of Ray tasks that run seeds at a time. The result is the same.
+        strict: if True, a remark makes the result false, too.
         **options: arguments of `Experiment` that all runs share, such as `replicas=5`. By default,
             the runs have three to five members, with and without pre-vote.
 
@@ -73,7 +76,7 @@ def check(
         raise BadArgument("check always simulates its own seeds: leave out backend= and seed=")
     search = _search_for(protocol, options)
     count = search.default_seeds if seeds is None else check_count("seeds", seeds, least=1)
-    result = CheckResult()
+    result = CheckResult(strict=check_switch("strict", strict))
     try:
         _collect(search, range(first_seed, first_seed + count), parallel, result)
     except BdbQuit:  # showing a counterexample would stop at the breakpoint again

@@ -15,7 +15,10 @@ last_failure: CheckResult | None = None  # the last one that tested false, for t
 
 @dataclass
 class CheckResult:
-    """The result of `check`. It is true unless it has violations, flaws or undecided runs."""
+    """The result of `check`. It is true unless it has violations, flaws or undecided runs.
+
+    With `strict`, a remark also makes it false.
+    """
 
     seeds: int = 0
     """The number of runs."""
@@ -30,17 +33,21 @@ class CheckResult:
     undecided: list[int] = field(default_factory=list)
     """The seeds whose history the linearizability checker could not decide in time."""
     flaws: list[str] = field(default_factory=list)
-    """What is wrong with the rules themselves, such as quorums that do not intersect."""
+    """Other reasons not to pass, such as disjoint quorums, or running out of timer calls."""
     idle: int = 0
     """The number of runs in which a `Node` answered and decided nothing. Not all may be idle."""
     model: str = ""
     """The faults that a `Node` was checked against, in plain words."""
+    strict: bool = False
+    """Whether a remark makes the result false."""
+    progress_checked: bool = True
+    """False with `liveness=False`, or if a `Node` has no clients, `decide` or `eventually`."""
     _remarks: dict[str, str] = field(default_factory=dict, init=False)
     _deciders: dict[str, bool] = field(default_factory=dict, init=False)
 
     @property
     def remarks(self) -> list[str]:
-        """What looks wrong with a `Node`, but does not change the verdict."""
+        """What looks wrong with a `Node`. It changes the verdict only with `strict`."""
         remarks = list(self._remarks.values())
         silent = [member for member, has_decided in self._deciders.items() if not has_decided]
         if 0 < len(silent) < len(self._deciders) and not self.violations:
@@ -56,6 +63,7 @@ class CheckResult:
         self.seeds += 1
         self.idle += run.idle
         self.model = run.model
+        self.progress_checked &= run.progress_checked
         for topic, remark in run.remarks.items():
             self._remarks.setdefault(topic, remark)
         for member, has_decided in run.deciders.items():
@@ -72,7 +80,7 @@ class CheckResult:
 
     def __bool__(self) -> bool:
         global last_failure
-        if self.violations or self.flaws or self.undecided or 0 < self.seeds == self.idle:
+        if self.violations or self._is_inconclusive() or (self.strict and self.remarks):
             last_failure = self
             return False
         return True
@@ -86,6 +94,9 @@ class CheckResult:
             return None
         return f'<pre style="white-space: pre-wrap">{escape(self._summary())}</pre>{draw()}'
 
+    def _is_inconclusive(self) -> bool:
+        return bool(self.flaws or self.undecided) or 0 < self.seeds == self.idle
+
     def _summary(self) -> str:
         seeds = _count(self.seeds, "seeds")
         notes = [f"Remark: {remark}" for remark in self.remarks]
@@ -97,7 +108,11 @@ class CheckResult:
             parts = [f"{count}.", *notes, "The shortest counterexample:"]
             return "\n".join([*self.flaws, ("\n" if notes else " ").join(parts)])
         verdict = f"No violation in {seeds}." if self else f"Inconclusive after {seeds}."
+        if not self and not self._is_inconclusive():
+            verdict = f"Failed after {seeds}: no violation, but strict=True allows no remarks."
         lines = [verdict, *self.flaws, *notes]
+        if not self.progress_checked and "progress" not in self._remarks:
+            lines.append("Progress was not checked.")
         if done := [_count(count, name) for name, count in self.exercised.items() if count]:
             lines.append(f"Exercised: {', '.join(done)}.")
         if missing := [name for name, count in self.exercised.items() if not count]:

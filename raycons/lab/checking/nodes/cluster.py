@@ -4,6 +4,9 @@ A lost message is one that no step delivers, and a duplicate is delivered by two
 cut off while no step involves it. A timer never fires early: the clock jumps to its
 deadline, which makes everything else late. So leases stay valid.
 
+A tick is idle if it sets its timer again, and does nothing else outside the node's fields. One step
+can repeat a timer through its idle ticks, so a timeout is one step even if the node polls for it.
+
 The cluster skips any step that the fault model rules out. That holds schedules, shrinking and
 scenarios to the model alike.
 """
@@ -27,18 +30,20 @@ from raycons.lab.nodes.journal import Change
 from raycons.lab.nodes.mistakes import NodeError
 
 STEP_S = 1e-5  # so that no two handlers read the same time
+MAX_TIMER_CALLS = 5000  # in one step, and per member while waiting for progress
 
-Action = Literal["deliver", "fire", "request", "restart", "kill"]
+Action = Literal["deliver", "fire", "request", "restart", "kill", "lose"]
 
 
 class Step(msgspec.Struct, frozen=True, gc=False):
-    """One call of a handler, or a crash after which the member stays down."""
+    """A call of a handler, a crash after which the member stays down, or a loss in that crash."""
 
     id: int
     at_s: float  # the earliest time
     action: Action
     member: str
-    detail: Any  # a Message, the key of a timer, or a request's operation and key
+    detail: Any  # a Message, a timer's key, a request's (op, key), or a loss's (receiver, count)
+    max_calls: int = 1  # of a timer, which repeats while its ticks are idle
 
     @property
     def handler(self) -> str:
@@ -69,8 +74,10 @@ class Cluster:
         self.now = 0.0
         self.rates = _clock_rates(self.members, faults.drift, seed)
         is_arbitrary = faults.loss and faults.duplicates and faults.reordering
-        self.links = None if is_arbitrary else Links(faults)
+        self.links = None if is_arbitrary and not faults.partial_sends else Links(faults)
         self.steps: list[Step] = []  # those that were executed
+        self.repeats: dict[int, int] = {}  # by the id of a step, its calls after the first
+        self.idle: set[int] = set()  # the ids of the steps that had only idle ticks
         self.outbox: list[Message] = []  # a schedule takes new messages from here
         self.bodies: dict[Message, dict[str, Any]] = {}
         self.sent: dict[tuple[str, str, str], list[Message]] = {}  # by sender, receiver and kind
@@ -78,6 +85,7 @@ class Cluster:
         self.servers: list[str] = []  # the members that have served a client, the latest last
         self.agreement = AgreementMonitor()
         self.violation: Violation | None = None
+        self.remarks: dict[str, str] = {}  # by topic
         self.deciders: set[str] = set()
         self.leaders: list[tuple[str, Any]] = []  # as announced, with their terms
         self.longest_timer_s = 0.0
@@ -88,9 +96,11 @@ class Cluster:
             self.do("restart", member)
         self.steps.clear()
 
-    def do(self, action: Action, member: str, detail: Any = None) -> Effects | None:
+    def do(
+        self, action: Action, member: str, detail: Any = None, max_calls: int = 1
+    ) -> Effects | None:
         """Execute a new step now."""
-        return self.execute(Step(self._next_id, self.now, action, member, detail))
+        return self.execute(Step(self._next_id, self.now, action, member, detail, max_calls))
 
     def deliver(self, message: Message) -> Effects | None:
         """Deliver a message now, after those that it cannot overtake."""
@@ -140,7 +150,7 @@ class Cluster:
     def execute(self, step: Step) -> Effects | None:
         """Execute a step and return its effects, or skip it if it is impossible."""
         at_s, action, member, detail = step.at_s, step.action, step.member, step.detail
-        if self.violation or (member in self.down and action != "restart"):
+        if self.violation or (member in self.down and action not in ("restart", "lose")):
             return None
         if action == "deliver":
             if detail not in self.bodies:  # shrinking removed its cause
@@ -159,23 +169,23 @@ class Cluster:
                     return None
                 step = replace(step, detail=min(similar, key=lambda key: (timers[key], key)))
             at_s = max(at_s, timers[step.detail] / self.rates[member])
-        elif action != "request" and member in self.hosts and member not in self.down:
+        elif action == "lose":
+            may_lose = self.spec.faults.partial_sends and member in self.down
+            if not (may_lose and self.links and (count := self.links.lose(member, *detail))):
+                return None
+            step = replace(step, detail=(detail[0], count))
+        elif member in self.down:
+            if self.links and any(message.sender == member for message in self.links.lost):
+                return None
+        elif action != "request" and member in self.hosts:
             if self.crashes_left < 1:
                 return None
             self.crashes_left -= 1
-        self.now = (at_s if at_s > self.now else self.now) + STEP_S  # noqa: FURB136 (faster)
         if step.id >= self._next_id:
             self._next_id = step.id + 1
         self.steps.append(step)
-        try:
-            effects = self._call_handler(step, self.now * self.rates[member])
-        except NodeError as error:
-            self.fail(error)
-            return Effects()
-        self._apply(effects, member, step.id)
-        if self.spec.always and len(self.hosts) == len(self.members):
-            self._check_always()
-        return effects
+        effects = self._call(step, at_s)
+        return self._repeat(step, effects) if action == "fire" else effects
 
     def fail(self, error: NodeError) -> None:
         """End the run with an error in the user's code."""
@@ -185,6 +195,30 @@ class Cluster:
         """Record a history that is not linearizable. Raises TimeoutError if that is undecided."""
         if self.spec.linearizable and not self.violation and (anomaly := self.history.anomaly()):
             self.violation = Violation("linearizability", anomaly)
+
+    def _call(self, step: Step, at_s: float) -> Effects:
+        self.now = (at_s if at_s > self.now else self.now) + STEP_S  # noqa: FURB136 (faster)
+        try:
+            effects = self._call_handler(step, self.now * self.rates[step.member])
+        except NodeError as error:
+            self.fail(error)
+            return Effects()
+        self._apply(effects, step.member, step.id)
+        if self.spec.always and len(self.hosts) == len(self.members):
+            self._check_always()
+        return effects
+
+    def _repeat(self, step: Step, effects: Effects) -> Effects:
+        """Continue a timer's step after its first call, and return the effects of its last."""
+        timers, calls = self.hosts[step.member].timers, 1
+        while not self.violation and (timer := _next_tick(step.detail, effects)):
+            if calls == step.max_calls:
+                self.idle.add(step.id)
+                break
+            self.repeats[step.id], calls = calls, calls + 1
+            step = replace(step, detail=timer)
+            effects = self._call(step, timers[timer] / self.rates[step.member])
+        return effects
 
     def _check_always(self) -> None:
         if not self.violation and (objection := self.objection(self.spec.always)):
@@ -200,7 +234,7 @@ class Cluster:
         if action == "request":
             op, key = detail
             return self.hosts[member].request(now, self.history.begin(op, key, len(self.steps)))
-        if action == "kill":
+        if action in ("kill", "lose"):
             self.down.add(member)
             self.hosts[member].timers.clear()
             return Effects()
@@ -239,6 +273,17 @@ class Cluster:
             self.deciders.add(member)
             if conflict := self.agreement.observe(member, decision):
                 self.violation = self.violation or Violation("agreement", conflict)
+
+
+def _next_tick(timer: str, effects: Effects) -> str | None:
+    """If this call of a timer was idle, the timer's new key. Its fields may count the ticks."""
+    if effects.sends or effects.replies or effects.decisions or effects.announcements:
+        return None
+    if len(effects.timers) != 1:
+        return None
+    ((key, deadline),) = effects.timers.items()
+    is_same = key == timer or timer_name(key) == timer_name(timer)
+    return key if is_same and deadline is not None else None
 
 
 def _clock_rates(members: list[str], drift: float, seed: int) -> dict[str, float]:

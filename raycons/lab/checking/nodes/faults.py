@@ -35,10 +35,17 @@ class Faults:
 
     With None, `check` tries one, and only remarks on the outcome.
     """
+    partial_sends: bool | None = None
+    """If True, a member that stays down may lose its last messages on each link, as with TCP.
+
+    It only matters with `loss=False`. With None, `check` tries it, and only remarks on the outcome.
+    """
 
     def __post_init__(self) -> None:
         for name in ("loss", "duplicates", "reordering"):
             vars(self)[name] = check_switch(name, getattr(self, name))
+        if self.partial_sends is not None:
+            vars(self)["partial_sends"] = check_switch("partial_sends", self.partial_sends)
         if self.crashes is not None:
             vars(self)["crashes"] = check_count("crashes", self.crashes)
         if (drift := real_number(self.drift)) is None or not 0 <= drift < 1:
@@ -76,6 +83,8 @@ class Faults:
         if self.tolerates:
             down = "a minority" if self.tolerates == "minority" else self.tolerates
             parts.append(f"{down} of the members may stay down")
+        if self.partial_sends:
+            parts.append("a member that stays down may lose its last messages")
         return "; ".join(parts)
 
     def __repr__(self) -> str:

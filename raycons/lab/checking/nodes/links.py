@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import takewhile
+
 import msgspec
 
 from raycons.lab.checking.nodes.faults import Faults
@@ -28,6 +30,7 @@ class Links:
     def __init__(self, faults: Faults) -> None:
         self._faults = faults
         self.undelivered: dict[Message, None] = {}  # in the order they were sent
+        self.lost: dict[Message, None] = {}  # by members that stay down
         self._sent: dict[tuple[str, str], list[Message]] = {}
         self._positions: dict[Message, int] = {}  # in those lists
         self._latest: dict[tuple[str, str], int] = {}  # the position of the last delivery
@@ -43,6 +46,18 @@ class Links:
         self.undelivered.pop(message, None)
         self._latest[message.sender, message.to] = self._positions[message]
 
+    def losable(self, sender: str, to: str) -> list[Message]:
+        """The messages at the end of a link, after the last one that has arrived."""
+        sent = self._sent.get((sender, to), [])
+        return [*takewhile(self.undelivered.__contains__, reversed(sent))][::-1]
+
+    def lose(self, sender: str, to: str, count: int) -> int:
+        """Lose up to so many of a link's last messages, and return their number."""
+        for message in (messages := self.losable(sender, to)[-count:]):
+            self._sent[sender, to].pop()
+            self.lost[message] = self.undelivered.pop(message)
+        return len(messages)
+
     def ahead_of(self, message: Message) -> list[Message]:
         """The messages that must arrive first."""
         if self._faults.loss or self._faults.reordering:
@@ -52,7 +67,7 @@ class Links:
 
     def allows(self, message: Message) -> bool:
         """Whether the message can arrive now."""
-        if not self._faults.duplicates and message not in self.undelivered:
+        if message in self.lost or not (self._faults.duplicates or message in self.undelivered):
             return False
         gap = self._positions[message] - self._latest.get((message.sender, message.to), -1)
         return self._faults.reordering or (gap >= 0 and (gap <= 1 or self._faults.loss))

@@ -11,33 +11,40 @@ from collections import Counter
 from collections.abc import Callable
 from random import Random
 
-from raycons.lab.checking.nodes.cluster import Cluster, Violation
+from raycons.lab.checking.nodes.cluster import MAX_TIMER_CALLS, Cluster, Violation
 
 MIN_PATIENCE_S = 10.0
 PATIENCE_IN_TIMERS = 20  # times the longest timer that the protocol has set
 MAX_PATIENCE_GROWTH = 100  # through later timers, which a backoff could lengthen forever
 MAX_MESSAGES_PER_LINK = 1000  # on average, caused by one timer or request
-MAX_TIMERS_PER_MEMBER = 5000
 STABLE_IN_TIMERS = 3  # for so long, `eventually` must stay true
 LONG_WATCH_SEEDS = 11  # one seed in so many watches it for the whole patience
 
+INCONCLUSIVE = "inconclusive"  # in place of an invariant
 
-def settle(cluster: Cluster) -> Violation | None:
-    """Run until `eventually` holds and each kind of request succeeds, or return a violation."""
+
+def settle(cluster: Cluster, must_decide: bool = False) -> Violation | None:
+    """Run until `eventually` holds and each kind of request succeeds, or return a violation.
+
+    That is INCONCLUSIVE if the timer calls ran out before the deadline.
+    """
     cluster.outbox = cluster.owed()
     spec, random = cluster.spec, Random(f"{cluster.seed}/settle")
     drain(cluster, random)
+    must_decide = must_decide or spec.must_decide or bool(cluster.deciders and not spec.operations)
     # This comes before any request, because a new write could repair replicas that had diverged.
-    if spec.eventually or not (spec.operations or spec.must_decide):
+    if spec.eventually or not (spec.operations or must_decide):
         if (failure := _converge(cluster, random)) and not cluster.violation:
             return failure
     keys = sorted({request.key for request in cluster.history.requests.values()}) or ["x"]
     reads = [("get", key) for key in keys if "get" in cluster.operations]
     writes = [(op, keys[0]) for op in ("append", "put") if op in cluster.operations]
     goals: list[tuple[str, str] | None] = [*reads, *writes[:1], *reads[:1], *writes[1:]]
-    for request in [None] if spec.must_decide else goals:
+    for request in [None] * must_decide + goals:
         start_s, start = cluster.now, len(cluster.steps)
-        if not _pursue(cluster, random, request) and not cluster.violation:
+        if not (outcome := _pursue(cluster, random, request)) and not cluster.violation:
+            if outcome is None:
+                return Violation(INCONCLUSIVE, _out_of_timer_calls("the protocol makes progress"))
             nobody = "No running member" if cluster.down else "No member"
             missing = f"No {request[0]} succeeded" if request else f"{nobody} called decide"
             text = f"{missing} in {cluster.now - start_s:.3g} s, {_circumstances(cluster)}."
@@ -51,6 +58,13 @@ def settle(cluster: Cluster) -> Violation | None:
 
 def _patience_s(cluster: Cluster) -> float:
     return max(MIN_PATIENCE_S, PATIENCE_IN_TIMERS * cluster.longest_timer_s)
+
+
+def _out_of_timer_calls(claim: str) -> str:
+    return (
+        f"A run reached its limit of {MAX_TIMER_CALLS:,} timer calls per member before its "
+        f"deadline, so it could not check that {claim}. Lengthen the shortest timer."
+    )
 
 
 def _circumstances(cluster: Cluster) -> str:
@@ -78,7 +92,7 @@ def _converge(cluster: Cluster, random: Random) -> Violation | None:
             stable_at_s = cluster.now + max(watch_s, STABLE_IN_TIMERS * cluster.longest_timer_s)
 
     observe()
-    for _ in range(MAX_TIMERS_PER_MEMBER * len(cluster.members)):
+    for _ in range(MAX_TIMER_CALLS * len(cluster.members)):
         until_s = start_s + patience_s if stable_at_s is None else stable_at_s
         if not (fired := cluster.fire_next(until_s)):
             cluster.now = max(cluster.now, until_s)
@@ -91,22 +105,24 @@ def _converge(cluster: Cluster, random: Random) -> Violation | None:
             break
     else:
         if stable_at_s is not None and (not relapses or false_at_s < (start_s + cluster.now) / 2):
+            claim = f"the predicates stay true after {cluster.now - start_s:.3g} s"
+            cluster.remarks["timer calls"] = _out_of_timer_calls(claim)
             return None
-        objection += (
-            f" The run reached its limit of {MAX_TIMERS_PER_MEMBER:,} timer calls per member. If "
-            "the protocol needs longer, lengthen its shortest timer."
-        )
+        return Violation(INCONCLUSIVE, _out_of_timer_calls("eventually= becomes and stays true"))
     outcome = "did not stay true" if relapses else "did not become true"
     text = f"A predicate {outcome} in {cluster.now - start_s:.3g} s without clients"
     return Violation("eventually", f"{text}, {_circumstances(cluster)}: {objection}")
 
 
-def _pursue(cluster: Cluster, random: Random, request: tuple[str, str] | None) -> bool:
-    """Retry a request with backoff until it succeeds. Without one, wait for a decision."""
+def _pursue(cluster: Cluster, random: Random, request: tuple[str, str] | None) -> bool | None:
+    """Retry a request with backoff until it succeeds. Without one, wait for a decision.
+
+    Returns None if the timer calls run out first.
+    """
     history, gap_s = cluster.history, 0.05
     first = len(history.requests) + 1
     end_s = cluster.now + _patience_s(cluster)
-    timers_left = MAX_TIMERS_PER_MEMBER * len(cluster.members)
+    timers_left = MAX_TIMER_CALLS * len(cluster.members)
 
     def is_done() -> bool:
         if request is None:
@@ -127,7 +143,7 @@ def _pursue(cluster: Cluster, random: Random, request: tuple[str, str] | None) -
         if is_done():
             return True
         cluster.now = max(cluster.now, retry_s)
-    return False
+    return False if timers_left else None
 
 
 def drain(cluster: Cluster, random: Random, observe: Callable[[], None] | None = None) -> None:

@@ -16,11 +16,11 @@ from raycons.charts.saving import check_file_name
 from raycons.errors import BadArgument
 from raycons.formatting import shortened
 from raycons.lab.bench.harness.job_files import keep_for_download
-from raycons.lab.checking.nodes.cluster import Action, Cluster, Step
+from raycons.lab.checking.nodes.cluster import MAX_TIMER_CALLS, Action, Cluster, Step
 from raycons.lab.checking.nodes.faults import Faults
 from raycons.lab.checking.nodes.links import Message
 from raycons.lab.checking.nodes.prints import captured_prints
-from raycons.lab.checking.nodes.progress import settle
+from raycons.lab.checking.nodes.progress import INCONCLUSIVE, settle
 from raycons.lab.checking.nodes.specification import Predicates, Specification
 from raycons.lab.experiments.spec import check_count
 from raycons.lab.experiments.verdict import Verdict
@@ -110,16 +110,32 @@ class Scenario:
 
         Among several with this name, it is the one with these fields, or else the earliest.
         """
+        self.tick(member, timer_key(timer, fields), limit=1)
+
+    def tick(self, member: str, timer: str, limit: int = MAX_TIMER_CALLS) -> None:
+        """Fire a timer until it has an effect, but at most `limit` times, as one step.
+
+        A call has no effect if it only changes the node's fields and sets the same timer again.
+        To choose a timer by its fields, write it as in "retry(slot=3)".
+        """
         self._check_names(member, handler=timer_name(str(timer)))
-        key, cluster = timer_key(timer, fields), self._cluster
-        if "(" in key and not cluster.violation and key not in cluster.hosts[member].timers:
-            self._skip(f"{member} has not set the timer {key}")
+        cluster = self._cluster
+        if "(" in timer and not cluster.violation and timer not in cluster.hosts[member].timers:
+            self._skip(f"{member} has not set the timer {timer}")
         else:
-            self._step("fire", member, key)
+            self._step("fire", member, timer, check_count("limit", limit, least=1))
 
     def kill(self, member: str) -> None:
         """Crash a member, which stays down until `restart`."""
         self._step("kill", member, None)
+
+    def lose(self, sender: str, to: str, count: int = 1) -> None:
+        """Lose a killed member's last messages to another member, unless they have arrived.
+
+        This needs `Faults(partial_sends=True)`, and the sender cannot restart afterward.
+        """
+        self._check_names(to)
+        self._step("lose", sender, (to, check_count("count", count, least=1)))
 
     def restart(self, member: str) -> None:
         """Crash a member unless it is down, and start it again with only its persistent fields."""
@@ -132,15 +148,16 @@ class Scenario:
         self._cluster.now = max(self._cluster.now, at_s)
         self._lines.append(f"     (the clock reaches {self._cluster.now:.3f} s)")
 
-    def settle(self) -> None:
+    def settle(self, *, must_decide: bool = False) -> None:
         """Run without faults until `eventually` holds, and then until reads and a write succeed.
 
         Anything else is a violation. Killed members stay down, and the messages in flight are lost
-        if the model has loss.
+        if the model has loss. If the timer calls run out, the verdict is false, and its `invariant`
+        is "inconclusive". `must_decide` requires a call of `decide`, even if the class shows none.
         """
         fate = "are lost" if self._cluster.spec.faults.loss else "arrive"
         with self._showing_prints():
-            stall = settle(self._cluster)
+            stall = settle(self._cluster, must_decide)
             self._write(f"messages in flight {fate}, and the faults end. The state afterward:")
         self._cluster.violation = self._cluster.violation or stall
         self._cluster.outbox.clear()
@@ -160,7 +177,8 @@ class Scenario:
             if cluster.spec.linearizable:
                 raise
             anomaly = str(error)
-        if violation := cluster.violation:
+        violation, is_unsafe = cluster.violation, anomaly and cluster.spec.linearizable
+        if violation and not (is_unsafe and violation.invariant == INCONCLUSIVE):
             return Verdict(violation.invariant, anomaly is None, violation.explanation, remarks)
         if anomaly and cluster.spec.linearizable:
             return Verdict("linearizability", False, anomaly, remarks)
@@ -202,6 +220,7 @@ class Scenario:
             yield f"The scenario skipped {count} steps, first {self._skipped[0]}."
         if cluster.spec.eventually and not (self._has_settled or cluster.violation):
             yield "eventually= was not tested, because the scenario never calls settle()."
+        yield from cluster.remarks.values()
         yield from rival_leader_remarks(cluster.leaders)
         yield from real_clock_remarks(cluster.spec.protocol)
 
@@ -228,7 +247,7 @@ class Scenario:
         if not hasattr(self._cluster.spec.protocol, f"on_{handler}"):
             raise BadArgument(f"{self._cluster.spec.protocol.__name__} has no on_{handler}")
 
-    def _step(self, action: Action, member: str, detail: Any) -> None:
+    def _step(self, action: Action, member: str, detail: Any, max_calls: int = 1) -> None:
         self._check_names(member)
         cluster = self._cluster
         if cluster.violation:
@@ -236,10 +255,10 @@ class Scenario:
             return
         before, was_down = self._fields(member), member in cluster.down
         with self._showing_prints():
-            if (effects := cluster.do(action, member, detail)) is None:
-                self._skip(f"{member} is down" if was_down else _obstacle(action, member, detail))
+            if (effects := cluster.do(action, member, detail, max_calls)) is None:
+                self._skip(_obstacle(action, member, detail, was_down))
                 return
-            if was_down:
+            if was_down and action == "restart":
                 self._write(f"{member} restarts")
                 self._draw(member, Kind.RESTARTED, f"restarts ({self._count})")
             else:
@@ -266,12 +285,20 @@ class Scenario:
             else:
                 self._draw(member, Kind.RECEIVED, label, str(detail), detail.sender)
         elif step.action == "fire":
-            self._write(f"{member}'s timer {detail} fires")
+            repeats = cluster.repeats.get(step.id)
+            times = f" {repeats + 1:,} times" if repeats else ""
+            self._write(f"{member}'s timer {detail} fires{times}")
             self._draw(member, Kind.NOTE, f"{detail} ({self._count})")
         elif step.action == "request":
             request = format_value(cluster.history.requests[len(cluster.history.requests)])
             self._write(f"{member} receives {request} from a client")
             self._draw(member, Kind.NOTE, f"{request} ({self._count})")
+        elif step.action == "lose":
+            assert cluster.links is not None
+            to, count = detail
+            kinds = ", ".join(message.kind for message in list(cluster.links.lost)[-count:])
+            last = "message" if count == 1 else f"{count} messages"
+            self._write(f"{member}'s crash loses its last {last} to {to}: {_short(kinds)}")
         elif step.action == "kill":
             self._write(f"{member} crashes and stays down")
             self._draw(member, Kind.CRASHED, f"crashes ({self._count})")
@@ -312,7 +339,11 @@ def preformatted(text: str) -> str:
     return f'<pre style="white-space: pre-wrap">{escape(text)}</pre>'
 
 
-def _obstacle(action: Action, member: str, detail: Any) -> str:
+def _obstacle(action: Action, member: str, detail: Any, is_down: bool) -> str:
+    if action == "lose":
+        return f"the fault model does not let {member} lose a message to {detail[0]} now"
+    if is_down:
+        return f"{member} is down" + " for good, since it has lost messages" * (action == "restart")
     if action == "fire":
         return f"{member} has not set the timer {detail}"
     if action == "deliver":
