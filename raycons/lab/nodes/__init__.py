@@ -3,6 +3,8 @@
 node        the base class
 request     a client's operation
 journal     `persistent` fields, and the records of their changes
+copies      finds the stored copies that miss a change
+sharing     finds the objects in a class body that simulated members share
 values      what a node can send and store
 codec       serializes those values, on Ray
 inspection  what the code of a class reveals without running

@@ -15,12 +15,13 @@ from bdb import BdbQuit
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from random import Random
-from types import CodeType, FunctionType
+from types import CodeType
 from typing import Any, TypeGuard
 
 import msgspec
 
 from raycons.errors import BadArgument
+from raycons.lab.nodes.inspection import class_attributes
 from raycons.lab.nodes.journal import Change, Journal, PersistentField
 from raycons.lab.nodes.mistakes import Line, NodeError, check_handler, storm_error, user_error
 from raycons.lab.nodes.node import Node
@@ -30,6 +31,7 @@ from raycons.numeric import real_number
 
 MAX_SENDS = 10_000  # by one call of a handler
 SAMPLED_SENDS = 61  # one in so many notes its line of code, for the report of a storm
+ROLES = ("leader", "candidate", "follower")  # which a node may announce in any case
 
 _RECEIVER = attrgetter("to")
 
@@ -128,18 +130,10 @@ def timer_name(key: str) -> str:
 
 def _class_fields(protocol: type) -> tuple[dict[str, Any], dict[str, Any]]:
     """The initial values of the persistent fields, and of containers that nodes must not share."""
-    attributes: dict[str, Any] = {}
-    for kind in protocol.__mro__[-2::-1]:
-        if kind is not Node:
-            attributes |= vars(kind)
-    fields = sorted([it for it in attributes.items() if type(it[1]) is not FunctionType])
+    fields = sorted(class_attributes(protocol).items())
     return (
         {name: value.initial for name, value in fields if isinstance(value, PersistentField)},
-        {
-            name: value
-            for name, value in fields
-            if type(value).__hash__ is None and name[:2] != "__"
-        },
+        {name: value for name, value in fields if type(value).__hash__ is None},
     )
 
 
@@ -204,6 +198,14 @@ class Host:
             return Effects()
         del self.timers[timer]
         return self._call(now, "on_" + timer_name(timer), (), self._timer_fields.pop(timer, {}))
+
+    def remarks(self) -> dict[str, str]:
+        """The changes that persistent fields have missed since the start, by topic.
+
+        It compares whole fields, so call it only at a crash and at the end of a run.
+        """
+        self.journal.audit()
+        return dict(self.journal.remarks)
 
     def storm(self) -> NodeError:
         """The error for a back end that has too many messages in flight after this node's send."""
@@ -306,6 +308,8 @@ class Host:
         """See `Node.announce`."""
         if not isinstance(role, str):
             raise NodeError(f'a role must be a string such as "leader", not {role!r}')
+        if role.lower() in ROLES:
+            role = role.lower()
         if (role, term) != self._announced:
             self._announced = role, copy_value(term)
             self._effects.announcements.append(self._announced)

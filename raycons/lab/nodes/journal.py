@@ -3,21 +3,28 @@
 A list, dict or set records its common operations, so that an append to a log costs only its own
 size. A container inside another one has a number, by which its changes and its parents refer to it.
 So it can move, or be in two places, and recovery restores exactly that.
+
+Functions such as those of `heapq` change a container without calling its methods. To detect that,
+each container repeats its recorded operations on a shallow copy, `saved`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
+from weakref import WeakValueDictionary
 
 from raycons.formatting import shortened
+from raycons.lab.nodes.copies import CopyMonitor, differ
 from raycons.lab.nodes.mistakes import NodeError
 from raycons.lab.nodes.values import (
     MUTABLE,
+    SCALARS,
     are_equal,
     are_frozen,
     copy_value,
     format_value,
+    parts_of,
     rebuild,
 )
 
@@ -26,6 +33,10 @@ Change = tuple[Key, str, tuple[Any, ...]]  # with a method and its arguments
 
 _ADD_ONE = frozenset({"append", "add", "insert", "setdefault", "__setitem__"})
 _REMOVE_ONE = frozenset({"pop", "remove", "discard", "__delitem__"})
+_BYPASS = (
+    "because it bypassed the container's methods, as heapq does. Change a copy, and assign it to "
+    "the field."
+)
 
 
 class Reference(NamedTuple):
@@ -42,7 +53,8 @@ def persistent(initial: Any) -> Any:
 
     A handler's changes are synced before its messages and replies are sent. Lists, dicts and sets
     can be nested. Storing a plain one copies it, so make later changes through the field. Use only
-    the container's methods and operators, which `heapq` bypasses.
+    the container's methods and operators, which `heapq` bypasses. A remark names a field that
+    misses a change in either way.
     """
     copy_value(initial)
     return PersistentField(initial)
@@ -71,7 +83,11 @@ class Journal:
         self._fields = tuple(initial)
         self._changes: list[Change] = []
         self._containers: dict[str, Any] = {}  # the fields that hold one
+        self._assigned: dict[str, Any] = {}  # the recorded value of each field
+        self._inner: WeakValueDictionary[int, Any] = WeakValueDictionary()  # by number
         self._numbered = 0
+        self.remarks: dict[str, str] = {}  # on the fields that have missed a change, by topic
+        self._copies = CopyMonitor(self._remark_on_stale)
         # The plain containers that this handler stored, by id: each with its items and its copy.
         self._stored: dict[int, tuple[Any, Any, Any]] = {}
         for field, value in initial.items():
@@ -127,6 +143,16 @@ class Journal:
             else:
                 method, recorded = "refill", (rebuild(container, _refer),)
         container.length = len(container)
+        if method == "refill":
+            container.saved = plain(container)
+        else:
+            try:
+                call(container.saved, *arguments)
+            except (LookupError, ValueError):  # and so would the recovery
+                self._remark_on_bypassed([container])
+                container.saved = plain(container)
+        if container.group is not None and len(container.group) > 1:
+            self._copies.changed(container, container.group)
         self._changes.append((key, method, recorded))
         return result
 
@@ -135,8 +161,34 @@ class Journal:
         for container in self._containers.values():
             if len(container) != container.length:
                 raise _bypassed(container.key)
+        if self._stored:
+            self._check_stored()
+        self._copies.handler_ended()
         if not self._changes:
             return ()
+        changes, self._changes = self._changes, []
+        return changes
+
+    def audit(self) -> None:
+        """Compare all fields, and add to `remarks`. The cost grows with their size."""
+        self._copies.compare()
+        containers = [*self._containers.values(), *self._inner.values()]
+        if bypassed := [each for each in containers if differ(each, each.saved)]:
+            self._remark_on_bypassed(bypassed)
+        for field, value in self._assigned.items():
+            if differ([self._attributes.get(field)], [value]):  # in a list, NaN equals itself
+                self.remarks[f"bypassed {field}"] = (
+                    f"A crash loses the value of self.{field}, because it was set through "
+                    "vars(self) or __dict__. Assign it, or use setattr."
+                )
+
+    def check_recovered(self, earlier: Journal) -> None:
+        """Raise NodeError unless the fields are as they were before the crash."""
+        for field in self._fields:
+            if not are_equal(self._attributes[field], earlier._attributes[field]):
+                raise _bypassed(field)
+
+    def _check_stored(self) -> None:
         while self._stored:
             _, (original, items, _) = self._stored.popitem()
             if original != items:
@@ -145,14 +197,34 @@ class Journal:
                     "had stored a copy of it, so the change would not be saved. Change it before "
                     "you store it, or through the field."
                 )
-        changes, self._changes = self._changes, []
-        return changes
 
-    def check_recovered(self, earlier: Journal) -> None:
-        """Raise NodeError unless the fields are as they were before the crash."""
-        for field in self._fields:
-            if not are_equal(self._attributes[field], earlier._attributes[field]):
-                raise _bypassed(field)
+    def _remark_on_stale(self, copies: Sequence[Any]) -> int:
+        fields, visited = self._fields_with(copies)
+        for field in fields:
+            self.remarks[f"stale {field}"] = (
+                f"self.{field} missed a change: it stored a copy of a list, dict or set, which "
+                f"then changed under another name. Make the change through self.{field}, or store "
+                "an explicit copy if you want one."
+            )
+        return visited
+
+    def _remark_on_bypassed(self, containers: Sequence[Any]) -> None:
+        for field in self._fields_with(containers)[0]:
+            self.remarks[f"bypassed {field}"] = f"A crash loses a change to self.{field}, {_BYPASS}"
+
+    def _fields_with(self, containers: Sequence[Any]) -> tuple[list[str], int]:
+        """The fields that hold any of these, and the number of values in all fields."""
+        fields, visited = [], 0
+        for field, value in self._assigned.items():
+            seen, values = set(), [value]
+            for each in values:  # the list grows
+                if type(each) not in SCALARS and id(each) not in seen:
+                    seen.add(id(each))
+                    values += parts_of(each)
+            visited += len(values)
+            if not seen.isdisjoint(map(id, containers)):
+                fields.append(field)
+        return fields, visited
 
     def _assign(self, field: str, value: Any) -> None:
         if are_frozen((value,)):
@@ -166,18 +238,26 @@ class Journal:
             self._containers.pop(field).key = None
         if type(value) in MUTABLE:
             self._containers[field] = value
-        self._attributes[field] = value
+        self._attributes[field] = self._assigned[field] = value
 
-    def _create(self, key: Key, value: Any) -> Any:
-        value = rebuild(value, self._track)
+    def _create(self, key: Key, original: Any) -> Any:
+        value = rebuild(original, self._track)
         self._changes.append((key, "assign", (rebuild(value, _refer),)))
-        return self._wrap(key, value)
+        value = self._wrap(key, value)
+        if type(value) in MUTABLE:
+            self._copies.copied(original, value)
+        return value
 
     def _wrap(self, key: Key, value: Any) -> Any:
-        if type(value) in _JOURNALED:
-            value = _JOURNALED[type(value)](value)
-            value.journal, value.key, value.length = self, key, len(value)
-        return value
+        if type(value) not in _JOURNALED:
+            return value
+        container = value.__new__(_JOURNALED[type(value)])
+        container.__init__(value)
+        container.journal, container.key, container.length = self, key, len(value)
+        container.saved, container.group, container.copied_at = value.copy(), None, 0
+        if type(key) is int:
+            self._inner[key] = container
+        return container
 
     def _track(self, value: Any) -> Any:
         """Return a value in which each container is an inner container of this journal."""
@@ -207,19 +287,28 @@ class Journal:
             if method == "assign":
                 values[key] = self._wrap(key, arguments[0])
                 continue
-            plain = (container := values[key]).plain
-            if method == "splice":
-                plain.__setitem__(container, slice(*arguments[:3]), arguments[3])
-            elif method == "cut":
-                plain.__delitem__(container, slice(*arguments[:3]))
-            elif method == "refill":
-                plain.clear(container)
-                plain.__init__(container, *arguments)
-            else:
-                getattr(plain, method)(container, *arguments)
-            container.length = len(container)
+            try:
+                _replay(values[key], method, arguments)
+            except (LookupError, ValueError):
+                raise _bypassed(key) from None
         for field in self._fields:
             self._install(field, values[field])
+        values.clear()
+        for container in [*self._containers.values(), *self._inner.values()]:
+            container.length, container.saved = len(container), container.plain(container)
+
+
+def _replay(container: Any, method: str, arguments: tuple[Any, ...]) -> None:
+    plain = container.plain
+    if method == "splice":
+        plain.__setitem__(container, slice(*arguments[:3]), arguments[3])
+    elif method == "cut":
+        plain.__delitem__(container, slice(*arguments[:3]))
+    elif method == "refill":
+        plain.clear(container)
+        plain.__init__(container, *arguments)
+    else:
+        getattr(plain, method)(container, *arguments)
 
 
 def _refer(value: Any) -> Any:
@@ -231,10 +320,7 @@ def _refer(value: Any) -> Any:
 
 def _bypassed(key: Key) -> NodeError:
     where = f"self.{key}" if isinstance(key, str) else "a container in a persistent field"
-    return NodeError(
-        f"a change to {where} cannot be saved, because it bypassed the container's methods, "
-        "as heapq does. Change a copy, and assign it to the field."
-    )
+    return NodeError(f"a change to {where} cannot be saved, {_BYPASS}")
 
 
 def _journaled(plain: type, mutators: str) -> type:
@@ -245,6 +331,8 @@ def _journaled(plain: type, mutators: str) -> type:
 
     methods = {name: method(name) for name in f"clear pop {mutators}".split()}
     methods["__reduce_ex__"] = lambda self, _: (plain, (plain(self),))  # a copy is not persistent
+    # Nor is a new one, which `fromkeys` and `dataclasses.asdict` create by calling the class.
+    methods["__new__"] = lambda kind, /, *args, **options: kind.plain(*args, **options)
     subclass = type(plain.__name__, (plain,), {"plain": plain, **methods})
     MUTABLE[subclass] = plain
     return subclass

@@ -84,6 +84,6 @@ class Node:
 
         This is optional. An experiment uses it for `leader`, `elections()` and its picture.
         Its clients follow the announced leader; otherwise they wait `client_timeout` at a silent
-        member.
+        member. These three roles are case-insensitive.
         """
         self._host.announce(role, term)

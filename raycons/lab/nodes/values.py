@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import dataclasses
 import reprlib
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from typing import Any
@@ -23,6 +24,13 @@ MUTABLE: dict[type, type] = {list: list, set: set, dict: dict}  # the journal ad
 MAX_REMEMBERED = 2000
 
 _IMMUTABLE = frozenset({tuple, frozenset, Request})
+_ALTERNATIVES = {
+    defaultdict: "Use a dict, and write d.setdefault(key, []).append(item).",
+    Counter: "Use a dict, and write d[key] = d.get(key, 0) + 1.",
+    OrderedDict: "Use a dict, which also keeps its order.",
+    deque: "Use a list, and write pop(0) for popleft().",
+    bytearray: "Use bytes.",
+}
 _frozen: dict[int, object] = {}  # recently checked values by id, which the reference keeps unique
 
 
@@ -92,12 +100,32 @@ def make_dataclass(kind: type, attributes: Mapping[str, Any]) -> Any:
     return record
 
 
+def parts_of(value: Any) -> Iterable[Any]:
+    """The items of a container or record, without keys. An unsupported value has none."""
+    if isinstance(value, list | tuple | dict):
+        return value.values() if isinstance(value, dict) else value
+    return _parts(value) if is_record_class(type(value)) else ()
+
+
+def _alternative(kind: type) -> str:
+    """What to write instead of a value of an unsupported type."""
+    if dataclasses.is_dataclass(kind):
+        return (
+            "Declare it with @dataclass(frozen=True), so that it cannot change and compares by "
+            "value, and write x = dataclasses.replace(x, field=value). Or use a dict."
+        )
+    if hasattr(kind, "tolist"):
+        return "Convert it to plain Python with .tolist()."
+    return _ALTERNATIVES.get(kind) or (
+        "Use None, bool, int, float, str, bytes, enums, and plain tuples, lists, sets, dicts, "
+        "named tuples and frozen dataclasses of these."
+    )
+
+
 def _parts(record: Any) -> Iterable[Any]:
-    if not is_record_class(type(record)):
+    if not is_record_class(kind := type(record)):
         raise NodeError(
-            f"cannot send or store a value of type {type(record).__name__}. Use None, bool, int, "
-            "float, str, bytes, enums, and plain tuples, lists, sets, dicts, named tuples and "
-            "dataclasses of these. A dataclass needs frozen=True, and must compare by value."
+            f"cannot send or store a value of type {kind.__name__}. {_alternative(kind)}"
         )
     if isinstance(record, Enum):
         return ()
