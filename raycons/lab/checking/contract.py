@@ -54,6 +54,7 @@ class Run(NamedTuple):
     deciders: Mapping[str, bool] = {}  # whether each member called `decide`
     progress_checked: bool = True  # whether a stall would have been a violation
     exhausted: bool = False  # whether it ran out of timer calls; `flaw` then says so
+    outdated: bool = False  # whether it called `decide`, which the search did not require so far
 
 
 class Search(Protocol):

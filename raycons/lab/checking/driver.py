@@ -24,6 +24,7 @@ from raycons.lab.nodes.host import is_node_class
 
 LIVENESS = ("progress", "eventually")  # their counterexamples come last
 MAX_SKIPPED = 10  # the search ends if so many seeds fail to start before one succeeds
+MAX_EXHAUSTED = 10  # or if so many run out of timer calls, which takes long
 BAR_INTERVAL_S = 0.5  # between two updates of the progress, in a terminal or a notebook
 LOG_INTERVAL_S = 30.0  # and elsewhere
 
@@ -78,7 +79,10 @@ def check(
     count = search.default_seeds if seeds is None else check_count("seeds", seeds, least=1)
     result = CheckResult(strict=check_switch("strict", strict))
     try:
-        _collect(search, range(first_seed, first_seed + count), parallel, result)
+        while not _collect(search, range(first_seed, first_seed + count), parallel, result):
+            assert isinstance(search, NodeSearch)
+            search.require_decisions()
+            result = CheckResult(strict=result.strict)
     except BdbQuit:  # showing a counterexample would stop at the breakpoint again
         raise
     except (Exception, KeyboardInterrupt) as error:
@@ -95,14 +99,18 @@ def _search_for(protocol: Any, options: dict[str, Any]) -> Search:
     return VariantSearch(protocol, options)
 
 
-def _collect(search: Search, seeds: range, parallel: int, result: CheckResult) -> None:
-    """Add the runs in the order of their seeds, so that `parallel` cannot change the result."""
-    runs = _runs(search, seeds, parallel)
+def _collect(search: Search, seeds: range, parallel: int, result: CheckResult) -> bool:
+    """Add the runs in the order of their seeds, so that `parallel` cannot change the result.
+
+    Returns False if the search must start over, because it has demanded too little.
+    """
+    runs, exhausted = _runs(search, seeds, parallel), 0
     with contextlib.closing(runs), _progress(len(seeds), result) as show_progress:
         for seed in seeds:
             show_progress()
             try:
-                run = next(runs)
+                if (run := next(runs)).outdated:
+                    return False
                 result._add(seed, run)  # before shrinking, which Ctrl-C may interrupt
                 if run.violation is not None:
                     result.violations[-1] = _confirm(search, run.violation)
@@ -112,10 +120,16 @@ def _collect(search: Search, seeds: range, parallel: int, result: CheckResult) -
             except Exception as error:
                 error.add_note(f"To repeat this run, pass first_seed={seed}, seeds=1 to check.")
                 raise
-            if len(result.violations) == MAX_VIOLATIONS:
-                return
+            exhausted += run.exhausted
+            if len(result.violations) == MAX_VIOLATIONS or exhausted == MAX_EXHAUSTED:
+                break
             if not result.seeds and result.skipped == min(len(seeds), MAX_SKIPPED):
                 raise Unavailable.timed_out(run.skipped)
+    if isinstance(search, NodeSearch) and not result.violations:
+        run = search.run_healthy(seeds[0])
+        result._remarks = {**run.remarks, **result._remarks}
+        result.violations += [_confirm(search, run.violation)] if run.violation else []
+    return not run.outdated
 
 
 def _runs(search: Search, seeds: range, parallel: int) -> Generator[Run]:

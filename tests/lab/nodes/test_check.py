@@ -360,7 +360,8 @@ def test_the_shortcut_accepts_only_linearizable_histories():
 
 
 def test_a_step_takes_few_calls():
-    runs = map(NodeSearch(example("Raft"), {}).run, range(1, 13))
+    runs = map(NodeSearch(example("Raft"), {}).run, range(13))
+    next(runs)  # with the trial runs
     with counted_calls() as calls:
         steps = sum(n for run in runs for name, n in run.exercised.items() if "calls" in name)
     assert calls.count / steps < 90

@@ -27,7 +27,7 @@ def stays_low(nodes):
 
 def test_always_shrinks_and_names_the_function_that_failed():
     found = shortest(Ticks, seeds=1, always=[lambda n: True, lambda n: n["m2"].count < 3])
-    assert (found.invariant, len(found._steps)) == ("always", 3)
+    assert (found.invariant, len(found._steps)) == ("always", 1) and "fires 3 times" in str(found)
     assert found.explanation == "`always=lambda n: n['m2'].count < 3` returned False."
     assert_program_fails(found, Ticks)
     found = shortest(Ticks, seeds=1, always=stays_low)

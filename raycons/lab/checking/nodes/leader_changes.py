@@ -16,6 +16,7 @@ from random import Random
 from raycons.lab.checking.nodes.cluster import Cluster
 from raycons.lab.checking.nodes.links import Message
 from raycons.lab.checking.nodes.schedules import Schedule
+from raycons.lab.checking.nodes.ticks import Ticks
 
 MAX_CAMPAIGNS = 4  # a former leader must step down, and then catch up with the terms
 MAX_HOPS = 12
@@ -31,8 +32,8 @@ class LeaderChanges(Schedule):
     sizes = (3, 3, 3, 4, 5, 5, 5, 5)  # with five, a leader and a follower are still no quorum
     max_idle_turns = 8
 
-    def __init__(self, cluster: Cluster, random: Random, keys: Sequence[str]) -> None:
-        super().__init__(cluster, random, keys)
+    def __init__(self, cluster: Cluster, random: Random, keys: Sequence[str], ticks: Ticks) -> None:
+        super().__init__(cluster, random, keys, ticks)
         self._crash = random.choice([0, 0, 0, 0.3])
         self._echo = random.choice([0, 0.8, 0.8])
         self._resume, self._lonely = random.choices([0, 0.8], k=2)

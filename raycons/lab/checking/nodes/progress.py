@@ -21,6 +21,11 @@ STABLE_IN_TIMERS = 3  # for so long, `eventually` must stay true
 LONG_WATCH_SEEDS = 11  # one seed in so many watches it for the whole patience
 
 INCONCLUSIVE = "inconclusive"  # in place of an invariant
+_UNCHECKED = (
+    f"A run reached its limit of {MAX_TIMER_CALLS:,} timer calls per member before its deadline, "
+    "so it could not check that {}. Lengthen the shortest timer."
+)
+PROGRESS_UNKNOWN = Violation(INCONCLUSIVE, _UNCHECKED.format("the protocol makes progress"))
 
 
 def settle(cluster: Cluster, must_decide: bool = False) -> Violation | None:
@@ -44,7 +49,7 @@ def settle(cluster: Cluster, must_decide: bool = False) -> Violation | None:
         start_s, start = cluster.now, len(cluster.steps)
         if not (outcome := _pursue(cluster, random, request)) and not cluster.violation:
             if outcome is None:
-                return Violation(INCONCLUSIVE, _out_of_timer_calls("the protocol makes progress"))
+                return PROGRESS_UNKNOWN
             nobody = "No running member" if cluster.down else "No member"
             missing = f"No {request[0]} succeeded" if request else f"{nobody} called decide"
             text = f"{missing} in {cluster.now - start_s:.3g} s, {_circumstances(cluster)}."
@@ -56,15 +61,9 @@ def settle(cluster: Cluster, must_decide: bool = False) -> Violation | None:
     return None
 
 
-def _patience_s(cluster: Cluster) -> float:
+def patience(cluster: Cluster) -> float:
+    """The seconds within which progress is due."""
     return max(MIN_PATIENCE_S, PATIENCE_IN_TIMERS * cluster.longest_timer_s)
-
-
-def _out_of_timer_calls(claim: str) -> str:
-    return (
-        f"A run reached its limit of {MAX_TIMER_CALLS:,} timer calls per member before its "
-        f"deadline, so it could not check that {claim}. Lengthen the shortest timer."
-    )
 
 
 def _circumstances(cluster: Cluster) -> str:
@@ -75,7 +74,7 @@ def _circumstances(cluster: Cluster) -> str:
 
 def _converge(cluster: Cluster, random: Random) -> Violation | None:
     """Run without clients until `eventually` has stayed true, or is false after the deadline."""
-    start_s, patience_s = cluster.now, _patience_s(cluster)
+    start_s, patience_s = cluster.now, patience(cluster)
     max_patience_s = MAX_PATIENCE_GROWTH * patience_s
     watch_s = 0.0 if cluster.seed % LONG_WATCH_SEEDS else patience_s
     stable_at_s: float | None = None  # while it is true
@@ -100,15 +99,15 @@ def _converge(cluster: Cluster, random: Random) -> Violation | None:
         drain(cluster, random, observe)
         if cluster.violation or (not fired and stable_at_s == until_s):
             return None
-        patience_s = min(_patience_s(cluster), max_patience_s)
+        patience_s = min(patience(cluster), max_patience_s)
         if false_at_s >= start_s + patience_s:
             break
     else:
         if stable_at_s is not None and (not relapses or false_at_s < (start_s + cluster.now) / 2):
             claim = f"the predicates stay true after {cluster.now - start_s:.3g} s"
-            cluster.remarks["timer calls"] = _out_of_timer_calls(claim)
+            cluster.remarks["timer calls"] = _UNCHECKED.format(claim)
             return None
-        return Violation(INCONCLUSIVE, _out_of_timer_calls("eventually= becomes and stays true"))
+        return Violation(INCONCLUSIVE, _UNCHECKED.format("eventually= becomes and stays true"))
     outcome = "did not stay true" if relapses else "did not become true"
     text = f"A predicate {outcome} in {cluster.now - start_s:.3g} s without clients"
     return Violation("eventually", f"{text}, {_circumstances(cluster)}: {objection}")
@@ -121,7 +120,7 @@ def _pursue(cluster: Cluster, random: Random, request: tuple[str, str] | None) -
     """
     history, gap_s = cluster.history, 0.05
     first = len(history.requests) + 1
-    end_s = cluster.now + _patience_s(cluster)
+    end_s = cluster.now + patience(cluster)
     timers_left = MAX_TIMER_CALLS * len(cluster.members)
 
     def is_done() -> bool:

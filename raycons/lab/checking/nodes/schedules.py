@@ -14,6 +14,7 @@ from typing import Any
 
 from raycons.lab.checking.nodes.cluster import Cluster
 from raycons.lab.checking.nodes.links import Message
+from raycons.lab.checking.nodes.ticks import Ticks
 
 STEPS_PER_MEMBER = 70
 MAX_OPEN_WRITES = 10  # the cost of checking a history grows exponentially with them
@@ -25,9 +26,9 @@ class Schedule:
     sizes: Sequence[int] = (3, 3, 3, 3, 3, 4, 5, 5)  # most bugs need only three members
     max_idle_turns = 100  # in a row; a protocol without timers and clients runs out of steps
 
-    def __init__(self, cluster: Cluster, random: Random, keys: Sequence[str]) -> None:
+    def __init__(self, cluster: Cluster, random: Random, keys: Sequence[str], ticks: Ticks) -> None:
         self._cluster, self._random, self._keys = cluster, random, keys
-        self._members = cluster.members
+        self._members, self._ticks = cluster.members, ticks
         self._max_steps = STEPS_PER_MEMBER * len(cluster.members)
         self._writes = [op for op in cluster.operations if op != "get"]
         if "append" in self._writes and self._chance(0.7):
@@ -65,7 +66,10 @@ class Schedule:
     def _is_over(self) -> bool:
         cluster, limit = self._cluster, self._max_steps
         is_flooded = len(cluster.bodies) > 100 * limit
-        return cluster.violation is not None or len(cluster.steps) >= limit or is_flooded
+        steps = len(cluster.steps)
+        if cluster.idle:  # those that lead up to a timeout are free
+            steps -= min(len(cluster.idle), limit * sum(self._ticks.calls.values()))
+        return cluster.violation is not None or steps >= limit or is_flooded
 
     def _chance(self, probability: float) -> bool:
         return self._random.random() < probability
@@ -79,8 +83,12 @@ class Schedule:
             self._cluster.do("request", member, (op, self._random.choice(self._keys)))
 
     def _fire_any(self, member: str) -> None:
-        if timers := self._cluster.hosts[member].timers:
-            self._cluster.do("fire", member, self._random.choice(sorted(timers)))
+        """Fire a random timer. Among timers that tick, look for one that has an effect."""
+        timers = sorted(self._cluster.hosts[member].timers)
+        while timers:
+            timers.remove(timer := self._random.choice(timers))
+            if not self._ticks.fire(self._cluster, member, timer) or not self._ticks.calls:
+                return
 
 
 class Bursts(Schedule):
@@ -90,8 +98,8 @@ class Bursts(Schedule):
     resume later, when they are out of date.
     """
 
-    def __init__(self, cluster: Cluster, random: Random, keys: Sequence[str]) -> None:
-        super().__init__(cluster, random, keys)
+    def __init__(self, cluster: Cluster, random: Random, keys: Sequence[str], ticks: Ticks) -> None:
+        super().__init__(cluster, random, keys, ticks)
         self._crash, self._duplicate, self._stale, self._resume = random.choices([0, 0.1, 0.6], k=4)
         self._hops = [1, 2, 2, 2, 2, 3, 4, 4, 8, 8]
         self._unheard = random.choice([0.1, 0.4, 0.9])  # requests whose messages reach nobody
@@ -186,8 +194,8 @@ class Duel(Bursts):
 class Phases(Duel):
     """A duel in single round trips, so that each phase of a round has its own quorum."""
 
-    def __init__(self, cluster: Cluster, random: Random, keys: Sequence[str]) -> None:
-        super().__init__(cluster, random, keys)
+    def __init__(self, cluster: Cluster, random: Random, keys: Sequence[str], ticks: Ticks) -> None:
+        super().__init__(cluster, random, keys, ticks)
         self._hops, self._resume = [2], 0
         self._stale /= 3
 
@@ -209,8 +217,8 @@ class Phases(Duel):
 class Races(Schedule):
     """Interleaves concurrent rounds message by message, and crashes members that just acted."""
 
-    def __init__(self, cluster: Cluster, random: Random, keys: Sequence[str]) -> None:
-        super().__init__(cluster, random, keys)
+    def __init__(self, cluster: Cluster, random: Random, keys: Sequence[str], ticks: Ticks) -> None:
+        super().__init__(cluster, random, keys, ticks)
         self._crash = random.choice([0, 0.02, 0.1])
         self._duplicate, self._hold = random.choices([0, 0.1, 0.3], k=2)
         self._wake, self._release = random.choices([0.02, 0.08, 0.2], k=2)
@@ -241,10 +249,11 @@ class Timed(Schedule):
     Leaders last long enough here to build up state and to rely on their leases.
     """
 
-    def __init__(self, cluster: Cluster, random: Random, keys: Sequence[str]) -> None:
-        super().__init__(cluster, random, keys)
+    def __init__(self, cluster: Cluster, random: Random, keys: Sequence[str], ticks: Ticks) -> None:
+        super().__init__(cluster, random, keys, ticks)
         self._max_steps += self._max_steps // 2
-        self._timeout_s = cluster.longest_timer_s or 0.4  # the protocol's own time scale
+        # The protocol's own time scale.
+        self._timeout_s = max(cluster.longest_timer_s, ticks.timeout_s) or 0.4
         self._delay = random.choice([0.005, 0.025, 0.1])  # these three are means, in timeouts
         self._fault_gap = random.choice([0.25, 0.75, 2.5])
         self._request_gap = random.choice([0.05, 0.2])

@@ -6,20 +6,24 @@ import contextlib
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from random import Random
 from typing import Any
 
 from raycons.errors import BadArgument
 from raycons.lab.checking.contract import Counterexample, Run
-from raycons.lab.checking.nodes.cluster import Cluster, Step
+from raycons.lab.checking.nodes.cluster import MAX_TIMER_CALLS, Cluster, Step, Violation
 from raycons.lab.checking.nodes.faults import check_switch
+from raycons.lab.checking.nodes.healthy import HealthyRun
 from raycons.lab.checking.nodes.leader_changes import LeaderChanges
+from raycons.lab.checking.nodes.members_down import unpromised_remarks, with_members_down
 from raycons.lab.checking.nodes.prints import captured_prints
-from raycons.lab.checking.nodes.progress import drain, settle
+from raycons.lab.checking.nodes.progress import INCONCLUSIVE, PROGRESS_UNKNOWN, drain, settle
 from raycons.lab.checking.nodes.scenario import Scenario, preformatted
 from raycons.lab.checking.nodes.schedules import Bursts, Duel, Phases, Races, Schedule, Timed
 from raycons.lab.checking.nodes.shrinking import shrink
 from raycons.lab.checking.nodes.specification import Specification
+from raycons.lab.checking.nodes.ticks import Ticks, foldings
 from raycons.lab.checking.program import Step as Call
 from raycons.lab.experiments.spec import check_count
 from raycons.lab.nodes.agreement import rival_leader_remarks
@@ -32,9 +36,16 @@ OPTIONS = ("replicas", "keys", "liveness", "faults", "always", "eventually", "li
 SCHEDULES = [
     it for other in (Duel, Bursts, Phases, Races, Duel, Timed) for it in (other, LeaderChanges)
 ]
-DOWN_SEEDS = 13  # without `tolerates`, one seed in so many also tries a member down
+TRIALS = Races, LeaderChanges, Bursts  # to learn which timers tick
+TICK_BUDGET = 1000  # calls of timers that are not known to tick, in a trial run
+TICK_SEEDS = 7  # and with one seed in so many, since a timeout may only change the node's fields
 SHORTER_RUNS = 90  # to try before shrinking
 SHRINK_BUDGET = 60_000  # steps in all replays of one counterexample
+TICKS_PER_STEP = 10  # in that budget
+PROGRESS_UNCHECKED = (
+    "Progress was not checked, because the class has no clients and never called decide. State its "
+    "goal with eventually=, or pass liveness=False."
+)
 
 
 @dataclass(frozen=True, repr=False)
@@ -58,11 +69,13 @@ class NodeCounterexample(Counterexample):
         """Take the steps, and return the scenario, which you can inspect or continue."""
         scenario = Scenario(self._protocol.protocol, **self._options, **self._protocol.arguments())
         for call in self._calls():
-            getattr(scenario, call.method)(*call.arguments)
+            getattr(scenario, call.method)(*call.arguments, **call.options)
         return scenario
 
     def __repr__(self) -> str:
-        return f"{self.explanation}\n\n{self.replay()}\n\n{self.program}"
+        scenario = self.replay()
+        remarks = "".join(f"\nRemark: {text}" for text in scenario._cluster.remarks.values())
+        return f"{self.explanation}{remarks}\n\n{scenario}\n\n{self.program}"
 
     def _repr_html_(self) -> str:
         steps = self.replay()._repr_html_()
@@ -78,13 +91,17 @@ class NodeCounterexample(Counterexample):
                 older = cluster.sent.get(detail.route, [])[:-1]
                 number = [older.index(detail) + 1] if detail in older else []
                 yield Call(action, (*detail.route, *number))
-            elif action == "request":
-                yield Call(action, (member, *detail))
-            else:
-                yield Call(action, (member, detail) if action == "fire" else (member,))
+            elif action != "fire":
+                yield Call(action, (member, *(detail or ())))
             cluster.execute(step)
+            if repeats := cluster.repeats.get(step.id):
+                ends_itself = step.id not in cluster.idle and repeats < MAX_TIMER_CALLS
+                limit = {} if ends_itself and not cluster.violation else {"limit": repeats + 1}
+                yield Call("tick", (member, detail), limit)
+            elif action == "fire":
+                yield Call(action, (member, detail))
         if self._settles:
-            yield Call("settle")
+            yield Call("settle", (), {"must_decide": True} if self._protocol.decides_unseen else {})
 
 
 class NodeSearch:
@@ -117,79 +134,93 @@ class NodeSearch:
         """See Search. Raises NodeError if the class uses the interface incorrectly."""
         random, schedule = Random(f"{seed}/search"), SCHEDULES[seed % len(SCHEDULES)]
         options = {"replicas": random.choice(self._sizes or schedule.sizes), "seed": seed}
+        ticks = Ticks(seed, 0 if (seed + 1) % TICK_SEEDS else TICK_BUDGET, self._ticks)
         cluster = Cluster(self.subject, **options)
         if cluster.outbox:  # losing these messages would hide a storm that on_start causes
             drain(calm := Cluster(self.subject, **options), random)
             error = calm.violation.error if calm.violation else None
             if error is not None and error.invariant == "message storm":
                 raise error
-        schedule(cluster, random, self._keys).run()
+        schedule(cluster, random, self._keys, ticks).run()
         steps = list(cluster.steps)
         run, faults = self._finish(cluster), self.subject.faults
-        remarks = dict(self._remarks)
+        remarks = {**self._remarks, **run.remarks}
         for text in rival_leader_remarks(cluster.leaders):
             remarks["leaders"] = f"{text} This first happened with seed {seed}."
         if run.violation is None and run.recovered and faults.max_down(len(cluster.members)):
             if faults.tolerates:
-                down = self._finish(self._with_members_down(cluster, steps, random))
-                run = run._replace(
-                    violation=down.violation,
-                    recovered=down.recovered,
+                reduced = with_members_down(self.subject, cluster, steps, random)
+                down = self._finish(reduced)
+                remarks = {**down.remarks, **remarks}
+                run = down._replace(
+                    exercised=run.exercised,
+                    idle=run.idle,
                     decided=run.decided and down.decided,
+                    outdated=run.outdated or down.outdated,
                 )
-            elif self._liveness and seed % DOWN_SEEDS == 0:
-                remarks |= self._try_one_down(cluster, steps, random)
-        deciders = {member: member in cluster.deciders for member in cluster.members}
-        return run._replace(model=self._model, remarks=remarks, deciders=deciders)
-
-    def _with_members_down(self, original: Cluster, steps: list[Step], random: Random) -> Cluster:
-        """Repeat the start of a run, often only a few steps, and then kill members for good."""
-        members, faults = original.members, self.subject.faults
-        most = faults.max_down(len(members))
-        victims = random.sample(members, random.choice([most, random.randint(1, most)]))
-        if most == 1 and original.seed % DOWN_SEEDS == 0:  # a few such runs must cover all members
-            victims = [members[original.seed // DOWN_SEEDS % len(members)]]
-        cluster = Cluster(self.subject, len(members), original.seed)
-        for step in steps[: round(len(steps) * random.random() ** 3)]:
-            if step.action == "restart" and cluster.crashes_left <= len(victims):
-                break
-            cluster.execute(step)
-        for member in victims:
-            cluster.do("kill", member)
-        return cluster
-
-    def _try_one_down(self, original: Cluster, steps: list[Step], random: Random) -> dict[str, str]:
-        """The protocol has not promised to survive this, so any failure is only a remark."""
-        try:
-            cluster = self._with_members_down(original, steps, random)
-            stall = settle(cluster)
-        except NodeError as error:  # a predicate may expect all members
-            return {"untested": f"Runs with a member down could not be checked: {error}"}
-        with contextlib.suppress(TimeoutError):
-            cluster.check_history()
-        if not (failure := cluster.violation or stall):
-            return {}
-        outcome = "STOPS" if failure is stall else f"FAILS ({failure.invariant})"
-        text = (
-            f"The protocol {outcome} while {''.join(cluster.down)} of {len(cluster.members)} "
-            f"members stays down, first with seed {cluster.seed}. Set tolerates=1 in its Faults to "
-            "get a counterexample"
+            if self._liveness and run.violation is None:
+                remarks |= unpromised_remarks(cluster, steps, random)
+        spec = self.subject
+        has_goal = bool(spec.operations or spec.must_decide or spec.eventually)
+        if self._liveness and not has_goal:
+            remarks["progress"] = PROGRESS_UNCHECKED
+        return run._replace(
+            model=self._model,
+            remarks=remarks,
+            deciders={member: member in cluster.deciders for member in cluster.members},
+            progress_checked=self._liveness and has_goal,
         )
-        return {outcome: text + (", or 0 if it needs all members." if failure is stall else ".")}
+
+    @captured_prints()
+    def run_healthy(self, seed: int) -> Run:
+        """Run without faults. A lack of progress is only a remark here."""
+        if not self._liveness:
+            return Run()
+        cluster = Cluster(self.subject, min(self._sizes or Schedule.sizes), seed)
+        remarks = HealthyRun(cluster, self._ticks.timeout_s).run()
+        run = self._judge(cluster, list(cluster.steps), None)
+        return run._replace(remarks={**run.remarks, **remarks})
+
+    def require_decisions(self) -> None:
+        """Demand a call of `decide` in every run, after one has shown that the class makes any."""
+        self.subject.must_decide = self.subject.decides_unseen = True
+
+    @cached_property
+    def _ticks(self) -> Ticks:
+        """What the trial runs learn. Their seeds are fixed, so a run depends only on its own."""
+        spec, ticks = Specification(self.protocol, self.subject.faults), Ticks()
+        for seed, schedule in enumerate(TRIALS):
+            cluster = Cluster(spec, min(self._sizes or Schedule.sizes), seed)
+            ticks = Ticks(seed, TICK_BUDGET, ticks)
+            schedule(cluster, Random(f"{seed}/trial"), self._keys, ticks).run()
+            self._remarks |= cluster.remarks
+        return ticks
 
     def _finish(self, cluster: Cluster) -> Run:
         """End the faults, and judge the run."""
         faulty_steps = list(cluster.steps)
-        stall, decided = settle(cluster), True
+        return self._judge(cluster, faulty_steps, settle(cluster))
+
+    def _judge(self, cluster: Cluster, faulty_steps: list[Step], stall: Violation | None) -> Run:
+        spec, decided = self.subject, True
         try:
             cluster.check_history()
         except TimeoutError:
             decided = False
-        is_excused = stall is not None and stall.invariant == "progress" and not self._liveness
-        violation = cluster.violation or (None if is_excused else stall)
+        outdated = bool(cluster.deciders) and not (spec.operations or spec.must_decide)
+        run = Run(_exercised(cluster), remarks=cluster.remarks, outdated=outdated)
+        is_progress = stall is not None and (
+            stall.invariant == "progress" or stall is PROGRESS_UNKNOWN
+        )
+        violation = cluster.violation or (None if is_progress and not self._liveness else stall)
         if violation is None:
-            idle = not (cluster.servers or cluster.deciders or self.subject.predicates)
-            return Run(_exercised(cluster), recovered=stall is None, decided=decided, idle=idle)
+            if stall is PROGRESS_UNKNOWN:
+                cluster.remarks["timer calls"] = stall.explanation
+            idle = not (cluster.servers or cluster.deciders or spec.predicates)
+            return run._replace(recovered=stall is None, decided=decided, idle=idle)
+        if violation.invariant == INCONCLUSIVE:
+            flaw = violation.explanation
+            return run._replace(recovered=False, decided=decided, flaw=flaw, exhausted=True)
         invariant, explanation, error = violation
         settles = violation is stall or (
             invariant == "message storm" and cluster.steps != faulty_steps
@@ -205,7 +236,7 @@ class NodeSearch:
             mistake.invariant = invariant
             mistake.add_note(f"\n{found.replay()}\n")
             raise mistake
-        return Run(_exercised(cluster), found)
+        return run._replace(violation=found)
 
     @captured_prints()
     def reproduces(self, found: NodeCounterexample) -> bool:
@@ -217,6 +248,7 @@ class NodeSearch:
     @captured_prints()
     def shrink(self, found: NodeCounterexample) -> NodeCounterexample:
         """See Search."""
+        found = _fold(found)
         if not found._settles:
             found = self._find_shorter_run(found)
         budget, explanation = SHRINK_BUDGET, found.explanation
@@ -226,7 +258,9 @@ class NodeSearch:
             if budget < 0:
                 return None
             cluster, executed = _replay(found, steps)
-            budget -= max(len(cluster.steps), len(cluster.bodies) // len(cluster.members))
+            active = len(cluster.steps) - len(cluster.idle)
+            budget -= max(active, len(cluster.bodies) // len(cluster.members))
+            budget -= (len(cluster.idle) + sum(cluster.repeats.values())) // TICKS_PER_STEP
             if cluster.violation is None or cluster.violation.invariant != found.invariant:
                 return None
             explanation = cluster.violation.explanation
@@ -238,19 +272,30 @@ class NodeSearch:
     def _find_shorter_run(self, found: NodeCounterexample) -> NodeCounterexample:
         """Removing steps cannot undo a detour, or a cluster that is larger than necessary."""
         random = Random(f"{found.seed}/shorter")
-        for _ in range(SHORTER_RUNS):
+        for number in range(SHORTER_RUNS):
             size = random.choice([min(self._sizes or Schedule.sizes), found._options["replicas"]])
             options = {**found._options, "replicas": size}
             cluster = Cluster(self.subject, **options)
-            random.choice(SCHEDULES)(cluster, random, self._keys).run(
+            ticks = Ticks(number, earlier=self._ticks)
+            random.choice(SCHEDULES)(cluster, random, self._keys, ticks).run(
                 len(found._steps) * 3 // 4 + 1
             )
             with contextlib.suppress(TimeoutError):
                 cluster.check_history()
             if cluster.violation and cluster.violation.invariant == found.invariant:
                 text = cluster.violation.explanation
-                found = replace(found, explanation=text, _options=options, _steps=cluster.steps)
+                other = replace(found, explanation=text, _options=options, _steps=cluster.steps)
+                found = min(_fold(other), found, key=lambda each: len(each._steps))
         return found
+
+
+def _fold(found: NodeCounterexample) -> NodeCounterexample:
+    """Fold the idle ticks, if the violation survives that."""
+    for steps in foldings(*_replay(found, found._steps)):
+        cluster, executed = _replay(found, steps)
+        if cluster.violation and cluster.violation.invariant == found.invariant:
+            return replace(found, explanation=cluster.violation.explanation, _steps=executed)
+    return found
 
 
 def _replay(found: NodeCounterexample, steps: Sequence[Step]) -> tuple[Cluster, list[Step]]:
@@ -269,7 +314,10 @@ def _replay(found: NodeCounterexample, steps: Sequence[Step]) -> tuple[Cluster, 
 
 def _exercised(cluster: Cluster) -> dict[str, int]:
     kinds = Counter([step.detail.kind for step in cluster.steps if step.action == "deliver"])
-    calls = Counter([step.handler for step in cluster.steps if step.action != "deliver"])
+    calls = Counter[str]()
+    for step in cluster.steps:
+        if step.action not in ("deliver", "lose"):
+            calls[step.handler] += 1 + cluster.repeats.get(step.id, 0)
     spec, history = cluster.spec, cluster.history
     totals = {
         "answered requests": sum(map(history.succeeded, history.replies)),

@@ -7,7 +7,7 @@ it. The result is a local minimum.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from itertools import combinations
+from itertools import combinations, pairwise
 
 from msgspec.structs import replace
 
@@ -36,6 +36,14 @@ def shrink(steps: list[Step], attempt: Callable[[list[Step]], list[Step] | None]
             size = size // 2 if size > 7 else size - 1
         if len(steps) == before and not any(map(accept, _scattered_removals(steps))):
             break
+    for step in steps:  # bisect for the fewest ticks
+        low, high = 0, step.max_calls
+        while low + 1 < high:
+            fewer = replace(step, max_calls=(low + high) // 2 if low else 1)
+            if accept([fewer if each.id == step.id else each for each in steps]):
+                high = fewer.max_calls
+            else:
+                low = fewer.max_calls
     for step in steps:  # keep only the times that matter, and round them
         for at_s in (0.0, round(step.at_s, 2), round(step.at_s, 3)) if step.at_s else ():
             if accept([replace(each, at_s=at_s) if each.id == step.id else each for each in steps]):
@@ -45,6 +53,13 @@ def shrink(steps: list[Step], attempt: Callable[[list[Step]], list[Step] | None]
 
 def _scattered_removals(steps: list[Step]) -> Iterator[list[Step]]:
     """Some steps can only be removed together, such as one timeout each of two candidates."""
+    for index, (first, second) in enumerate(pairwise(steps)):  # ticks that add up
+        if first.action == "fire" and (first.member, first.handler) == (
+            second.member,
+            second.handler,
+        ):
+            both = replace(first, max_calls=first.max_calls + second.max_calls)
+            yield [*steps[:index], both, *steps[index + 2 :]]
     for member in sorted({step.member for step in steps}):
         yield [step for step in steps if step.member != member]
     if len(steps) <= MAX_STEPS_FOR_PAIRS:

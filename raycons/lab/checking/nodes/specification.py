@@ -60,6 +60,8 @@ class Predicate:
 class Specification:
     """The arguments that `check` and `Scenario` share. Raises BadArgument."""
 
+    decides_unseen = False  # whether only a run has revealed that the class calls `decide`
+
     def __init__(
         self,
         protocol: type[Node],
