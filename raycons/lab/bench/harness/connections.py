@@ -22,7 +22,7 @@ MAX_OPENING = 32  # at a time, because members limit the number and duration of 
 async def open_connections(cluster: AsyncCluster, count: int) -> AsyncIterator[list[AsyncCluster]]:
     """`count` handles, each with its own sockets and an open session. The first is `cluster`."""
     handles, spec = [cluster], cluster.cluster_spec
-    await _open_session(cluster)
+    await open_session(cluster)
     async with contextlib.AsyncExitStack() as opened:
         if count > 1:
             raise_file_limit()
@@ -32,10 +32,10 @@ async def open_connections(cluster: AsyncCluster, count: int) -> AsyncIterator[l
                 for _ in range(min(MAX_OPENING, count - first)):
                     handle = AsyncCluster(spec, new_client(spec, None, found, transport))
                     handles.append(await opened.enter_async_context(handle))
-                await asyncio.gather(*map(_open_session, handles[first:]))
+                await asyncio.gather(*map(open_session, handles[first:]))
         yield handles
 
 
-async def _open_session(handle: AsyncCluster) -> None:
+async def open_session(handle: AsyncCluster) -> None:
     """A client's first command takes an extra commit for its session. This one changes no key."""
     await handle.client.submit(Range(b"bench", count_only=True))
