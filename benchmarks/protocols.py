@@ -69,10 +69,12 @@ async def independent(writes: Sequence[Operation], members: Sequence[int]) -> Fi
     done = await closed_loop(*writes, clients=CLIENTS, seconds=SECONDS, warm_up_s=WARM_UP_S)
     if not done.operations:
         raise RuntimeError("no write finished: the host is too busy")
-    own, leader, *others = (1e6 * (cpu_s(pid) - s) / done.issued for pid, s in before.items())
+    own, leader, *others = (
+        1e6 * (cpu_s(pid) - s) / done.total_answers for pid, s in before.items()
+    )
     return {
         "independent": done.operations_per_second,
-        "writes": done.issued,
+        "writes": done.total_answers,
         "cpu": leader + sum(others),
         "clients cpu": own,
         "leader cpu": leader,

@@ -23,6 +23,7 @@ from raycons.aio import AsyncCluster
 from raycons.cluster.runtime.heads import joined_head
 from raycons.error_groups import group_id
 from raycons.errors import ClusterError
+from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.workload import summarize
 from raycons.lab.bench.runs import write_load
 
@@ -123,11 +124,12 @@ async def dashboard_report(
         await get("")  # connects to the cluster
         times = []
         views = {view.partition("?")[0] or "overview": view for view in VIEWS}
-        for _ in range(LOOKS):
-            for name, view in (views | _views_of_units(units)).items():
-                times.append((await get(view), name))
-                await asyncio.sleep(0.1)  # so that no look finds the reading of the last one
-        key_search_s = await _until_found(session, f"{url}unit?name={NAME}&key={units - 1}")
+        with collector_paused():
+            for _ in range(LOOKS):
+                for name, view in (views | _views_of_units(units)).items():
+                    times.append((await get(view), name))
+                    await asyncio.sleep(0.1)  # so that no look finds the reading of the last one
+            key_search_s = await _until_found(session, f"{url}unit?name={NAME}&key={units - 1}")
         rates = []
         for number in range(rounds):
             order = (0, PAGES) if number % 2 else (PAGES, 0)

@@ -23,7 +23,7 @@ CAMPAIGNING = ("pre-candidate", "candidate")
 Latencies = Sequence[float] | npt.NDArray[np.float64]
 
 
-def throughput(commits: int, seconds: float) -> float:
+def throughput(commits: float, seconds: float) -> float:
     """Commits per second; NaN if no time has passed."""
     return commits / seconds if seconds else math.nan
 

@@ -197,7 +197,7 @@ async def write_report(
     async with open_connections(cluster, min(connections, clients)) as handles:
         before = await read_usage(cluster)
         load = await write_load(*handles, clients=clients, seconds=seconds, value_bytes=value_bytes)
-        costs = costs_per_commit(before, await read_usage(cluster), load.issued)
+        costs = costs_per_commit(before, await read_usage(cluster), load.total_answers)
     report = await load_report(cluster, "write", load, value_bytes)
     return msgspec.structs.replace(report, connections=len(handles), **costs)
 

@@ -63,6 +63,7 @@ def test_each_operation_is_measured_in_processes() -> None:
         async with measurement_dispatcher() as measure:
             for case in cases:
                 measured = await measure(case, 0)
-                assert measured.figures["operations_per_second"] == len(measured.samples) / 0.4 > 0
+                completed = len(measured.samples) - 2  # each process ends with a call in flight
+                assert measured.figures["operations_per_second"] == completed / 0.4 > 0
 
     uvloop.run(main())

@@ -42,7 +42,7 @@ def test_counts_what_completes_after_the_warm_up() -> None:
     # 15 operations of 0.1 s end before 1.55 s, a 16th is cut by the end; 5 end in the warm-up.
     assert numbers == list(range(len(numbers)))
     assert load.operations == len(numbers) - 5 - 1 == 10
-    assert load.latencies_s == pytest.approx([0.1] * 10)
+    assert load.latencies_s == pytest.approx([0.1] * 11)
     assert load.operations_per_second == pytest.approx(10)
 
 
@@ -54,7 +54,7 @@ def test_an_operation_that_spans_the_warm_up_counts_in_full() -> None:
         clock.now += next(durations)
 
     load = asyncio.run(closed_loop(operation, clients=1, seconds=2.0, warm_up_s=2.0, clock=clock))
-    assert list(load.latencies_s) == [3.0, 0.5]
+    assert list(load.latencies_s) == [3.0, 0.5, 0.5]
 
 
 def test_as_many_operations_are_under_way_as_there_are_clients() -> None:

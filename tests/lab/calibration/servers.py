@@ -1,6 +1,7 @@
 """Model servers, whose true behavior follows from their parameters."""
 
 import asyncio
+import gc
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -65,3 +66,10 @@ class ModelServer:
     async def drain(self) -> None:
         """Wait until the queue is empty."""
         await asyncio.sleep(max(0.0, self._free_s - now()))
+
+
+def collects_garbage() -> bool:
+    """Whether this process stops for a collection if it allocates a few thousand objects now."""
+    before = gc.get_stats()
+    _kept: list[object] = [[] for _ in range(5000)]
+    return gc.get_stats() != before

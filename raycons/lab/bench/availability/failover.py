@@ -28,6 +28,7 @@ from raycons.cluster.status import ClusterStatus
 from raycons.errors import ClusterError, RayconsError
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
 from raycons.lab.bench.availability.phases import Interruption, split_into_phases
+from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.measures import Phases
 from raycons.lab.chaos.faults import Fault
 from raycons.member.clock import boottime
@@ -90,13 +91,14 @@ class Writer:
     async def run(self) -> None:
         """Write until cancelled."""
         try:
-            while True:
-                if len(self._unanswered) < MAX_UNANSWERED:
-                    task = asyncio.create_task(self._write_once(self.issued))
-                    self._unanswered.add(task)
-                    task.add_done_callback(self._unanswered.discard)
-                    self.issued += 1
-                await asyncio.sleep(WRITE_INTERVAL_S)
+            with collector_paused():
+                while True:
+                    if len(self._unanswered) < MAX_UNANSWERED:
+                        task = asyncio.create_task(self._write_once(self.issued))
+                        self._unanswered.add(task)
+                        task.add_done_callback(self._unanswered.discard)
+                        self.issued += 1
+                    await asyncio.sleep(WRITE_INTERVAL_S)
         finally:
             for task in self._unanswered:
                 task.cancel()

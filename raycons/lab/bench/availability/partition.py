@@ -28,6 +28,7 @@ from raycons.cluster.connection import find_live_members, serving_members, trans
 from raycons.cluster.member_actors import ClusterSpec
 from raycons.errors import ClusterError, RayconsError
 from raycons.lab.bench.availability.partitioned_transport import PartitionedClientTransport
+from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.keys.reading import ReadFreshness
 from raycons.member.clock import boottime
 from raycons.member.runtime.rediscovery import addresses
@@ -139,6 +140,7 @@ async def run_partition(
                 await send(boottime())
                 senders.append((side, level, send))
                 sides[side].append(transport)
+        stack.enter_context(collector_paused())
         begin = boottime()
         end = begin + BEFORE_S + seconds + AFTER_S
         async with asyncio.TaskGroup() as group:
@@ -256,8 +258,9 @@ def summarize_side(line: Line, began_s: float, healed_s: float) -> Served:
     (50.0, 4.0, 500.0)
     """
     asked_s = line.answers[:, 0]
-    during = line.answers[(began_s <= asked_s) & (asked_s < healed_s - TIMEOUT_S)]
-    answered = during[~np.isnan(during[:, 1])]
+    patience_s = min(TIMEOUT_S, (healed_s - began_s) / 2)
+    during = line.answers[(began_s <= asked_s) & (asked_s < healed_s - patience_s)]
+    answered = during[during[:, 0] + during[:, 1] <= healed_s]
     some = len(answered) > 0
     p50, p99 = np.percentile(answered[:, 1], (50, 99)) if some else (0.0, 0.0)
     return Served(

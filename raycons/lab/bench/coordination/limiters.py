@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 
 import raycons
 from raycons.aio import AsyncCluster
+from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.runs import Progress, Spread, spread
 from raycons.member.clock import boottime
@@ -46,8 +47,10 @@ class LimiterClient:
         self._limit = limit
 
     def ready(self) -> None:
-        """Return when it is connected."""
+        """Open the session, which takes a commit of its own."""
+        self._cluster.limiter("bench/ready", 10 * SEQUENTIAL_CALLS, per=WINDOW_S).take()
 
+    @collector_paused()
     def saturate(self, name: str, begin: float, end: float) -> Times:
         """Take permits between these times, as fast as they come."""
         limiter = self._cluster.limiter(name, self._limit, per=WINDOW_S)
@@ -57,6 +60,7 @@ class LimiterClient:
             times.append((called, boottime()))
         return np.array(times).reshape(-1, 2)
 
+    @collector_paused()
     def lone(self, name: str) -> list[float]:
         """The seconds that each call takes, far below the limit."""
         took_s = []
@@ -86,14 +90,16 @@ def max_in_window(times: Times, per_s: float) -> int:
 def steady_rate(returned: Times, limit: int, seconds: float) -> float:
     """The permits a second, from the times at which calls returned within `seconds`, in order.
 
-    At the limit they come in bursts, so a plain count would hide how late each burst is.
+    At the limit they come in bursts, so a plain count would hide how late each burst is. But
+    only the count shows a stall before the first burst or after the last.
 
     >>> steady_rate(np.array([0, 0, 1.25, 1.25, 2.5, 2.5]), 2, 3.0)
     1.6
     """
+    counted = len(returned) / seconds
     if len(returned) < 2 * limit:
-        return len(returned) / seconds
-    return limit / float(np.mean(returned[limit:] - returned[:-limit]))
+        return counted
+    return min(counted, limit / float(np.mean(returned[limit:] - returned[:-limit])))
 
 
 async def limiter_report(

@@ -7,6 +7,7 @@ placement          keeps the processes of comparisons on this host
 scratch            temporary directories on a real disk
 disks              warns if disks are too slow
 workload           closed and open loops of one process
+collector          pauses garbage collection during a load
 connections        gives clients their own connections
 clocks             aligns the clocks of hosts
 costs              messages and CPU time per commit

@@ -22,6 +22,7 @@ from raycons.client.settings import ClientSettings
 from raycons.cluster.connection import reopen_client
 from raycons.cluster.member_actors import ClusterSpec
 from raycons.errors import BadArgument, ClusterError
+from raycons.lab.bench.harness.collector import collector_paused
 from raycons.transport.contract import Address, PeerId
 
 # The work of one process with the given number of clients. The context yields a list, and fills it
@@ -94,6 +95,7 @@ async def _receive(pipe: Connection) -> Any:
         ) from None
 
 
+@collector_paused()
 def _process_main(pipe: Connection, way: _ConnectionInfo, part: Workload, clients: int) -> None:
     uvloop.run(_run_workload(pipe, way, part, clients))
 

@@ -18,21 +18,21 @@ import asyncio
 import math
 import time
 from array import array
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 import msgspec
 import numpy as np
 import numpy.typing as npt
 
 from raycons.errors import OutcomeUnknown, Overloaded, Unavailable
+from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.measures import percentile_ms, throughput
 
 Clock = Callable[[], float]
 Operation = Callable[[int], Awaitable[object]]
 Pause = Callable[[float], Awaitable[object]]
 
-# The arrays for latencies are allocated first, because growing them would be measured, too.
-MAX_OPERATIONS_PER_SECOND = 500_000
+MAX_OPERATIONS_PER_SECOND = 500_000  # more than a process can offer
 
 # Operations due within this time begin together: each wake-up takes about 50 microseconds.
 PACE_S = 0.0005
@@ -50,14 +50,18 @@ class ClosedLoopResult(msgspec.Struct, frozen=True):
     clients: int
     operations: int  # completed during the measurement, after the warm-up
     seconds: float
-    latencies_s: npt.NDArray[np.float64]  # shape (operations,), in order of completion
-    issued: int = 0  # all operations, including those of the warm-up
+    # Of those, and of the operations in flight at the end, in the order in which they ended.
+    latencies_s: npt.NDArray[np.float64]
+    total_answers: int = 0  # including those before and after the measurement
     failed: int = 0  # after the warm-up
+    # The finished fractions of the operations in flight at the end, minus those at the start.
+    # Without them, clients that move in waves would gain or lose up to a whole wave.
+    fractions: float = 0.0
 
     @property
     def operations_per_second(self) -> float:
         """Completed operations per second of the measurement."""
-        return throughput(self.operations, self.seconds)
+        return throughput(self.operations + self.fractions, self.seconds)
 
     def percentile_ms(self, percent: float) -> float:
         """A percentile of the latency in milliseconds; NaN if no operation completed."""
@@ -123,6 +127,39 @@ def summarize(load: ClosedLoopResult) -> LoadReport:
     )
 
 
+def closed_loop_result(
+    timelines: Sequence[Sequence[float]], begin: float, end: float
+) -> ClosedLoopResult:
+    """Measure a period. A client's timeline has the time of its start, and then of each answer.
+
+    Operations that are in flight at either end keep their full latency: without them, the slowest
+    would be missing.
+
+    >>> load = closed_loop_result([[0, 4, 8, 12]], begin=5, end=10)
+    >>> load.operations, load.latencies_s.tolist(), load.operations_per_second
+    (1, [4.0, 4.0], 0.25)
+    """
+    ends, latencies, progress = [], [], 0.0
+    for timeline in timelines:
+        times = np.asarray(timeline, dtype=np.float64)
+        overlaps = (times[:-1] < end) & (times[1:] >= begin)
+        ends.append(times[1:][overlaps])
+        latencies.append(np.diff(times)[overlaps])
+        progress += float(np.ptp(np.interp((begin, end), times, np.arange(len(times)))))
+    ended = np.concatenate(ends)
+    completed = int((ended < end).sum())
+    # While the first operations still fill the server's queue, waiting is no measure of progress.
+    is_warm = all(len(timeline) > 1 and timeline[1] <= begin for timeline in timelines)
+    return ClosedLoopResult(
+        clients=len(timelines),
+        operations=completed,
+        seconds=round(end - begin, 6),
+        latencies_s=np.concatenate(latencies)[np.argsort(ended, kind="stable")],
+        total_answers=sum(len(timeline) - 1 for timeline in timelines),
+        fractions=progress - completed if is_warm else 0.0,
+    )
+
+
 async def closed_loop(
     *operations: Operation,
     clients: int,
@@ -140,26 +177,22 @@ async def closed_loop(
         seconds: how long to measure, after the warm-up.
         warm_up_s: how long the load runs before the measurement.
         clock: a monotonic clock, in seconds; by default `time.perf_counter`.
-        tolerated: the errors that are counted as failed operations.
-
-    Returns:
-        The operations that completed during the measurement. Those that began in the warm-up are
-        included with their full latency: without them, the slowest would be missing.
+        tolerated: the errors that are counted as failed operations. The client's wait continues,
+            so the time of a failure is part of its next latency.
 
     Raises:
         any other error of an operation; the other clients are cancelled.
     """
     if clients < 1:
         raise ValueError(f"clients: expected at least 1, got {clients}")
-    latencies = np.empty(int(seconds * MAX_OPERATIONS_PER_SECOND) + clients, dtype=np.float64)
     clock = clock or time.perf_counter
-    begin = clock() + warm_up_s
-    end = begin + seconds
-    issued = completed = failed = 0
+    timelines = [array("d") for _ in range(clients)]
+    unserved_s: list[float] = []  # the waits of the clients whose last operation failed
+    issued = failed = 0
 
-    async def client(operation: Operation) -> None:
-        nonlocal issued, completed, failed
-        now = clock()
+    async def client(operation: Operation, timeline: array[float]) -> None:
+        nonlocal issued, failed
+        timeline.append(now := clock())
         while now < end:
             number = issued
             issued += 1
@@ -169,19 +202,20 @@ async def closed_loop(
                 await asyncio.sleep(0)  # a refusal can come without yielding to the event loop
                 now = clock()
                 failed += now >= begin
-                continue
-            done = clock()
-            if begin <= done < end:
-                latencies[completed] = done - now
-                completed += 1
-            now = done
+            else:
+                timeline.append(now := clock())
+        if now > timeline[-1]:
+            unserved_s.append(now - timeline[-1])
 
-    async with asyncio.TaskGroup() as group:
-        for each in range(clients):
-            group.create_task(client(operations[each % len(operations)]))
-    return ClosedLoopResult(
-        clients, completed, seconds, latencies[:completed].copy(), issued, failed
-    )
+    with collector_paused():
+        begin = clock() + warm_up_s
+        end = begin + seconds
+        async with asyncio.TaskGroup() as group:
+            for each, timeline in enumerate(timelines):
+                group.create_task(client(operations[each % len(operations)], timeline))
+    load = closed_loop_result(timelines, begin, end)
+    latencies_s = np.append(load.latencies_s, unserved_s)
+    return msgspec.structs.replace(load, latencies_s=latencies_s, failed=failed)
 
 
 async def _sleep_precisely(seconds: float) -> None:
@@ -221,7 +255,6 @@ async def open_loop(
             f"operations_per_second={operations_per_second}: none is due within {seconds} s"
         )
     clock = clock or time.perf_counter
-    start = clock()
     due, ended = array("d"), array("d")  # of each operation that was sent
     succeeded = bytearray()
     under_way: set[asyncio.Task[None]] = set()
@@ -237,27 +270,30 @@ async def open_loop(
             pass
         ended[number] = clock()
 
-    async with asyncio.TaskGroup() as group:
-        position = 0  # in the schedule
-        while position < total:
-            await pause(max(start + position / operations_per_second - clock(), PACE_S))
-            now = clock()
-            first = max(position, due_by(now - MAX_LAG_S))
-            position = min(due_by(now), first + min(MAX_BURST, max_in_flight - len(under_way)))
-            for each in range(first, position):
-                due.append(start + each / operations_per_second)
-                ended.append(math.nan)
-                succeeded.append(False)
-                task = group.create_task(call(len(due) - 1))
-                under_way.add(task)
-                task.add_done_callback(under_way.discard)
-        if under_way:
-            await asyncio.wait(under_way, timeout=patience_s)
-        for task in under_way:
-            task.cancel()
+    with collector_paused():
+        start = clock()
+        async with asyncio.TaskGroup() as group:
+            position = 0  # in the schedule
+            while position < total:
+                await pause(max(start + position / operations_per_second - clock(), PACE_S))
+                now = clock()
+                first = max(position, due_by(now - MAX_LAG_S))
+                position = min(due_by(now), first + min(MAX_BURST, max_in_flight - len(under_way)))
+                for each in range(first, position):
+                    due.append(start + each / operations_per_second)
+                    ended.append(math.nan)
+                    succeeded.append(False)
+                    task = group.create_task(call(len(due) - 1))
+                    under_way.add(task)
+                    task.add_done_callback(under_way.discard)
+            if under_way:
+                await asyncio.wait(under_way, timeout=patience_s)
+            for task in under_way:
+                task.cancel()
+        gave_up = clock()
     due_s, ended_s, ok = np.array(due), np.array(ended), np.array(succeeded, dtype=bool)
     pending = np.isnan(ended_s)
-    ended_s[pending] = clock()
+    ended_s[pending] = gave_up
     latencies_s, offered = ended_s - due_s, total - warming
     begin, seconds = (
         start + (warming - 0.5) / operations_per_second,

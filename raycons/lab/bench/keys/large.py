@@ -15,6 +15,7 @@ import ray
 from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.errors import BadArgument
+from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.runs import Progress, write_operation
 from raycons.member.clock import boottime
@@ -50,10 +51,12 @@ class Writer:
         write = write_operation(await aio.connect(name), VALUE_BYTES)
 
         async def go_on() -> None:
-            for number in itertools.count():
+            with collector_paused():
                 began = boottime()
-                await write(number)
-                self._spans.append((began, boottime()))
+                for number in itertools.count():
+                    await write(number)
+                    self._spans.append((began, ended := boottime()))
+                    began = ended
 
         await write(0)
         self._task = asyncio.create_task(go_on())
@@ -65,7 +68,7 @@ class Writer:
             if (await asyncio.wait([self._task], timeout=0.01))[0]:
                 self._task.result()  # raises the error of a write
         spans, self._spans = self._spans, []
-        return [end - began for began, end in spans if end > first]
+        return [end - began for began, end in spans if end > first and began < last]
 
 
 async def large_report(
@@ -125,9 +128,10 @@ async def _measure(
     request: Callable[[], Awaitable[object]],
     after_s: float,
 ) -> ConcurrentWrites:
-    term, began = (await cluster.status()).term, boottime()
-    await request()
-    took_s = boottime() - began
+    with collector_paused():
+        term, began = (await cluster.status()).term, boottime()
+        await request()
+        took_s = boottime() - began
     await asyncio.sleep(after_s)
     latencies_s = await writer.latencies_s.remote(began, boottime())
     p50, p99, most = (1e3 * np.percentile(latencies_s, [50, 99, 100])).round(1).tolist()

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import time
+from array import array
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Literal, NamedTuple
 
-import numpy as np
-
 from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.client_processes import client_processes
-from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop
+from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop, closed_loop_result
 
 KEYS = 1000  # the number of keys, which the load uses in turn
 WARM_UP_S = 0.5
@@ -67,38 +66,28 @@ async def read_load(
         begin = time.monotonic()
         await asyncio.sleep(seconds)
         end = time.monotonic()
-    ended, latencies = np.concatenate(parts, axis=1)
-    inside = latencies[(begin <= ended) & (ended < end)]
-    return ClosedLoopResult(clients, len(inside), end - begin, inside)
+    return closed_loop_result(parts, begin, end)
 
 
 @asynccontextmanager
 async def _read(
     cluster: AsyncCluster, clients: int, *, fresh: ReadFreshness
 ) -> AsyncIterator[list[Any]]:
-    """Read until the context ends; then the list has one array: when each read ended, and how long
-    it took.
-    """
+    """Read until the context ends; then the list has each client's timeline."""
     read = read_operation(cluster, fresh)
-    ended: list[float] = []
-    took: list[float] = []
-    results: list[Any] = []
+    timelines = [array("d") for _ in range(clients)]
     going = True
 
-    async def client(number: int) -> None:
-        now = time.monotonic()
+    async def client(number: int, timeline: array[float]) -> None:
+        timeline.append(time.monotonic())
         while going:
             await read(number)
             number += clients
-            done = time.monotonic()
-            ended.append(done)
-            took.append(done - now)
-            now = done
+            timeline.append(time.monotonic())
 
     await read(0)
     async with asyncio.TaskGroup() as group:
-        for number in range(clients):
-            group.create_task(client(number))
-        yield results
+        for number, timeline in enumerate(timelines):
+            group.create_task(client(number, timeline))
+        yield timelines
         going = False
-    results.append(np.array([ended, took]))

@@ -14,6 +14,7 @@ import numpy.typing as npt
 
 from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.client_processes import client_processes
+from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.runs import Progress, Spread, spread
 from raycons.member.clock import boottime
 
@@ -101,12 +102,13 @@ async def measure_deliveries(
     kv = cluster.kv()
     writes_s = []
     async with client_processes(cluster, _watch, clients=watchers, processes=processes) as arrivals:
-        for number in range(WARM_UP + changes):
-            await asyncio.sleep(PAUSE_S)
-            begun = boottime()
-            await kv.put(KEY, _TIME.pack(begun))
-            writes_s.append(boottime() - begun)
-            progress(max(0, number + 1 - WARM_UP))
+        with collector_paused():
+            for number in range(WARM_UP + changes):
+                await asyncio.sleep(PAUSE_S)
+                begun = boottime()
+                await kv.put(KEY, _TIME.pack(begun))
+                writes_s.append(boottime() - begun)
+                progress(max(0, number + 1 - WARM_UP))
         await kv.put(KEY, b"")
     return DeliveryTimes(np.array(arrivals)[:, WARM_UP:], np.array(writes_s[WARM_UP:]))
 

@@ -13,6 +13,7 @@ import numpy as np
 import ray
 
 from raycons.actors.handles import durable
+from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.runs import Progress, Spread, spread
 
@@ -99,6 +100,7 @@ def actor_report(cluster: str, *, rounds: int, calls: int, progress: Progress) -
     )
 
 
+@collector_paused()
 def _measure(actor: Any, calls: int) -> _Round:
     writes = _sequential_latency_ms(lambda: actor.add.remote(1), calls)
     reads = _sequential_latency_ms(actor.look.remote, calls)

@@ -13,6 +13,7 @@ import ray
 import raycons
 from raycons.aio import AsyncCluster
 from raycons.errors import QueueEmpty
+from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.runs import Progress, Spread, spread
 
@@ -68,13 +69,16 @@ async def queue_report(
     rates = []
     for number in range(rounds + 1):
         working = [each.work.remote(batch) for each in processes]
-        begun = perf_counter()
-        await queue.put_all(bytes(value_bytes) for _ in range(items))
-        while left := sum((await queue.length())[1:]):
-            # A question costs as much as a request of a worker, so ask rarely until near the end.
-            spent_s = perf_counter() - begun
-            await asyncio.sleep(max(POLL_S, spent_s * min(left / max(items - left, 1) / 2, 0.5)))
-        rates.append(items / (perf_counter() - begun))
+        with collector_paused():
+            begun = perf_counter()
+            await queue.put_all(bytes(value_bytes) for _ in range(items))
+            while left := sum((await queue.length())[1:]):
+                # A poll costs as much as a worker's request, so poll rarely until near the end.
+                spent_s = perf_counter() - begun
+                await asyncio.sleep(
+                    max(POLL_S, spent_s * min(left / max(items - left, 1) / 2, 0.5))
+                )
+            rates.append(items / (perf_counter() - begun))
         taken = sum([await each for each in working])
         if taken != items:  # an item that two workers took counts twice
             raise AssertionError(f"{items} items were put, and {taken} taken")

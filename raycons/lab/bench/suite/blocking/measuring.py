@@ -10,7 +10,7 @@ from raycons.lab.bench.harness.placement import require_single_host
 from raycons.lab.bench.suite.blocking.callers import PEER_CALLERS, RayconsCaller
 from raycons.lab.bench.suite.blocking.cases import BlockingCase
 from raycons.lab.bench.suite.blocking.processes import CallingProcesses, Load
-from raycons.lab.bench.suite.latencies import measurement
+from raycons.lab.bench.suite.latencies import closed_loop_measurement
 from raycons.lab.bench.suite.loads.clusters import LoadRunner
 from raycons.lab.bench.suite.peers.installed import library_version
 from raycons.lab.bench.suite.peers.serving import PeerRunner, worker_niceness
@@ -42,10 +42,10 @@ class BlockingRunner:
         if self._processes is None:
             await require_single_host()
             self._processes = CallingProcesses(await worker_niceness())
-        latencies_s = await self._processes.measure(
+        load = await self._processes.measure(
             await self._load(planned), planned.processes, planned.warm_up_s, planned.seconds
         )
-        return measurement(latencies_s, operations_per_second=len(latencies_s) / planned.seconds)
+        return closed_loop_measurement(load)
 
     async def _load(self, planned: BlockingCase) -> Load:
         work = planned.operation, planned.value_bytes

@@ -10,18 +10,18 @@ import itertools
 import os
 import signal
 import time
+from array import array
 from collections.abc import Callable
 from multiprocessing import get_context
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 from typing import Any, NamedTuple
 
-import numpy as np
-
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.client_processes import EXIT_TIMEOUT_S, MAX_CONCURRENT_STARTS
+from raycons.lab.bench.harness.collector import collector_paused
+from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop_result
 from raycons.lab.bench.suite.blocking.callers import Caller
-from raycons.lab.bench.suite.records import Samples
 
 KEYS = 100  # of each process
 PATIENCE_S = 60.0  # for a process to connect, or to end its last call
@@ -34,8 +34,7 @@ class Load(NamedTuple):
     connect: Callable[[], Caller]
     operation: str
     value_bytes: int
-    # On the monotonic clock, which all processes share. Without them, a process only prepares.
-    measured_from: float = 0.0
+    # On the monotonic clock, which all processes share. Without it, a process only prepares.
     measured_until: float = 0.0
 
 
@@ -46,16 +45,19 @@ class CallingProcesses:
         self._niceness = niceness
         self._running: list[tuple[BaseProcess, Connection]] = []
 
-    async def measure(self, load: Load, count: int, warm_up_s: float, seconds: float) -> Samples:
-        """The latencies of the calls that ended in the measured time; raises ClusterError."""
+    async def measure(
+        self, load: Load, count: int, warm_up_s: float, seconds: float
+    ) -> ClosedLoopResult:
+        """Measure a closed loop with `count` processes; raises ClusterError."""
         try:
             self._start(count)
             pipes = [pipe for _, pipe in self._running[:count]]
             for first in range(0, count, MAX_CONCURRENT_STARTS):
                 await asyncio.to_thread(_run, pipes[first : first + MAX_CONCURRENT_STARTS], load)
             begin = time.monotonic() + warm_up_s
-            load = load._replace(measured_from=begin, measured_until=begin + seconds)
-            return np.concatenate(await asyncio.to_thread(_run, pipes, load))
+            load = load._replace(measured_until=begin + seconds)
+            timelines = await asyncio.to_thread(_run, pipes, load)
+            return closed_loop_result(timelines, begin, load.measured_until)
         except BaseException:
             self.close()  # the next round must not read their answers
             raise
@@ -132,14 +134,12 @@ def _operation(caller: Caller, name: str, keys: list[str], value: bytes) -> Call
     return operations[name]
 
 
-def _closed_loop(operation: Callable[[str], object], keys: list[str], load: Load) -> Samples:
-    latencies_s, began = [], time.monotonic()
+@collector_paused()
+def _closed_loop(operation: Callable[[str], object], keys: list[str], load: Load) -> array[float]:
+    timeline = array("d", [time.monotonic()])
     for key in itertools.cycle(keys):
         operation(key)
-        ended = time.monotonic()
-        if ended >= load.measured_until:
+        timeline.append(time.monotonic())
+        if timeline[-1] >= load.measured_until:
             break
-        if ended >= load.measured_from:
-            latencies_s.append(ended - began)
-        began = ended
-    return np.array(latencies_s, dtype=np.float64)
+    return timeline

@@ -7,8 +7,9 @@ import asyncio
 import numpy as np
 
 from raycons.errors import ClusterError, RayconsError
-from raycons.lab.bench.availability.failover import Write
+from raycons.lab.bench.availability.failover import TRIAL_TIMEOUT_S, Write
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
+from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.suite.records import Samples
 from raycons.lab.bench.suite.runner import Measurement
 from raycons.member.clock import boottime
@@ -42,15 +43,18 @@ async def record_acknowledgements(
     await faults.wait_until_ready()
     begin = boottime()
     acknowledged: list[float] = []
+    served = asyncio.Event()
 
     async def client(number: int) -> None:
-        while True:
-            try:
-                await write(number)
-            except RayconsError:
-                await asyncio.sleep(PAUSE_S)
-            else:
-                acknowledged.append(boottime() - begin)
+        with collector_paused():
+            while True:
+                try:
+                    await write(number)
+                except RayconsError:
+                    await asyncio.sleep(PAUSE_S)
+                else:
+                    acknowledged.append(boottime() - begin)
+                    served.set()
 
     writing = [asyncio.create_task(client(number)) for number in range(clients)]
     try:
@@ -64,9 +68,14 @@ async def record_acknowledgements(
         finally:
             await fault.heal()
         await asyncio.sleep(after_s)
-        await (
-            faults.wait_until_healthy()
-        )  # on a busy host, the return of service may take longer than that
+        await faults.wait_until_healthy()
+        served.clear()  # a silence that has not ended yet would be missing
+        try:
+            await asyncio.wait_for(served.wait(), TRIAL_TIMEOUT_S)
+        except TimeoutError:
+            raise ClusterError.timed_out(
+                f"no write was acknowledged within {TRIAL_TIMEOUT_S:g} s after the fault ended"
+            ) from None
     finally:
         for task in writing:
             task.cancel()

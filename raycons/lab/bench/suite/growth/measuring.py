@@ -11,6 +11,7 @@ from raycons.aio import AsyncCluster
 from raycons.cluster.status import ClusterStatus
 from raycons.kv.handle import AsyncKv
 from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
+from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.workload import closed_loop
 from raycons.lab.bench.suite.growth.cases import VALUE_BYTES, GrowthCase
 from raycons.lab.bench.suite.records import Samples
@@ -72,13 +73,17 @@ async def _measure_join(
 ) -> tuple[dict[str, float], Samples]:
     """Add a member, which gets all data, while clients write."""
     clock = asyncio.get_running_loop().time
-    began = clock()
-    joining = asyncio.create_task(cluster.add_member(timeout=TIMEOUT_S))
-    latencies = [await _write_latencies(kv, SLICE_S)]
-    while not joining.done():
-        latencies.append(await _write_latencies(kv, SLICE_S))
-    joined = await joining
-    catch_up_s = clock() - began
+
+    async def join() -> tuple[int, float]:
+        began = clock()
+        return await cluster.add_member(timeout=TIMEOUT_S), clock() - began
+
+    joining = asyncio.create_task(join())
+    with collector_paused():
+        latencies = [await _write_latencies(kv, SLICE_S)]
+        while not joining.done():
+            latencies.append(await _write_latencies(kv, SLICE_S))
+    joined, catch_up_s = await joining
     status = (await cluster.status()).replica(joined)
     together = np.concatenate(latencies)
     figures = {"join_s": catch_up_s, "p99_joining_ms": _p99_ms(together)}

@@ -10,7 +10,7 @@ import numpy as np
 from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.costs import costs_per_commit, read_usage
 from raycons.lab.bench.harness.workload import ClosedLoopResult, OpenLoopResult
-from raycons.lab.bench.suite.latencies import measurement
+from raycons.lab.bench.suite.latencies import closed_loop_measurement, measurement
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.loads.processes import ClientProcessPool
 from raycons.lab.bench.suite.nodes import bottleneck, node_use
@@ -47,13 +47,8 @@ async def measure_load(
 
 def pool_closed_loops(loads: Sequence[ClosedLoopResult]) -> tuple[Measurement, int]:
     """The result of all processes, and their commits including those of the warm-up."""
-    failed = sum(one.failed for one in loads)
-    measured = measurement(
-        np.concatenate([one.latencies_s for one in loads]),
-        operations_per_second=sum(one.operations_per_second for one in loads),
-        failed=failed,
-    )
-    return measured, sum(one.issued for one in loads) - failed
+    measured = closed_loop_measurement(*loads, failed=sum(one.failed for one in loads))
+    return measured, sum(one.total_answers for one in loads)
 
 
 def pool_open_loops(loads: Sequence[OpenLoopResult]) -> tuple[Measurement, int]:

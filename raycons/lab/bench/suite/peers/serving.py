@@ -19,7 +19,7 @@ from raycons.errors import ClusterError, RayconsError
 from raycons.lab.bench.harness.placement import on_this_node, require_single_host
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop
-from raycons.lab.bench.suite.latencies import measurement
+from raycons.lab.bench.suite.latencies import closed_loop_measurement
 from raycons.lab.bench.suite.loads.cases import SIMPLE_MIXES
 from raycons.lab.bench.suite.loads.table import CONCURRENT_INSERTS, OPERATIONS_PER_ROUND, RECORDS
 from raycons.lab.bench.suite.loads.ycsb import draw
@@ -78,7 +78,7 @@ class PeerRunner:
             load = await _load(served, planned, seed=number)
         each = WATCHES if planned.operation == "watch" else 1  # a change counts for every watch
         per_second = each * load.operations_per_second
-        return measurement(load.latencies_s, operations_per_second=per_second)
+        return closed_loop_measurement(load, operations_per_second=per_second)
 
     async def port(self, name: str) -> int:
         """The port of a peer that has one, for clients in other processes; raises as `measure`."""

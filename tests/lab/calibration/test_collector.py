@@ -1,0 +1,85 @@
+"""A load generator does not collect garbage while it measures."""
+
+import contextlib
+import gc
+import weakref
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+import pytest
+
+from raycons.lab.bench.harness import collector
+from raycons.lab.bench.harness.collector import collector_paused
+from raycons.lab.bench.harness.workload import closed_loop, open_loop
+from tests.lab.calibration.servers import ModelServer, collects_garbage
+from tests.lab.calibration.virtual_time import run
+
+LOOPS = [partial(closed_loop, clients=2), partial(open_loop, operations_per_second=10)]
+
+
+@pytest.fixture(autouse=True)
+def own_settings() -> Iterator[None]:
+    before = gc.get_threshold()
+    gc.set_threshold(600, 11, 12)
+    yield
+    gc.set_threshold(*before)
+    gc.enable()
+
+
+def settings() -> object:
+    return gc.isenabled(), gc.get_threshold()
+
+
+@pytest.mark.parametrize("loop", LOOPS)
+@pytest.mark.parametrize("ending", [None, RuntimeError])
+def test_a_loop_pauses_the_collector_and_restores_it(loop: Any, ending: Any) -> None:
+    before, server, seen = settings(), ModelServer(latencies_s=[0.2]), set()
+
+    async def operation(number: int) -> None:
+        seen.add(collects_garbage())
+        await server()
+        if ending and number == 5:
+            raise ending
+
+    with pytest.raises(ExceptionGroup) if ending else contextlib.nullcontext():
+        run(loop(operation, seconds=1))
+    assert seen == {False}
+    assert settings() == before and collects_garbage()
+
+
+@pytest.mark.parametrize("disable", [gc.disable, partial(gc.set_threshold, 0)])
+def test_a_disabled_collector_stays_disabled(disable: Any) -> None:
+    disable()
+    before = settings()
+    with collector_paused():
+        pass
+    assert settings() == before
+
+
+def test_a_setting_that_the_program_changes_meanwhile_stays() -> None:
+    with collector_paused():
+        gc.set_threshold(900)
+    assert gc.get_threshold()[0] == 900
+
+
+def test_pauses_can_end_in_any_order() -> None:
+    before, first = settings(), contextlib.ExitStack()
+    first.enter_context(collector_paused())
+    with collector_paused():
+        first.close()
+        assert not collects_garbage()
+    assert settings() == before
+
+
+def test_garbage_is_bounded_in_a_long_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Cycle:
+        def __init__(self) -> None:
+            self.itself = self
+
+    monkeypatch.setattr(collector, "MAX_NEW_OBJECTS", 5000)
+    alive: weakref.WeakSet[Cycle] = weakref.WeakSet()
+    with collector_paused():
+        for _ in range(30_000):
+            alive.add(Cycle())
+            assert len(alive) < 5100
