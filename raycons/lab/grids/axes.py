@@ -16,7 +16,7 @@ from raycons.lab.bench.suite.loads.cases import DEFAULT_CLIENTS, DEFAULT_VALUE_B
 from raycons.lab.bench.suite.records import AUTO
 from raycons.lab.bench.suite.setups import RoundTrips
 from raycons.lab.nodes.host import is_node_class
-from raycons.lab.variants.links import check_milliseconds, one_way_delays, table_size
+from raycons.lab.variants.links import check_milliseconds, one_way_delays, table_labels, table_size
 from raycons.lab.variants.rules import check_variant
 from raycons.numeric import real_number, whole_number
 
@@ -30,6 +30,12 @@ class Axis(NamedTuple):
     parse: Parse
     depth: int = 0  # numbers that are nested this deep are one value: 2 for a matrix
     optional: bool = False  # whether None and "none" are valid values
+
+
+class LabeledTable(tuple[tuple[float, ...], ...]):
+    """A matrix of round trips, with the labels by which `leader` can name its members."""
+
+    labels: Mapping[int, str]
 
 
 def axis_values(name: str, given: object) -> list[Any]:
@@ -145,7 +151,23 @@ def _round_trips(value: Any) -> RoundTrips:
     if size is None:
         return check_milliseconds("rtt_ms", value)
     delays_s, ids = one_way_delays(value, size), range(1, size + 1)
-    return tuple(tuple(round(2e3 * delays_s.get((a, b), 0), 6) for b in ids) for a in ids)
+    table = LabeledTable(tuple(round(2e3 * delays_s.get((a, b), 0), 6) for b in ids) for a in ids)
+    table.labels = table_labels(value)
+    return table
+
+
+def _member(value: Any) -> int | str:
+    member = value if isinstance(value, str) else whole_number(value)
+    if member is None:
+        raise ValueError("a member's number, from 1, or its label in rtt_ms")
+    return member
+
+
+def _bound(value: Any) -> float:
+    bound_ms = real_number(value)
+    if bound_ms is None or not 0 < bound_ms < math.inf:
+        raise ValueError("a positive number of milliseconds")
+    return bound_ms
 
 
 AXES = {
@@ -156,11 +178,13 @@ AXES = {
     "connections": Axis(1, integer(1), optional=True),
     "processes": Axis(None, integer(1), optional=True),
     "rate": Axis(None, _rate, optional=True),
+    "max_p99_ms": Axis(None, _bound, optional=True),
     "value_bytes": Axis(DEFAULT_VALUE_BYTES, integer(0, MemberSettings().max_value_bytes)),
     "read_share": Axis(0.0, _share),
     "transport": Axis("tcp", _one_of(*TRANSPORTS)),
     "storage": Axis("disk", _one_of(*STORAGES)),
     "rtt_ms": Axis(0.0, _round_trips, depth=2),
+    "leader": Axis(None, _member, optional=True),
     "election_timeout_ms": Axis(None, integer(1), optional=True),
     "fault": Axis(None, _one_of(*SINGLE_NODE_FAULTS), optional=True),
 }

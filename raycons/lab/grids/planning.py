@@ -25,11 +25,12 @@ from raycons.lab.bench.suite.plan import Plan
 from raycons.lab.bench.suite.records import AUTO, GRID, PER_CLIENT, PER_PROCESS, Case
 from raycons.lab.bench.suite.setups import ClusterCase, Setup
 from raycons.lab.chaos.kinds import unsupported_reason
-from raycons.lab.grids.axes import AXES, axis_values, checked, integer
+from raycons.lab.grids.axes import AXES, LabeledTable, axis_values, checked, integer
 from raycons.lab.report.formatting import roles_text
 from raycons.lab.variants.links import Links, one_way_delays, table_size
 from raycons.lab.variants.replicas import replica_factory
 from raycons.lab.variants.runner import with_runner
+from raycons.member.monitoring.trace_recorder import member_label
 
 OPTIONS = {"rounds": 3, "seconds": 2.0, "trials": 3, "hosts": 1, "skip_impossible": False}
 WARM_UP_S = 0.5
@@ -47,6 +48,11 @@ def plan_grid(grid: Mapping[str, Any]) -> Plan:
     _check_names(grid)
     axes = {name: axis_values(name, grid.get(name, axis.default)) for name, axis in AXES.items()}
     _check_variants(axes["protocol"])
+    if any(axes["max_p99_ms"]) and not (AUTO in axes["rate"] and None in axes["fault"]):
+        raise BadArgument(
+            f"max_p99_ms bounds the search for the highest rate, which needs rate={AUTO!r} and a"
+            " combination without a fault"
+        )
     options = {**OPTIONS, **grid}
     rounds, trials = (checked(name, options[name], integer(1)) for name in ("rounds", "trials"))
     seconds = check_seconds("seconds", options["seconds"])
@@ -86,6 +92,8 @@ def _plan_case(combination: Combination, seconds: float, trials: int) -> Cluster
     with_runner(setup.settings, replica_factory(setup.variant, setup.settings), Links({}))
     if fault and combination["rate"] == AUTO:  # there is no single rate to keep up during a fault
         combination = {**combination, "rate": None}
+    if combination["rate"] != AUTO:
+        combination = {**combination, "max_p99_ms": None}
     clients, rate = combination["clients"], combination["rate"]
     rate = None if rate == AUTO else rate
     if rate and fault is None and rate * seconds < 1:
@@ -103,7 +111,8 @@ def _plan_case(combination: Combination, seconds: float, trials: int) -> Cluster
         processes=processes,
         operations_per_second=rate or 0,
         seconds=seconds,
-        warm_up_s=_search_warm_up_s(setup) if combination["rate"] == AUTO else WARM_UP_S,
+        warm_up_s=_warm_up_s(setup),
+        max_p99_ms=combination["max_p99_ms"],
     )
     if fault is None:
         return load
@@ -128,7 +137,20 @@ def _setup(combination: Combination) -> Setup:
         timeout_s = combination["election_timeout_ms"] / 1e3
         heartbeat_s = raft.heartbeat_interval_s * (timeout_s / raft.election_timeout_s)
         raft = replace(raft, election_timeout_s=timeout_s, heartbeat_interval_s=heartbeat_s)
-    return Setup(replace(shape, raft=raft), variant, combination["rtt_ms"])
+    setup = Setup(replace(shape, raft=raft), variant, combination["rtt_ms"])
+    leader = combination["leader"]
+    return setup if leader is None else replace(setup, leader=_leader_id(leader, setup))
+
+
+def _leader_id(leader: int | str, setup: Setup) -> int:
+    if not setup.possible_leaders:
+        raise BadArgument("CASPaxos has no leader, so it needs leader=None")
+    labels = setup.rtt_ms.labels if isinstance(setup.rtt_ms, LabeledTable) else {}
+    for id in setup.possible_leaders:
+        if leader in (id, member_label(id), labels.get(id)):
+            return id
+    choices = ", ".join(repr(labels.get(id, id)) for id in setup.possible_leaders)
+    raise BadArgument(f"leader={leader!r}: expected a member that can lead, one of {choices}")
 
 
 def _case(combination: Combination, setup: Setup) -> Case:
@@ -142,8 +164,10 @@ def _case(combination: Combination, setup: Setup) -> Case:
         "connections": _connections(combination),
         **({"processes": combination["processes"]} if combination["processes"] else {}),
         **({"offered_per_second": rate} if rate else {}),
+        **({"max_p99_ms": combination["max_p99_ms"]} if combination["max_p99_ms"] else {}),
         "value_bytes": combination["value_bytes"],
         "rtt_ms": json.dumps(rtt_ms) if isinstance(rtt_ms, tuple) else rtt_ms,
+        **({"leader": setup.leader} if setup.leader else {}),
         "election_timeout_ms": setup.election_timeout_ms,
         **({"fault": fault} if fault else {}),
     }
@@ -168,8 +192,8 @@ def _connections(combination: Combination) -> str | int:
     return PER_PROCESS if processes and connections == 1 else int(max(connections, processes or 1))
 
 
-def _search_warm_up_s(setup: Setup) -> float:
-    """Long enough for the slowest first answers, or a distant cluster would seem overloaded."""
+def _warm_up_s(setup: Setup) -> float:
+    """Long enough for the slowest first answers, or a distant cluster would seem slower."""
     delay_s = max(one_way_delays(setup.rtt_ms, setup.settings.size).values(), default=0.0)
     return max(WARM_UP_S, WARM_UP_ROUND_TRIPS * 2 * delay_s)
 
@@ -197,6 +221,8 @@ def _check_fault(setup: Setup, fault: str) -> None:
         reason = "a cluster needs at least 3 replicas to survive the loss of one"
     elif fault == "kill" and setup.shape.storage == "memory" and setup.rtt_ms:
         reason = "a killed member in memory is replaced by a new one, which rtt_ms does not cover"
+    elif fault == "kill" and setup.shape.storage == "memory" and setup.leader:
+        reason = "a killed member in memory is replaced by a new one, so it cannot lead again"
     if reason:
         raise BadArgument(f"fault={fault!r} cannot be measured: {reason}")
 

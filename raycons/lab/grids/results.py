@@ -50,7 +50,7 @@ class Results:
         units. Rows without a fault have `operations_per_second`, `p50_ms`, `p99_ms`,
         `messages_per_commit` and `cpu_per_commit_us`. Rows with a fault have `failover_ms`, the
         median of the round's trials, and its phases. A round that failed has only a `problem`.
-        With `rate="auto"`, a round has one row per rate.
+        With `rate="auto"`, a round has one row per rate, and `confirmed` marks its result.
         """
         return _pandas().DataFrame(round_rows(self._reading.results))
 

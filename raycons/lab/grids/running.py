@@ -8,7 +8,7 @@ import os
 import sys
 import tempfile
 import warnings
-from collections.abc import Coroutine, Iterable
+from collections.abc import Coroutine, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, TypeVar
@@ -23,6 +23,7 @@ from raycons.lab.bench.harness.hosts import HostReservation
 from raycons.lab.bench.harness.placement import reserve_hosts
 from raycons.lab.bench.suite.dispatch import measure_rounds
 from raycons.lab.bench.suite.environment import describe_environment
+from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.bench.suite.resuming import open_results, reuse_note
 from raycons.lab.bench.suite.runner import begin_suite, missing_rounds
 from raycons.lab.grids.planning import plan_grid
@@ -40,11 +41,13 @@ def sweep(
     connections: int | Iterable[int | None] | None = 1,
     processes: int | Iterable[int | None] | None = None,
     rate: float | str | Iterable[float | str | None] | None = None,
+    max_p99_ms: float | Iterable[float | None] | None = None,
     value_bytes: int | Iterable[int] = 64,
     read_share: float | Iterable[float] = 0.0,
     transport: str | Iterable[str] = "tcp",
     storage: str | Iterable[str] = "disk",
     rtt_ms: float | Iterable[Any] = 0.0,
+    leader: int | str | Iterable[int | str | None] | None = None,
     election_timeout_ms: int | Iterable[int | None] | None = None,
     fault: str | Iterable[str | None] | None = None,
     rounds: int = 3,
@@ -72,12 +75,17 @@ def sweep(
             None runs the clients in this process.
         rate: the operations per second of all clients together. They start on schedule, without
             waiting for earlier ones, and latency counts from the scheduled time. "auto" raises
-            the rate until the cluster falls behind, and gives one row per rate.
+            the rate until the cluster falls behind, confirms the highest sustained rate in a run of
+            five times `seconds`, and gives one row per rate.
+        max_p99_ms: with `rate="auto"`, find the highest rate whose p99 latency is within this
+            bound. If there is none, the sweep warns, and no row is `sustained`.
         value_bytes: the size of each value.
         read_share: the fraction of operations that are linearizable reads, from 0 to 1.
         transport: "tcp" or "actor".
         storage: "disk" or "memory".
         rtt_ms: the added round-trip time between members: a number, or a matrix.
+        leader: the member that leads: its number, from 1, or its label in `rtt_ms`. With a matrix,
+            it defaults to the first member that can lead. Otherwise the election decides.
         election_timeout_ms: the shortest election timeout; the heartbeat interval scales with it.
             None is the transport's default.
         fault: None measures throughput and latency. "kill", "pause", "partition" and "transfer"
@@ -116,9 +124,22 @@ def sweep(
             interrupt.add_note(f"To resume, repeat the sweep with out={str(records.path)!r}.")
             raise
     results = Results(records.path)
-    for failure in results.failures:
-        warnings.warn(failure, stacklevel=2)
+    for message in (*results.failures, *_searches_without_rate(records)):
+        warnings.warn(message, stacklevel=2)
     return results
+
+
+def _searches_without_rate(records: ResultStore) -> Iterator[str]:
+    for result in records.results():
+        if empty := [one for one in result.rounds if one.confirmed_rate == 0]:
+            bound, lowest = result.case.parameters.get("max_p99_ms"), empty[0].steps[0]
+            within = f" within max_p99_ms={bound:g}" if bound else ""
+            p99_ms = lowest.figures.get("p99_ms")
+            yield (
+                f"{result.case.name} sustained no rate{within} in {len(empty)} of"
+                f" {len(result.rounds)} rounds, not even {lowest.rate:g} operations per second"
+                + (f", where the p99 was {p99_ms:g} ms" if p99_ms else "")
+            )
 
 
 def _run(work: Coroutine[Any, Any, T]) -> T:

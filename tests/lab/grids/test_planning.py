@@ -183,3 +183,27 @@ def test_the_command_refuses_a_bad_file(
     (tmp_path / "grid.toml").write_text(text)
     assert main.run(["bench", "suite", f"--grid={tmp_path}/grid.toml", f"--out={tmp_path}/o"]) == 2
     assert message in " ".join(capsys.readouterr().err.split())
+
+
+def test_a_bound_applies_only_to_searches(tmp_path: Path) -> None:
+    file = tmp_path / "grid.toml"
+    file.write_text('rate = ["none", "auto"]\nmax_p99_ms = ["none", 50]\nfault = ["none", "kill"]')
+    with file.open("rb") as stream:
+        closed, kill, unbounded, bounded = read_grid(stream).plan.cases
+    assert bounded.max_p99_ms == bounded.case.parameters["max_p99_ms"] == 50
+    assert not any("max_p99_ms" in one.case.parameters for one in (closed, kill, unbounded))
+
+
+@pytest.mark.parametrize(
+    "change", [{"rate": 100}, {"fault": "kill"}, {"max_p99_ms": 0}, {"max_p99_ms": "50"}]
+)
+def test_a_useless_bound_is_refused(change: dict[str, object]) -> None:
+    with pytest.raises(BadArgument, match="max_p99_ms"):
+        plan_grid({"rate": "auto", "max_p99_ms": 50} | change)
+
+
+def test_rounds_of_an_earlier_method_are_not_extended(tmp_path: Path) -> None:
+    records = ResultStore(tmp_path)
+    records.begin(replace(begin_suite(records, plan_grid({}), ENVIRONMENT), method=1))
+    with pytest.raises(BadArgument, match="with a different method"):
+        begin_suite(records, plan_grid({}), ENVIRONMENT)

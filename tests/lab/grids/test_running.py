@@ -129,3 +129,12 @@ def test_an_overload_is_a_result() -> None:
     (row,) = results.to_pandas().itertuples()
     assert row.offered == 6 * 500_000 == row.dropped + len(results.samples())
     assert row.operations_per_second > 0 and not row.sustained
+
+
+def test_a_sweep_says_that_no_rate_is_within_the_bound() -> None:
+    with pytest.warns(UserWarning, match="no rate within max_p99_ms=0.001 in 1 of 1 rounds"):
+        results = lab.sweep(replicas=1, rate="auto", max_p99_ms=0.001, rounds=1, seconds=0.2)
+    rows = results.to_pandas()
+    assert results.failures == []
+    assert not rows.sustained.any() and not rows.confirmed.any()
+    assert rows.offered[0] == pytest.approx(rows.rate[0] * 0.2 * (1 + 1 + 5), abs=2)

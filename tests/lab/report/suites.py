@@ -174,7 +174,7 @@ def fill(path: Path, pace: float = 1.0, rounds: int = 3) -> SuiteBuilder:
     return maker
 
 
-async def serve(capacity: float, rate: float) -> Measurement:
+async def serve(capacity: float, rate: float, seconds: float = 2.0) -> Measurement:
     """An open loop on a cluster whose leader manages `capacity` operations per second."""
     latencies_s = np.full(200, 0.002 if rate <= capacity else 0.5)
     made = measurement(latencies_s, operations_per_second=min(rate, capacity), offered=200)
@@ -187,7 +187,9 @@ def fill_plan(path: Path, plan: Plan, node: NodeUse = IDLE_NODE) -> None:
 
     async def measure(planned: PlannedCase, number: int) -> Measurement:
         if getattr(planned, "searches_rate", False):
-            made = await search_rates(partial(serve, 8000 / 2**number))
+            made = await search_rates(
+                partial(serve, 8000 / 2**number), max_p99_ms=planned.max_p99_ms
+            )
         elif planned.case.family == "election":
             made = measurement(chance.exponential(0.05, 2))
         else:

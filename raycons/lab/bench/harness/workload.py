@@ -38,6 +38,8 @@ MAX_OPERATIONS_PER_SECOND = 500_000  # more than a process can offer
 PACE_S = 0.0005
 MAX_BURST = 256  # operations per wake-up, so that a client that is behind still reads its replies
 MIN_TREND_SAMPLES = 10
+BACKLOG_PERIODS = 100  # a load is split into this many, to follow its backlog
+BACKLOG_TOLERANCE = 0.15  # of the largest backlog so far
 MAX_IN_FLIGHT = 10_000
 MAX_LAG_S = 1.0  # an operation that cannot be sent within this time is dropped
 
@@ -92,6 +94,23 @@ class OpenLoopResult(msgspec.Struct, frozen=True):
             return 0.0
         rise_s = float(np.percentile(last, 25) - np.percentile(first, 75))
         return max(0.0, rise_s / (self.seconds / 2))
+
+    @property
+    def has_recovered(self) -> bool:
+        """Whether a backlog was gone in the second half, and no clearly larger one followed.
+
+        A load that ends in a recurring stall has missing answers and a rising latency, just like an
+        overload. But an overloaded system never catches up.
+        """
+        count = min(BACKLOG_PERIODS, len(self.latencies_s) // MIN_TREND_SAMPLES)
+        if not count:
+            return False
+        levels_s = np.array([part.max() for part in np.array_split(self.latencies_s, count)])
+        levels_s -= levels_s.min()
+        peaks_s = np.maximum.accumulate(levels_s)
+        is_clear = levels_s < BACKLOG_TOLERANCE * peaks_s
+        is_worst_over = peaks_s[-1] <= (1 + BACKLOG_TOLERANCE) * peaks_s
+        return bool((is_clear & is_worst_over)[count // 2 :].any())
 
     @property
     def completed(self) -> int:

@@ -202,6 +202,8 @@ def _changes(
         {name: getattr(one, name) for name in SAME_ENVIRONMENT}
         for one in (held.environment, environment)
     )
+    if held.method != METHOD:
+        yield f"raycons {held.environment.raycons} measured them with a different method"
     if held.profile == GRID:
         if min(before["machines"], after["machines"]) >= plan.max_nodes:
             after["machines"] = before["machines"]  # the others would stay unused

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
 
 import msgspec
@@ -29,6 +29,7 @@ class Setup(msgspec.Struct, frozen=True):
     shape: Shape
     variant: type[Rules] | None = None
     rtt_ms: RoundTrips = 0.0
+    leader: int | None = None  # the member that must lead
 
     def start(self) -> AbstractAsyncContextManager[AsyncCluster]:
         """Start a new cluster, which is destroyed when the context ends."""
@@ -44,6 +45,20 @@ class Setup(msgspec.Struct, frozen=True):
     def election_timeout_ms(self) -> int:
         """The shortest election timeout."""
         return round(1e3 * (self.shape.raft or self.settings.raft).election_timeout_s)
+
+    @property
+    def possible_leaders(self) -> range:
+        """The members whose role can lead. Proposers have the first ids."""
+        shape = self.shape
+        count = shape.roles.proposers if shape.roles else shape.replicas
+        return range(1, count + 1) if shape.protocol in WITH_A_LOG else range(0)
+
+    @property
+    def preferred_leaders(self) -> Sequence[int]:
+        """The members that should lead, the best first; empty if any will do."""
+        if self.leader is not None:
+            return [self.leader]
+        return self.possible_leaders if isinstance(self.rtt_ms, tuple) else []
 
     @property
     def heartbeat(self) -> dict[str, float]:

@@ -66,8 +66,11 @@ def supported(figures: Mapping[str, float], samples: int) -> dict[str, float]:
 
 def is_sustained(figures: Mapping[str, float], rate: float) -> bool:
     """Whether the cluster kept up with an open loop at this rate."""
-    lost = sum(figures.get(name, 0) for name in ("failed", "unanswered", "dropped"))
-    if lost or figures.get("backlog_growth_percent", 0) > MAX_BACKLOG_GROWTH_PERCENT:
+    if any(figures.get(name) for name in ("failed", "unanswered", "dropped")):
+        return False
+    if figures.get("recovered") == 1:
+        return True
+    if figures.get("backlog_growth_percent", 0) > MAX_BACKLOG_GROWTH_PERCENT:
         return False
     slack = 2 / figures.get("offered", np.inf)  # an answer can just miss either end of the period
     return figures["operations_per_second"] >= (SUSTAINED_SHARE - slack) * rate

@@ -19,14 +19,17 @@ import msgspec
 import numpy as np
 
 from raycons.aio import AsyncCluster
+from raycons.cluster.status import ClusterStatus
 from raycons.errors import ChangeInProgress
+from raycons.lab.bench.availability.failover import run_trials
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
 from raycons.lab.bench.availability.node_failures import lose_nodes
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.harness.connections import open_connections
-from raycons.lab.bench.runs import FailoverReport, failover_report, write_operation
+from raycons.lab.bench.runs import FailoverReport, summarize_trials, write_operation
 from raycons.lab.bench.suite.elections.cases import ElectionCase, FailoverCase
 from raycons.lab.bench.suite.elections.timeline import CLIENTS, record_acknowledgements
+from raycons.lab.bench.suite.leaders import place_leader
 from raycons.lab.bench.suite.loads.processes import ClientProcessPool
 from raycons.lab.bench.suite.nodes import node_use, probe_all
 from raycons.lab.bench.suite.plan import NotMeasurable
@@ -83,6 +86,20 @@ class ElectionRunner:
         return self._clusters[shape]
 
 
+class _PlacedLeaderFaults(LeaderFaultInjector):
+    """Returns leadership to the preferred member before each fault, so all trials are alike."""
+
+    def __init__(self, cluster: AsyncCluster, planned: ElectionCase) -> None:
+        super().__init__(cluster, planned.fault, planned.setup.settings.size)
+        self._setup = planned.setup
+
+    async def wait_until_ready(self) -> ClusterStatus:
+        if self._setup.preferred_leaders:
+            await self.wait_until_healthy()
+            await place_leader(self._cluster, self._setup)
+        return await super().wait_until_ready()
+
+
 async def measure_trials(
     cluster: AsyncCluster, planned: ElectionCase, clients: ClientProcessPool | None = None
 ) -> Measurement:
@@ -91,11 +108,14 @@ async def measure_trials(
     probes = await probe()
     await asyncio.sleep(PROBE_S)
     nodes = node_use(probes, await probe())
+    leader = await place_leader(cluster, planned.setup)
+    write, faults = write_operation(cluster, VALUE_BYTES), _PlacedLeaderFaults(cluster, planned)
     try:
-        report = await failover_report(cluster, fault=planned.fault, count=planned.trials)
+        trials = await run_trials(write, faults, count=planned.trials)
     except ChangeInProgress:  # a new leader refuses a transfer until its first commit
-        report = await failover_report(cluster, fault=planned.fault, count=planned.trials)
-    return msgspec.structs.replace(summarize_round(report), nodes=nodes)
+        trials = await run_trials(write, faults, count=planned.trials)
+    report = summarize_trials(planned.fault, trials, await cluster.status())
+    return msgspec.structs.replace(summarize_round(report), nodes=nodes, leader=leader)
 
 
 async def _lose_nodes(planned: ElectionCase) -> FailoverReport:

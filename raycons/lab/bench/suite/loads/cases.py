@@ -12,11 +12,11 @@ import msgspec
 
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.loads.placement import MAX_PROCESSES
-from raycons.lab.bench.suite.loads.search import USUAL_MEASUREMENTS
+from raycons.lab.bench.suite.loads.search import USUAL_LONG_RUNS, USUAL_SHORT_RUNS
 from raycons.lab.bench.suite.loads.table import RECORDS
 from raycons.lab.bench.suite.loads.ycsb import CORE_WORKLOADS, OperationMix
 from raycons.lab.bench.suite.plan import PlannedCase
-from raycons.lab.bench.suite.records import AUTO, PER_CLIENT, Case, Family
+from raycons.lab.bench.suite.records import AUTO, CONFIRMATION_FACTOR, PER_CLIENT, Case, Family
 from raycons.lab.bench.suite.setups import ClusterCase, Setup, compared_shapes
 
 WRITE = OperationMix(update=1.0, distribution="uniform")
@@ -46,10 +46,11 @@ class LoadCase(ClusterCase, frozen=True, kw_only=True):
     operations_per_second: float = 0  # of an open loop; 0: this is a closed loop
     seconds: float = 1.5  # of each round, after the warm-up
     warm_up_s: float = 0.5
+    max_p99_ms: float | None = None  # of a search
 
     @property
     def searches_rate(self) -> bool:
-        """Whether a round tries many rates, each for `seconds`."""
+        """Whether a round tries many rates, each for `seconds`, and then confirms one."""
         return self.case.parameters.get("offered_per_second") == AUTO
 
     @property
@@ -71,9 +72,10 @@ class LoadCase(ClusterCase, frozen=True, kw_only=True):
     @property
     def round_s(self) -> float:
         """The approximate duration of a round."""
-        loads = USUAL_MEASUREMENTS if self.searches_rate else 1
+        short, long = (USUAL_SHORT_RUNS, USUAL_LONG_RUNS) if self.searches_rate else (1, 0)
         return (
-            loads * (self.warm_up_s + self.seconds + ROUND_OVERHEAD_S)
+            (short + CONFIRMATION_FACTOR * long) * self.seconds
+            + (short + long) * (self.warm_up_s + ROUND_OVERHEAD_S)
             + self.connections * CONNECT_S
         )
 

@@ -12,12 +12,15 @@ from collections.abc import AsyncIterator
 from types import TracebackType
 from typing import Self
 
+from msgspec.structs import replace
+
 from raycons.aio import AsyncCluster
 from raycons.cluster.runtime.connecting import join_or_start_ray
 from raycons.config import KIB, WITH_A_LOG
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.failures import failure_reason
+from raycons.lab.bench.suite.leaders import current_leader, place_leader
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.loads.measuring import measure_load
 from raycons.lab.bench.suite.loads.processes import ClientProcessPool
@@ -79,18 +82,26 @@ class LoadRunner:
         completed in time.
         """
         target = await self._target(planned)
+        cluster, setup = target.cluster, planned.setup
         table = await target.table(planned.value_bytes)
+        leaders = [await place_leader(cluster, setup)]  # before the clients connect to it
 
-        async def measure_at(rate: float) -> Measurement:
-            measured = await measure_load(target.cluster, target.processes, planned, rate)
+        async def measure_at(rate: float, seconds: float) -> Measurement:
+            if leaders[-1] != leaders[0]:  # an overload has deposed it
+                await place_leader(cluster, setup)
+            load = replace(planned, seconds=seconds)
+            measured = await measure_load(cluster, target.processes, load, rate)
+            leaders.append(await current_leader(cluster, setup))
             if planned.value_bytes >= LARGE_VALUE_BYTES and planned.shape.protocol in WITH_A_LOG:
                 await table.compact()
             return measured
 
         async with target.processes.connected(planned, seed=number):  # equal for all cases
             if planned.searches_rate:
-                return await search_rates(measure_at)
-            return await measure_at(planned.operations_per_second)
+                measured = await search_rates(measure_at, planned.seconds, planned.max_p99_ms)
+            else:
+                measured = await measure_at(planned.operations_per_second, planned.seconds)
+        return replace(measured, leader=leaders[0], leader_changed=len({*leaders} - {None}) > 1)
 
     @contextlib.asynccontextmanager
     async def in_background(self, planned: LoadCase) -> AsyncIterator[ClientProcessPool]:

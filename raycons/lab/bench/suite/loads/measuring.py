@@ -61,6 +61,7 @@ def pool_open_loops(loads: Sequence[OpenLoopResult]) -> tuple[Measurement, int]:
         "unanswered": sum(one.unanswered for one in loads),
         "dropped": sum(one.dropped for one in loads),
         "backlog_growth_percent": round(100 * max(one.backlog_growth for one in loads), 1),
+        "recovered": int(all(one.has_recovered for one in loads)),
     }
     samples = np.concatenate([one.latencies_s for one in loads])
     measured = measurement(samples, **figures) if len(samples) else Measurement(figures, samples)
