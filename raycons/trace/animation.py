@@ -27,7 +27,7 @@ MAX_STATES = 3000  # likewise, of logs and of commit indexes
 
 
 def animation_data(trace: Trace) -> dict[str, Any]:
-    """The data for `player.js`: times are places on the timeline, and members are numbers."""
+    """The data for `trace.js`: times are places on the timeline, and members are numbers."""
     scale = make_time_scale(trace.events, trace.begin_s, trace.end_s)
     numbers = {name: number for number, name in enumerate(trace.members)}
 

@@ -1,4 +1,4 @@
-"""The style sheets of the pictures, and the script of the animation."""
+"""The style sheets of the pictures, and the scripts of the players."""
 
 from __future__ import annotations
 
@@ -7,10 +7,21 @@ from importlib.resources import files
 
 from raycons.charts.saving import FONT
 
-_PAGE, _TIMELINE, SCRIPT = (
-    files("raycons.trace").joinpath(name).read_text(encoding="utf-8")
-    for name in ("style.css", "timeline.css", "player.js")
-)
+
+def _read(*names: str) -> str:
+    folder = files("raycons.trace")
+    return "".join(folder.joinpath(name).read_text(encoding="utf-8") for name in names)
+
+
+def _script(view: str) -> str:
+    """A player in its own scope, because a notebook can contain many."""
+    return f"(() => {{\n{_read('player.js', view)}}})();"
+
+
+SCRIPT = _script("trace.js")
+STEPS_SCRIPT, STEPS_STYLE = _script("steps.js"), _read("player.css", "steps.css")
+
+_PAGE, _TIMELINE = _read("player.css", "trace.css"), _read("timeline.css")
 _RULES = [f"text {{ {FONT} }}", *_TIMELINE.splitlines()[1:]]
 _SCOPED = "".join(f".raycons-timeline {rule}\n" for rule in _RULES)
 _LIGHT = dict(re.findall(r"(--[\w-]+): light-dark\((#\w+)", _PAGE))

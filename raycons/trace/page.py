@@ -25,13 +25,11 @@ if TYPE_CHECKING:
 def html(trace: Trace) -> str:
     """The trace as a part of a page."""
     shown = animation_data(trace)
-    told = escape(msgspec.json.encode(shown).decode(), quote=False).replace("'", "&#39;")
     chart = trace.chart()
     flying, sent = len(shown["messages"]), sum(event.kind is Kind.SENT for event in trace.events)
     thinned = f"; {flying:,} of {sent:,} messages are shown" if flying < sent else ""
     return (
-        # The second attribute prevents JupyterLab from handling the arrow keys.
-        f'<div class="raycons-trace" data-lm-suppress-shortcuts="true" data-scene=\'{told}\'>'
+        f'<div class="raycons-trace" {player_attributes(shown)}>'
         f"<style>{STYLE}</style><p>{escape(summary(trace))}{thinned}</p>"
         f'<img class="timeline" width="100%" height="{timeline.height(trace)}"'
         f' src="{data_uri(timeline.responsive_svg(trace))}"'
@@ -43,13 +41,26 @@ def html(trace: Trace) -> str:
     )
 
 
+def player_attributes(scene: object) -> str:
+    """The attributes of a player's root element, which pass the scene to its script."""
+    text = msgspec.json.encode(scene, enc_hook=str).decode()  # a name may be NumPy's string
+    data = escape(text, quote=False).replace("'", "&#39;")
+    # The first one prevents JupyterLab from handling the arrow keys.
+    return f"data-lm-suppress-shortcuts='true' data-scene='{data}'"
+
+
 def document(trace: Trace) -> str:
     """The trace as a complete page."""
+    return standalone("Trace", html(trace))
+
+
+def standalone(title: str, body: str) -> str:
+    """A complete page around a part of one."""
     return (
-        '<!doctype html><html lang="en"><head><meta charset="utf-8"><title>Trace</title>'
+        f'<!doctype html><html lang="en"><head><meta charset="utf-8"><title>{escape(title)}</title>'
         '<meta name="viewport" content="width=device-width, initial-scale=1">'
         "<style>:root { color-scheme: light dark }</style></head>"
-        f"<body>{html(trace)}</body></html>\n"
+        f"<body>{body}</body></html>\n"
     )
 
 

@@ -13,6 +13,9 @@ healthy         a run without faults, for endless and needless elections
 progress        ends the faults, and demands that the cluster converges and serves again
 shrinking       removes the steps that a violation does not need
 prints          captures what handlers print
-scenario        the public class that takes steps by hand, and describes them
+fields          a node's fields as text, including those of its helper objects
+recording       a cluster that records its run for the player
+transcript      describes steps: as text, in a diagram, and on a page
+scenario        the public class that takes steps by hand
 search          what `check` calls, and its counterexamples
 """

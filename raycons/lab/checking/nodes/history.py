@@ -51,6 +51,30 @@ class History:
 
     def anomaly(self) -> str | None:
         """Explain why the history is not linearizable. Raises TimeoutError if that is undecided."""
+        if (violation := self._violation()) is None:
+            return None
+        last = violation.impossible
+        return (
+            "The clients' history is not linearizable: no order of the requests explains why "
+            f"{format_value(self.requests[last.client])} returned {last.out!r}."
+        )
+
+    def conflict(self) -> list[int]:
+        """The impossible read, after the latest request that it contradicts; or none at all.
+
+        A read can also contradict the writes that it shows, for example by their order. Raises
+        TimeoutError like `anomaly`.
+        """
+        if (violation := self._violation()) is None:
+            return []
+        read, seen = violation.impossible.client, _WRITTEN.findall(violation.impossible.out or "")
+        shown = [request.id for request in self.requests.values() if request.value in seen]
+        involved = {op.client for op in violation.operations} - {read, *shown}
+        others = [number for number in self.replies if number in involved]
+        earlier = [number for number in others if self._returned[number] < self._called[read]]
+        return [*(earlier[-1:] or others[-1:] or shown), read]
+
+    def _violation(self) -> verify.Violation | None:
         if self._has_obvious_order():
             return None
         history = []
@@ -62,13 +86,7 @@ class History:
         verdict = verify.check(history, timeout=CHECKER_BUDGET, clock=itertools.count().__next__)
         if verdict.answer == "undecided":
             raise TimeoutError("the history has too many concurrent requests to be checked")
-        if verdict.violation is None:
-            return None
-        last = verdict.violation.impossible
-        return (
-            "The clients' history is not linearizable: no order of the requests explains why "
-            f"{format_value(self.requests[last.client])} returned {last.out!r}."
-        )
+        return verdict.violation
 
     def _has_obvious_order(self) -> bool:
         """Try one order, which usually saves the search: each write happens as late as it can.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -19,7 +20,7 @@ from raycons.lab.checking.nodes.leader_changes import LeaderChanges
 from raycons.lab.checking.nodes.members_down import unpromised_remarks, with_members_down
 from raycons.lab.checking.nodes.prints import captured_prints
 from raycons.lab.checking.nodes.progress import INCONCLUSIVE, PROGRESS_UNKNOWN, drain, settle
-from raycons.lab.checking.nodes.scenario import Scenario, preformatted
+from raycons.lab.checking.nodes.scenario import Scenario
 from raycons.lab.checking.nodes.schedules import Bursts, Duel, Phases, Races, Schedule, Timed
 from raycons.lab.checking.nodes.shrinking import shrink
 from raycons.lab.checking.nodes.specification import Specification
@@ -72,14 +73,22 @@ class NodeCounterexample(Counterexample):
             getattr(scenario, call.method)(*call.arguments, **call.options)
         return scenario
 
+    def save(self, path: str | os.PathLike[str]) -> None:
+        """Write the diagram to a .svg, .png or .pdf file, or the player to a .html file."""
+        self.replay()._transcript.save(path, self._repr_html_)
+
     def __repr__(self) -> str:
         scenario = self.replay()
         remarks = "".join(f"\nRemark: {text}" for text in scenario._cluster.remarks.values())
         return f"{self.explanation}{remarks}\n\n{scenario}\n\n{self.program}"
 
     def _repr_html_(self) -> str:
-        steps = self.replay()._repr_html_()
-        return preformatted(self.explanation) + steps + preformatted(self.program)
+        return self.replay()._transcript.html(self.explanation, self.program)
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        if isinstance(self._protocol, type):  # 0.5.0 stored only the class
+            vars(self)["_protocol"] = Specification(self._protocol)
 
     def _calls(self) -> Iterator[Call]:
         cluster = Cluster(self._protocol, **self._options)
