@@ -1,10 +1,12 @@
-"""Pickles that earlier releases can read, although they lack a name of this one."""
+"""Pickles that pass between releases, although a class has changed its name or its form."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
+
+Class = TypeVar("Class", bound=type)
 
 
 class LateConstructor:
@@ -35,6 +37,15 @@ def former_class(path: str) -> LateConstructor:
     import pkgutil  # slow to import, and rarely needed
 
     return LateConstructor(pkgutil.resolve_name, path)
+
+
+def formerly_named_tuple(struct: Class) -> Class:
+    """Let a msgspec struct load the pickles of a named tuple, which pass the fields to `__new__`.
+
+    Calling a struct's class bypasses `__new__`, so this neither recurses nor costs any time.
+    """
+    type.__setattr__(struct, "__new__", staticmethod(lambda kind, *fields: kind(*fields)))
+    return struct
 
 
 def with_new_fields(struct: Any, *new: str) -> tuple[Any, ...]:

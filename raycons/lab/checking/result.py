@@ -78,6 +78,9 @@ class CheckResult:
         if not run.decided:
             self.undecided.append(seed)
 
+    def __setstate__(self, state: dict[str, object]) -> None:
+        vars(self).update(vars(CheckResult()) | state)  # earlier releases had fewer fields
+
     def __bool__(self) -> bool:
         global last_failure
         if self.violations or self._is_inconclusive() or (self.strict and self.remarks):

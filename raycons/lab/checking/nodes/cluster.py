@@ -21,6 +21,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from raycons.compatibility.constructors import formerly_named_tuple
 from raycons.lab.checking.nodes.history import History
 from raycons.lab.checking.nodes.links import Links, Message
 from raycons.lab.checking.nodes.specification import Predicate, Specification
@@ -35,6 +36,7 @@ MAX_TIMER_CALLS = 5000  # in one step, and per member while waiting for progress
 Action = Literal["deliver", "fire", "request", "restart", "kill", "lose"]
 
 
+@formerly_named_tuple
 class Step(msgspec.Struct, frozen=True, gc=False):
     """A call of a handler, a crash after which the member stays down, or a loss in that crash."""
 

@@ -6,9 +6,11 @@ from itertools import takewhile
 
 import msgspec
 
+from raycons.compatibility.constructors import formerly_named_tuple
 from raycons.lab.checking.nodes.faults import Faults
 
 
+@formerly_named_tuple
 class Message(msgspec.Struct, frozen=True, gc=False, cache_hash=True):
     """The name of a message, which stays valid when unrelated steps are removed."""
 
