@@ -205,7 +205,7 @@ def test_the_figures_of_a_failed_job_are_fetched(
     assert here.suite() == there.suite()
     assert list(here.results()) == list(there.results())
     assert list(here.samples("write-64")["0"]) == [0, 1, 2]
-    assert "7/s" in (tmp_path / "out" / "report.md").read_text()
+    assert "**7 operations/s**" in (tmp_path / "out" / "report.md").read_text()
 
     (there.path / "suite.json").write_text('{"format": 1}')
     code, error = submit("--address", head.address, "--job", "raysubmit_1")

@@ -5,14 +5,18 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 
-import msgspec
 from rich.console import Group, RenderableType
 from rich.table import Table
 
-from raycons.cli.output import stderr, text
+from raycons.cli.output import stderr
 from raycons.lab.bench.suite.progress import STEP, ShowStep, progress_bar
+from raycons.lab.bench.suite.records import Result
 from raycons.lab.bench.suite.statistics import POOLED_FAMILIES
-from raycons.lab.bench.suite.summary import CaseSummary, SuiteSummary
+from raycons.lab.bench.suite.summary import SuiteSummary
+from raycons.lab.report.formatting import figure_text
+from raycons.lab.report.loading import read
+from raycons.lab.report.lower_bounds import bound_notes
+from raycons.lab.report.searches import THROUGHPUT, at_common_rate, common_rate_text, is_search
 
 COLUMNS = {"operations_per_second": "operations/s", "p50_ms": "p50 ms", "p99_ms": "p99 ms"}
 ELECTION_COLUMNS = {"p50_ms": "failover p50 ms", "max_ms": "failover max ms"}
@@ -40,28 +44,38 @@ def job_progress() -> Iterator[Callable[[str], None]]:
 
 def render_summary(summary: SuiteSummary) -> RenderableType:
     """Every case with its spread, and the reasons of failures."""
-    elections = [case for case in summary.cases if case.family in POOLED_FAMILIES]
-    others = [case for case in summary.cases if case.family not in POOLED_FAMILIES]
+    results = at_common_rate(read(summary.directory).results) if summary.cases else []
+    elections = [one for one in results if one.case.family in POOLED_FAMILIES]
+    searches = [one for one in results if is_search(one)]
+    others = [one for one in results if one not in elections and one not in searches]
+    rate = common_rate_text(searches)
+    search_columns = {
+        "p50_ms": f"p50 ms {rate}",
+        "p99_ms": f"p99 ms {rate}",
+        THROUGHPUT: "highest rate",
+    }
     failures = [
         f"{case.name} {'was skipped' if case.absent else 'failed'}: {case.problem}"
         for case in summary.cases
         if case.problem
     ]
-    groups = (others, COLUMNS, "median"), (elections, ELECTION_COLUMNS, "all trials")
+    groups = (
+        (others, COLUMNS, "median"),
+        (searches, search_columns, "median"),
+        (elections, ELECTION_COLUMNS, "all trials"),
+    )
     tables = (_table(cases, columns, title) for cases, columns, title in groups if cases)
-    return Group(*tables, *failures)
+    return Group(*tables, *bound_notes(results), *failures)
 
 
-def _table(cases: list[CaseSummary], columns: dict[str, str], title: str) -> Table:
-    repeated = any(case.rounds > 1 for case in cases)
+def _table(results: list[Result], columns: dict[str, str], title: str) -> Table:
+    repeated = any(len(result.rounds) > 1 for result in results)
     table = Table(
         title=f"{title} (range of the rounds)" if repeated else None, title_justify="left"
     )
     table.add_column("case", overflow="fold")
     for column in columns.values():
         table.add_column(column, justify="right")
-    for case in cases:
-        figures = (case.figures.get(name) for name in columns)
-        values = (one.median if one and case.rounds == 1 else one for one in figures)
-        table.add_row(case.name, *(text(msgspec.to_builtins(value)) for value in values))
+    for result in results:
+        table.add_row(result.case.name, *(figure_text(result, name) or "-" for name in columns))
     return table

@@ -14,9 +14,10 @@ from raycons.lab.bench.suite.records import AUTO, Case, Result
 from raycons.lab.bench.suite.statistics import is_sustained
 from raycons.lab.report.curves import line_pictures
 from raycons.lab.report.formatting import format_parameter, heading, title_text
+from raycons.lab.report.lower_bounds import bound_mark
 from raycons.lab.report.parts import Picture
+from raycons.lab.report.searches import THROUGHPUT, highest_rate, sustains
 
-THROUGHPUT = "operations_per_second"
 OFFERED = "offered_per_second"
 
 
@@ -29,11 +30,8 @@ class Load(NamedTuple):
     rounds: Sequence[Mapping[str, float]]  # for the spread
     limited_by: str
     throughputs: Sequence[float]  # of each round; in a search, each round's highest
-
-    @property
-    def is_sustained(self) -> bool:
-        """Whether the cluster kept up."""
-        return not self.rate or is_sustained(self.figures, self.rate)
+    is_sustained: bool  # in a search, also within its latency bound
+    result: Result  # the case that measured it
 
 
 class Curve(NamedTuple):
@@ -44,8 +42,8 @@ class Curve(NamedTuple):
 
     @property
     def peak(self) -> Load:
-        """The load with the highest throughput, among the sustained ones if there are any."""
-        return max(self.loads, key=lambda load: (load.is_sustained, load.figures[THROUGHPUT]))
+        """The highest sustained rate, or else the load with the highest throughput."""
+        return max(self.loads, key=lambda it: (it.is_sustained * it.rate, it.figures[THROUGHPUT]))
 
     @property
     def overload(self) -> Load | None:
@@ -89,30 +87,40 @@ def _points(curve: Curve, figure: str) -> Iterator[Point]:
         if figure in load.figures:
             values = [one[figure] for one in load.rounds if figure in one]
             x, y = load.figures[THROUGHPUT], load.figures[figure]
-            hint = f"{load.label}: {format_number(x)}/s, {heading(figure)} {format_number(y)}"
+            latency = bound_mark(figure, load.rounds) + format_number(y)
+            hint = f"{load.label}: {format_number(x)}/s, {heading(figure)} {latency}"
             yield Point(x, y, min(values), max(values), hint)
 
 
 def _load(result: Result, along: str, value: float) -> Load:
     rounds = [one.figures for one in result.rounds]
+    figures = {name: result.value(name) for one in rounds for name in one}
     return Load(
         label=format_parameter(along, value),
         rate=value if along == OFFERED else 0,
-        figures={name: result.value(name) for one in rounds for name in one},
+        figures=figures,
         rounds=rounds,
         limited_by=usual_limit(result),
         throughputs=result.values(THROUGHPUT),
+        is_sustained=along != OFFERED or is_sustained(figures, value),
+        result=result,
     )
 
 
 def _steps(result: Result) -> Iterator[Load]:
     """The steps of the median round. Rounds end at different rates, so a mix would zigzag."""
-    ranked = sorted(result.rounds, key=lambda one: one.figures[THROUGHPUT])
-    for step in ranked[(len(ranked) - 1) // 2].steps:
-        alike = [it.figures for one in ranked for it in one.steps if it.rate == step.rate]
-        label = format_parameter(OFFERED, step.rate)
+    ranked = sorted(result.rounds, key=highest_rate)
+    median = ranked[(len(ranked) - 1) // 2]
+    for step in median.steps:
         yield Load(
-            label, step.rate, step.figures, alike, step.limited_by, result.values(THROUGHPUT)
+            label=format_parameter(OFFERED, step.rate),
+            rate=step.rate,
+            figures=step.figures,
+            rounds=[it.figures for one in ranked for it in one.steps if it.rate == step.rate],
+            limited_by=step.limited_by,
+            throughputs=[*map(highest_rate, ranked)],
+            is_sustained=sustains(median, step),
+            result=result,
         )
 
 

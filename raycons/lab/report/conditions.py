@@ -1,4 +1,4 @@
-"""Where members and clients ran, and what distorted their results."""
+"""Where and with which settings members and clients ran, and what distorted their results."""
 
 from __future__ import annotations
 
@@ -6,13 +6,24 @@ import statistics
 from collections.abc import Iterator, Sequence
 
 from raycons.formatting import format_bytes, format_number
-from raycons.lab.bench.suite.records import NodeUse
+from raycons.lab.bench.suite.records import NodeUse, Result
 from raycons.lab.report.formatting import with_spread
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.parts import Table
+from raycons.lab.report.searches import is_search
 
 MAX_OTHER_LOAD_PERCENT = 25.0  # Ray and the kernel alone take about 10 % of two cores
 MAX_DISTURBED_SHARE = 0.2  # of the rounds; medians absorb a few
+SETTINGS = {
+    "seconds": "{} s of load",
+    "warm_up_s": "a warm-up of {} s",
+    "before_s": "{} s before the fault",
+    "after_s": "{} s after it",
+    "trials": "{} faults",
+    "changes": "{} changes",
+    "keys": "{} keys",
+    "heartbeat_ms": "a heartbeat every {} ms",
+}
 
 
 def distortions(reading: LoadedSuite) -> list[str]:
@@ -39,6 +50,55 @@ def distortions(reading: LoadedSuite) -> list[str]:
         for busy, total, host in sorted(disturbed)[-1:]
     ]
     return [*_too_few_cores(facts), *_other_load(worst)]
+
+
+def round_settings(results: Sequence[Result]) -> list[str]:
+    """A sentence on the duration, keys and heartbeat of a round; empty if none was recorded."""
+    parts = []
+    for name, words in SETTINGS.items():
+        if values := sorted({one.settings[name] for one in results if name in one.settings}):
+            part = words.format(" or ".join(f"{value:,g}" for value in values))
+            if name == "seconds" and any(map(is_search, results)):
+                part += " per rate"
+            parts.append("1 fault" if part == "1 faults" else part)
+    return [f"Each round: {', '.join(parts)}."] if parts else []
+
+
+def disks(reading: LoadedSuite) -> list[str]:
+    """A sentence that names the disks of the members' stores; empty if they used none."""
+    if not (found := store_disks(reading)):
+        return []
+    named = (f"{disk} ({format_number(sync_ms)} ms per sync)" for disk, sync_ms in found.items())
+    return [f"Disk: {'; '.join(named)}."]
+
+
+def store_disks(reading: LoadedSuite) -> dict[str, float]:
+    """The disks of the members' stores, each with its longest sync time on any node, in ms."""
+    results = [
+        result
+        for result in reading.results
+        if result.case.parameters.get("storage") != "memory"
+        and result.case.family != "simulated-election"
+    ]
+    found: dict[str, float] = {}
+    for uses in _nodes(reading._replace(results=results)):
+        if known := next((use.hardware for use in uses if use.members and use.hardware), None):
+            found[known.disk] = max(known.sync_ms, found.get(known.disk, 0.0))
+    if results and not found and reading.suite is not None:
+        return {reading.suite.environment.disk: reading.suite.environment.sync_ms}
+    return found
+
+
+def leaders(result: Result) -> str:
+    """The leader of each round, if it was chosen, changed, or has its own round trips; else ""."""
+    given = result.case.parameters
+    has_matrix = isinstance(given.get("rtt_ms"), str)
+    if not (has_matrix or "leader" in given or any(one.leader_changed for one in result.rounds)):
+        return ""
+    names = [
+        f"{one.leader}{' (replaced)' * one.leader_changed}" for one in result.rounds if one.leader
+    ]
+    return ", ".join(names if len({*names}) > 1 else names[:1])
 
 
 def network_rtt_ms(reading: LoadedSuite) -> float | None:

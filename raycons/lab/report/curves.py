@@ -9,6 +9,7 @@ from typing import NamedTuple
 import numpy as np
 
 from raycons.charts.plot import MAX_SERIES, Line, Point, bars, legend_mark, plot
+from raycons.formatting import format_short
 from raycons.lab.bench.suite.records import Case, Result, Samples
 from raycons.lab.report.formatting import (
     Value,
@@ -18,8 +19,10 @@ from raycons.lab.report.formatting import (
     heading,
     title_text,
 )
+from raycons.lab.report.lower_bounds import AT_LEAST, is_lower_bound
 from raycons.lab.report.noise import figure_spread
 from raycons.lab.report.parts import LegendEntry, Picture
+from raycons.lab.report.searches import THROUGHPUT, common_rate_text
 
 CDF_STEPS = 120  # the points of a line; more would be invisible
 MAX_BARS = 12  # in a picture
@@ -84,7 +87,7 @@ def panels(cases: Sequence[Case], without: str = "", limit: int = MAX_SERIES) ->
 
 def plot_by_parameter(results: Sequence[Result], along: str, figure: str) -> Iterator[Picture]:
     """A figure over a parameter, with one line for each group of otherwise equal cases."""
-    lines = []
+    lines, drawn = [], []
     for sweep in sweeps([result for result in results if result.values(figure)], along):
         points = []
         for result in sweep.results:
@@ -94,8 +97,10 @@ def plot_by_parameter(results: Sequence[Result], along: str, figure: str) -> Ite
             hint = f"{place}: {median_text(figure, result)}"
             points.append(Point(x, y.median, y.min, y.max, hint))
         lines.append((sweep.case, points))
+        drawn += sweep.results
     title = f"{title_text(figure)} against {title_text(along)}"
-    yield from line_pictures(title, along, figure, lines, along)
+    for picture in line_pictures(title, along, figure, lines, along):
+        yield picture._replace(note=picture.note + _rate_suffix(drawn, figure))
 
 
 def distributions(
@@ -147,7 +152,9 @@ def bar_chart(results: Sequence[Result], figure: str, title: str) -> Iterator[Pi
         for number in panel:
             x = figure_spread(whole[number], figure)
             rows.append(Point(x.median, 0, x.min, x.max, median_text(figure, whole[number])))
-        yield Picture(title, bars(title, heading(figure), rows, names), note=common)
+        names = [name + _bound_suffix([row]) for name, row in zip(names, rows, strict=True)]
+        note = common + _rate_suffix([whole[number] for number in panel], figure)
+        yield Picture(title, bars(title, heading(figure), rows, names), note=note)
 
 
 def pooled_samples(rounds: Mapping[str, Samples]) -> Samples:
@@ -159,7 +166,8 @@ def pooled_samples(rounds: Mapping[str, Samples]) -> Samples:
 
 def median_text(figure: str, result: Result) -> str:
     """A figure's median in words."""
-    return f"{heading(figure)} {format_figure(figure, result.value(figure))}"
+    mark = AT_LEAST * is_lower_bound(result, figure)
+    return f"{heading(figure)} {mark}{format_figure(figure, result.value(figure))}"
 
 
 def line_pictures(
@@ -177,8 +185,25 @@ def line_pictures(
         common, names = common_and_distinct([cases[number] for number in panel], without)
         drawn = [Line(name, lines[number][1]) for name, number in zip(names, panel, strict=True)]
         svg = plot(title, heading(x), heading(y), drawn, marked=marked)
-        keys = [LegendEntry(name, legend_mark(n, marked=marked)) for n, name in enumerate(names)]
+        keys = [
+            LegendEntry(line.name + _bound_suffix(line.points), legend_mark(n, marked=marked))
+            for n, line in enumerate(drawn)
+        ]
         yield Picture(_capitalize(title), svg, keys, common)
+
+
+def _rate_suffix(results: Sequence[Result], figure: str) -> str:
+    rate = common_rate_text(results)
+    return f"; searches are compared {rate}" if rate and figure != THROUGHPUT else ""
+
+
+def _bound_suffix(points: Sequence[Point]) -> str:
+    """Repeat the marks of the tooltips, which a printed picture lacks."""
+    marked = [point for point in points if AT_LEAST in point.hint]
+    if not marked:
+        return ""
+    places = ", ".join(format_short(point.x) for point in marked)
+    return " (lower bound)" if len(marked) == len(points) else f" (lower bound at {places})"
 
 
 def _capitalize(words: str) -> str:

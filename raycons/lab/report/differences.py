@@ -1,4 +1,4 @@
-"""The verdict on a comparison: what differs along each axis, and whether that exceeds the noise.
+"""What differs along each axis of a comparison, and whether that exceeds the noise.
 
 Two cases are compared only if they are equal on all other axes.
 """
@@ -11,8 +11,10 @@ from typing import NamedTuple
 from raycons.formatting import format_number
 from raycons.lab.bench.suite.records import Result
 from raycons.lab.report.loading import LoadedSuite
+from raycons.lab.report.lower_bounds import are_comparable
 from raycons.lab.report.noise import MIN_CHANGE, MIN_ROUNDS, Significance, compare_rounds
 from raycons.lab.report.overview import Column, Row, axes, compared, coordinates
+from raycons.lab.report.searches import THROUGHPUT, common_rate_text, is_search
 
 METHOD = (
     "Each line changes one axis; a range covers the values of the other axes. A difference exceeds "
@@ -71,16 +73,21 @@ def _effects(pairs: Sequence[tuple[Row, Row]], columns: Sequence[Column]) -> lis
     found: dict[str, list[str]] = {BEYOND: [], WITHIN: [], UNKNOWN: []}
     for column in columns:
         fault, figure = column.fault, column.figure
-        judged: dict[str, list[tuple[float, float]]] = {}
-        for pair in pairs:
-            if all(fault in row and row[fault].values(figure) for row in pair):
-                old, new = (row[fault] for row in pair)
+        judged: dict[tuple[str, str], list[tuple[float, float]]] = {}  # by verdict and rate
+        for old, new in (
+            (one[fault], two[fault]) for one, two in pairs if fault in one and fault in two
+        ):
+            if figure != THROUGHPUT and is_search(old) != is_search(new):
+                continue
+            if are_comparable(old, new, figure):
+                rate = "" if figure == THROUGHPUT else common_rate_text([new])
                 values = old.value(figure), new.value(figure)
-                judged.setdefault(_judge(old, new, figure), []).append(values)
+                judged.setdefault((_judge(old, new, figure), rate), []).append(values)
         total = sum(map(len, judged.values()))
-        for verdict, alike in judged.items():
+        for (verdict, rate), alike in judged.items():
             share = f" (in {len(alike)} of {total} pairs)" if len(alike) < total else ""
-            found[verdict].append(f"{column.name} {_amount(alike)}{share}")
+            name = f"{column.name} {rate}".rstrip()
+            found[verdict].append(f"{name} {_amount(alike)}{share}")
     return [f"{verdict}: {', '.join(told)}." for verdict, told in found.items() if told]
 
 

@@ -11,7 +11,9 @@ from msgspec.structs import replace
 
 from raycons.formatting import format_bytes, format_number
 from raycons.lab.bench.suite.records import AUTO, PER_CLIENT, PER_PROCESS, Case, Result
+from raycons.lab.report.lower_bounds import AT_LEAST, is_lower_bound
 from raycons.lab.report.noise import Spread, figure_spread, spread
+from raycons.lab.report.searches import THROUGHPUT
 
 Value = str | int | float
 
@@ -34,6 +36,7 @@ TITLE_NAMES = {
     "operations_per_second": "throughput",
     "p50_ms": "median latency",
     "p99_ms": "99th percentile latency",
+    "max_p99_ms": "p99 bound",
     "rtt_ms": "added round-trip time",
     "value_bytes": "value size",
     "offered_per_second": "offered rate",
@@ -102,7 +105,11 @@ def with_spread(name: str, values: Sequence[float]) -> str:
 
 def figure_text(result: Result, name: str) -> str:
     """A figure with the range of its rounds; "" if it was not measured."""
-    return _spread_text(name, figure_spread(result, name)) if result.values(name) else ""
+    if not result.values(name):
+        return ""
+    if name == THROUGHPUT and all(taken.confirmed_rate == 0 for taken in result.rounds):
+        return "no rate"
+    return AT_LEAST * is_lower_bound(result, name) + _spread_text(name, figure_spread(result, name))
 
 
 def roles_text(parameters: Mapping[str, Value]) -> str:
@@ -134,6 +141,8 @@ def format_parameter(name: str, value: Value) -> str:
         if not value:
             return "no added delay"
         words = "added rtt"
+    if name == "max_p99_ms":
+        words = "p99 within"
     if (name, value) == ("processes", 1):
         return "1 process"
     if value in (PER_CLIENT, PER_PROCESS):

@@ -1,4 +1,4 @@
-"""The verdict of a report: the few figures that most readers want."""
+"""Single figures for the highlights of a report, its claims, and how complete it is."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from raycons.lab.report.curves import varying_only
 from raycons.lab.report.failovers import TIMEOUT
 from raycons.lab.report.formatting import format_parameter, format_parameters
 from raycons.lab.report.loading import LoadedSuite
+from raycons.lab.report.lower_bounds import AT_LEAST, is_lower_bound
 from raycons.lab.report.peers import OWN_PREFIX, Ratio, ratios
+from raycons.lab.report.searches import THROUGHPUT
 
-THROUGHPUT = "operations_per_second"
 VARIED = ("clients", "operation", "read_share")  # loads of the headlines may differ in these
 
 
@@ -35,11 +36,6 @@ def headlines(results: Sequence[Result]) -> list[Headline]:
         *_peer_headlines(_of_family(results, "peer")),
     ]
     return found or list(_election_headlines(_of_family(results, "simulated-election")))
-
-
-def featured(reading: LoadedSuite) -> Sequence[Result]:
-    """The results for headlines. A grid has none, because it has no usual cluster."""
-    return () if reading.is_grid else reading.results
 
 
 def describe_claim(claim: CheckResult) -> str:
@@ -103,7 +99,8 @@ def _load_headlines(results: Sequence[Result]) -> Iterator[Headline]:
         timed = [result for result in alike if result.values("p50_ms")]
         if timed:
             least = min(timed, key=lambda result: result.value("p50_ms"))
-            figure = f"{format_number(least.value('p50_ms'))} ms"
+            mark = AT_LEAST * is_lower_bound(least, "p50_ms")
+            figure = f"{mark}{format_number(least.value('p50_ms'))} ms"
             yield Headline(figure, f"median {operation} latency{_clients_suffix(least)}")
 
 

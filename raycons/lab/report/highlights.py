@@ -1,45 +1,101 @@
-"""The first screen of a report: a sentence per protocol, its curve, and its failover times."""
+"""The first screen of a report: each protocol's latency, highest rate and failover time."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import islice
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from raycons.charts.plot import MAX_SERIES
 from raycons.formatting import format_number
-from raycons.lab.bench.suite.records import Result
-from raycons.lab.report.capacity import THROUGHPUT, Curve, Load, curve_pictures, curves
+from raycons.lab.bench.suite.records import Case, Result
+from raycons.lab.report.capacity import Curve, curve_pictures, curves
+from raycons.lab.report.conditions import disks, leaders, round_settings
 from raycons.lab.report.curves import distributions, varying_only
 from raycons.lab.report.formatting import common_and_distinct
+from raycons.lab.report.headlines import (
+    VARIED,
+    Headline,
+    common_parameters,
+    completeness,
+    headlines,
+)
 from raycons.lab.report.loading import LoadedSuite
+from raycons.lab.report.lower_bounds import AT_LEAST, NOTE
+from raycons.lab.report.operating_points import BOUND, light_load, peak_load
 from raycons.lab.report.overview import CLUSTER
-from raycons.lab.report.parts import Section
+from raycons.lab.report.parts import Picture
 from raycons.lab.report.peers import OWN_PREFIX
-
-MAX_GAP = 2  # the ratio of the first rate that was too high to the last one that was not
-LIMITS = {
-    "clients": ", limited by the clients' CPU, so the cluster may be faster",
-    "member": ", limited by a member's CPU",
-    "host": ", limited by a host's CPU",
-    "none": "; no CPU was saturated",
-}
+from raycons.lab.report.searches import THROUGHPUT, is_search
 
 
-def highlights(reading: LoadedSuite) -> list[Section]:
-    """The section; empty if neither loads nor elections were measured."""
-    found = curves(_loads(reading))
-    subjects: dict[str, list[Curve]] = {}
+class Card(NamedTuple):
+    """The main figures of one protocol."""
+
+    name: str
+    figures: list[Headline]
+
+
+class Highlights(NamedTuple):
+    """The opening of a report."""
+
+    cards: list[Card]
+    pictures: list[Picture]
+    others: list[Headline]  # what the cards do not cover: other operations, faults and systems
+    note: str  # how all this was measured
+
+
+def highlights(reading: LoadedSuite) -> Highlights:
+    """The best curve of each protocol, and its failover."""
+    loads, faults = _loads(reading), _faults(reading)
+    found = curves(loads)
+    groups: dict[object, list[Curve]] = {}
     for curve in found:
-        subjects.setdefault(curve.case.subject, []).append(curve)
-    best = [max(alike, key=_rank) for alike in subjects.values()]
-    words = [_sentence(curve, subjects[curve.case.subject]) for curve in best]
+        groups.setdefault((curve.case.subject, curve.case.parameters.get(BOUND)), []).append(curve)
+    best = [max(alike, key=_rank) for alike in groups.values()]
+    cards = [
+        Card(
+            _name(curve, found),
+            [*light_load(curve, best), peak_load(curve), *_failover(curve.case, reading)],
+        )
+        for curve in best
+    ]
+    subjects = {curve.case.subject for curve in best}
+    for case in (result.case for result in faults):
+        if case.subject not in subjects:
+            subjects.add(case.subject)
+            cards.append(Card(case.subject, [*_failover(case, reading)]))
     pictures = [
         *islice(curve_pictures(found if len(found) <= MAX_SERIES else best, "p50_ms"), 1),
-        *islice(distributions(_faults(reading), reading.samples), 1),
+        *islice(distributions(faults, reading.samples), 1),
     ]
-    return [Section("highlights", "Highlights", words, pictures)] if words or pictures else []
+    rest = [] if reading.is_grid else [*_uncovered(reading, loads, faults)]
+    has_bounds = any(AT_LEAST in words for card in cards for one in card.figures for words in one)
+    notes = [
+        common_parameters(rest),
+        NOTE * has_bounds,
+        *round_settings([*loads, *faults]),
+        *disks(reading),
+        completeness(reading),
+    ]
+    return Highlights(cards, pictures, headlines(rest), " ".join(filter(None, notes)))
+
+
+def _uncovered(
+    reading: LoadedSuite, loads: Sequence[Result], faults: Sequence[Result]
+) -> Iterator[Result]:
+    """The results of a profile whose operation or fault is on no card."""
+    for family, varied, name, covered in (
+        ("throughput", VARIED, "operation", loads),
+        ("election", ("fault",), "fault", faults),
+    ):
+        values = {result.case.parameters.get(name) for result in covered}
+        usual = varying_only([*_measured(reading, family)], varied)
+        yield from (result for result in usual if result.case.parameters.get(name) not in values)
+    families = ("peer",) if loads or faults else ("peer", "simulated-election")
+    yield from (result for result in reading.results if result.case.family in families)
 
 
 def _rank(curve: Curve) -> tuple[bool, float]:
@@ -50,7 +106,7 @@ def _loads(reading: LoadedSuite) -> list[Result]:
     closed, at_rates = [*_measured(reading, "throughput")], [*_measured(reading, "rate")]
     if reading.is_grid:
         return closed + at_rates
-    searches = [result for result in at_rates if result.rounds[0].steps]
+    searches = [*filter(is_search, at_rates)]
     return searches or varying_only(closed, (*CLUSTER, "clients")) or at_rates
 
 
@@ -73,32 +129,31 @@ def _measured(reading: LoadedSuite, family: str) -> Iterator[Result]:
             yield replace(result, case=replace(result.case, subject=subject))
 
 
-def _sentence(curve: Curve, alike: Sequence[Curve]) -> str:
-    """Describe the best of a protocol's curves."""
-    name, peak = curve.case.subject, curve.peak
-    if curve.overload and curve.overload.rate > MAX_GAP * peak.rate:
-        peak = curve.overload  # the sustained rate says little about the limit
-    if len(alike) > 1:
-        name += f" ({common_and_distinct([one.case for one in alike])[1][alike.index(curve)]})"
-    operation = curve.case.parameters.get("operation")
-    unit = f"{operation if operation in ('write', 'read') else 'operation'}s per second"
-    rate = format_number(peak.figures[THROUGHPUT])
-    least, most = (format_number(pick(peak.throughputs)) for pick in (min, max))
-    spread = "" if least == most else f" (rounds: {least} to {most})"
-    if not peak.rate:
-        result = f"reached {rate} {unit}{spread} with {peak.label}"
-    elif not peak.is_sustained:
-        result = f"completed only {rate} of {format_number(peak.rate)} offered {unit}"
-    elif curve.overload is None:
-        result = f"kept up with the highest offered rate, {format_number(peak.rate)} {unit},"
-    else:
-        result = f"sustained {rate} {unit}{spread}"
-    limit = LIMITS.get((curve.overload or peak).limited_by, "")
-    if peak.rate and curve.overload is None:
-        limit = ""
-    return f"{name} {result}{_latency(peak)}{limit}."
+def _name(curve: Curve, found: Sequence[Curve]) -> str:
+    """The protocol, with what distinguishes this curve from its others."""
+    details = [_distinction(curve.case, [one.case for one in found])]
+    leader = leaders(curve.peak.result)
+    if leader.isdigit() and "leader" not in details[0]:
+        details.append(f"leader {leader}")
+    words = ", ".join(filter(None, details))
+    return f"{curve.case.subject} ({words})" if words else curve.case.subject
 
 
-def _latency(load: Load) -> str:
-    median_ms = load.figures.get("p50_ms")
-    return "" if median_ms is None else f" at a median latency of {format_number(median_ms)} ms"
+def _distinction(case: Case, cases: Sequence[Case]) -> str:
+    alike = [one for one in cases if one.subject == case.subject]
+    label = common_and_distinct(alike)[1][alike.index(case)]
+    return "" if case.subject.startswith(label) else label
+
+
+def _failover(case: Case, reading: LoadedSuite) -> Iterator[Headline]:
+    """The first fault that was measured on the cluster most like that of `case`."""
+    faults = _measured(reading, "election") if reading.is_grid else _faults(reading)
+    own = [one for one in faults if one.case.subject == case.subject and one.values("p50_ms")]
+    if own:
+        result = max(own, key=lambda it: len(it.case.parameters.items() & case.parameters.items()))
+        fault = result.case.parameters.get("fault", "fault")
+        alike = [one.case for one in own if one.case.parameters.get("fault", "fault") == fault]
+        words = f"median failover after a {'node failure' if fault == 'node' else fault}"
+        if label := _distinction(result.case, alike):
+            words += f" ({label})"
+        yield Headline(f"{format_number(result.value('p50_ms'))} ms", words)

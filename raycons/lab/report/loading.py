@@ -17,6 +17,7 @@ from raycons.lab.bench.suite.records import (
     PER_PROCESS,
     SUITE,
     Case,
+    CheckResult,
     Family,
     Result,
     ResultStore,
@@ -41,6 +42,10 @@ OLD_MEASURES = (
     "to clients, a bundle of CASPaxos counts once, detection ends at the first campaign, a killed "
     "member restarts at once, and a partition also cuts off clients."
 )
+OLD_METHOD = (
+    "the method of raycons 0.6.0 and earlier, which did not confirm the highest rate with a long "
+    "run, did not choose the leader, and left out operations in flight at the end of a closed loop."
+)
 
 
 class LoadedSuite(NamedTuple):
@@ -59,6 +64,16 @@ class LoadedSuite(NamedTuple):
     def is_grid(self) -> bool:
         """Whether it has all combinations; a profile varies one parameter at a time."""
         return self.suite is not None and self.suite.profile == GRID
+
+    @property
+    def claims(self) -> tuple[CheckResult, ...]:
+        """The properties that the run checked."""
+        return () if self.suite is None else self.suite.claims
+
+    @property
+    def method(self) -> int | None:
+        """The version of the measuring method; None if it is unknown."""
+        return None if self.suite is None else self.suite.method
 
 
 def read(path: str | os.PathLike[str]) -> LoadedSuite:

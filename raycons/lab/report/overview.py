@@ -8,6 +8,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from raycons.lab.bench.suite.records import AUTO, Case, Result
+from raycons.lab.report.conditions import leaders
 from raycons.lab.report.curves import bar_chart, varying_only
 from raycons.lab.report.formatting import (
     IMPLIED,
@@ -21,8 +22,10 @@ from raycons.lab.report.formatting import (
     title_text,
 )
 from raycons.lab.report.loading import OLD_MEASURES, LoadedSuite
+from raycons.lab.report.lower_bounds import bound_notes
 from raycons.lab.report.parts import Section, Table
 from raycons.lab.report.peers import OWN_PREFIX
+from raycons.lab.report.searches import at_common_rate, common_rate_notes
 
 CLUSTER = ("protocol", *ROLES)  # the parameters in which the rows of a profile differ
 COSTS = (
@@ -114,14 +117,16 @@ def overview(reading: LoadedSuite) -> list[Section]:
             for label, row in zip(labels, rows, strict=True)
         ],
         leads=True,
-    )
+    ).with_column("leader", [leaders(next(iter(row.values()))) for row in rows])
     pictures = [
         picture
         for fault, figure, _, title in columns
         if title
         for picture in bar_chart([row[fault] for row in rows if fault in row], figure, title)
     ]
-    words = [COSTS] if any(result.values("messages_per_commit") for result in loads) else []
+    words = [*common_rate_notes(loads), *bound_notes(loads)]
+    if any(result.values("messages_per_commit") for result in loads):
+        words.append(COSTS)
     if reading.has_old_measures:
         words.append(OLD_MEASURES)
     if any("proxies" in _cluster(row).parameters for row in rows):
@@ -137,7 +142,9 @@ def _loads_and_faults(reading: LoadedSuite) -> tuple[list[Result], list[Result]]
     loads = [result for result in reading.results if result.case.family in families]
     faults = [result for result in reading.results if result.case.family == "election"]
     if reading.is_grid:
-        return loads, faults
+        return at_common_rate(loads), faults
+    # Of equally common numbers of clients, the first one is chosen.
+    loads.sort(key=lambda result: result.case.parameters.get("clients", 0), reverse=True)
     return varying_only(loads, CLUSTER), varying_only(faults, (*CLUSTER, "fault"))
 
 

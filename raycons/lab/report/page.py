@@ -10,19 +10,13 @@ from collections.abc import Iterator, Sequence
 from raycons.lab.report.archive import Archive
 from raycons.lab.report.conditions import distortions
 from raycons.lab.report.differences import METHOD, differences
-from raycons.lab.report.headlines import (
-    common_parameters,
-    completeness,
-    describe_claim,
-    featured,
-    headlines,
-)
-from raycons.lab.report.highlights import highlights
+from raycons.lab.report.headlines import describe_claim
+from raycons.lab.report.highlights import Card, highlights
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.noise import Significance
 from raycons.lab.report.overview import overview, swept
 from raycons.lab.report.parts import Picture, Section, Table
-from raycons.lab.report.regressions import changes, comparison, summarize_changes
+from raycons.lab.report.regressions import changes, comparison, method_warnings, summarize_changes
 from raycons.lab.report.rows import to_csv
 from raycons.lab.report.sections import failures_table, sections
 from raycons.lab.report.standalone import standalone_svg
@@ -30,19 +24,25 @@ from raycons.lab.report.style import MAX_COLUMNS, STYLE
 from raycons.lab.report.text import environment, methodology, subtitle
 
 # Prevents loading anything, even by mistake.
-CONTENT_SECURITY_POLICY = "default-src 'none'; style-src 'unsafe-inline'"
+CONTENT_SECURITY_POLICY = "default-src 'none'; style-src 'unsafe-inline'; img-src data:"
 MAX_EXPANDED_ROWS = 16  # longer tables are collapsed at first
 MAX_NARROW_COLUMNS = 3  # a table with more columns does not fit beside a picture
-NUMERIC = re.compile(r"[-+]?[\d.,]+( \w+)?( \(.*\)| %| to \d+)?|failed|not measured|")
+NUMERIC = re.compile(r"(≥ )?[-+]?[\d.,]+( \w+)?( \(.*\)| %| to \d+)?|failed|no rate|not measured|")
 
 
-def page(reading: LoadedSuite, archive: Archive, before: LoadedSuite | None = None) -> str:
+def page(
+    reading: LoadedSuite,
+    archive: Archive,
+    before: LoadedSuite | None = None,
+    pictures: Sequence[Picture] = (),
+) -> str:
     """The whole page.
 
     Args:
         reading: what to report.
         archive: its raw data, to download from the page.
         before: another run, to compare with.
+        pictures: complete SVG documents, to show below the first charts.
     """
     parts = sections(reading)
     if before is not None:
@@ -56,10 +56,10 @@ def page(reading: LoadedSuite, archive: Archive, before: LoadedSuite | None = No
             f'<meta http-equiv="Content-Security-Policy" content="{CONTENT_SECURITY_POLICY}">',
             '<meta name="viewport" content="width=device-width, initial-scale=1">',
             f"<title>{title}</title>\n<style>{STYLE}</style>\n</head>\n<body>",
-            '<a class="skip" href="#verdict">Skip to the verdict</a>',
+            '<a class="skip" href="#highlights">Skip to the highlights</a>',
             f'<header><h1>{title}</h1><p class="soft">{_escape(subtitle(reading))}</p></header>',
             "<main>",
-            *_opening(reading, before),
+            *_opening(reading, before, pictures),
             '<nav aria-label="Contents"><ul>',
             *(f'<li><a href="#{anchor}">{_escape(words)}</a></li>' for anchor, words in links),
             "</ul></nav>",
@@ -73,8 +73,8 @@ def page(reading: LoadedSuite, archive: Archive, before: LoadedSuite | None = No
 
 
 def notebook_view(reading: LoadedSuite) -> str:
-    """The opening of the report and its verdict, for a notebook."""
-    body = "\n".join(_opening(reading, None))
+    """The highlights and the comparison, for a notebook."""
+    body = "\n".join(_opening(reading, None, ()))
     return framed(f"<!doctype html><style>{STYLE}</style><main>{body}</main>")
 
 
@@ -88,17 +88,24 @@ def framed(document: str) -> str:
     )
 
 
-def _opening(reading: LoadedSuite, before: LoadedSuite | None) -> Iterator[str]:
+def _opening(
+    reading: LoadedSuite, before: LoadedSuite | None, pictures: Sequence[Picture]
+) -> Iterator[str]:
     failed = failures_table([result for result in reading.results if not result.absent])
-    yield from _problems("Warning: these results may be unreliable.", distortions(reading))
+    for warning in (*distortions(reading), *(method_warnings(before, reading) if before else ())):
+        yield f'<p class="problems"><strong>Warning.</strong> {_escape(warning)}</p>'
     yield from _problems("Some cases failed:", failed)
-    yield from (line for part in highlights(reading) for line in _section(part))
+    yield from _problems("Some results could not be read:", reading.problems)
+    yield from _problems(
+        "Some checks failed:", [claim.claim for claim in reading.claims if not claim.holds]
+    )
+    yield from _highlights(reading, before, pictures)
     if axes := swept(reading):
         yield '<h2 id="axes">Axes</h2><ul>'
         yield from (f"<li>{_escape(axis)}</li>" for axis in axes)
         yield "</ul>"
     yield from (line for part in overview(reading) for line in _section(part))
-    yield from _verdict(reading, before)
+    yield from _differences(reading)
 
 
 def _problems(title: str, problems: Sequence[str]) -> Iterator[str]:
@@ -108,16 +115,27 @@ def _problems(title: str, problems: Sequence[str]) -> Iterator[str]:
         yield "</ul></div>"
 
 
-def _verdict(reading: LoadedSuite, before: LoadedSuite | None) -> Iterator[str]:
-    yield '<section id="verdict" aria-labelledby="verdict-title" tabindex="-1">'
-    yield '<h2 id="verdict-title">Verdict</h2>'
+def _highlights(
+    reading: LoadedSuite, before: LoadedSuite | None, pictures: Sequence[Picture]
+) -> Iterator[str]:
+    yield '<section id="highlights" aria-labelledby="highlights-title" tabindex="-1">'
+    yield '<h2 id="highlights-title">Highlights</h2>'
     if before is not None:
         found = changes(before.results, reading.results)
         yield f"<p><strong>{_escape(summarize_changes(found))}</strong>"
         if any(one.judgement in (Significance.BETTER, Significance.WORSE) for one in found):
             yield ' <a href="#against">Which?</a>'
         yield "</p>"
-    figures = headlines(featured(reading))
+    cards, charts, figures, note = highlights(reading)
+    yield from ('<div class="cards">', *map(_card, cards), "</div>")
+    yield from ('<div class="parts">', *map(_picture, charts), "</div>")
+    if reading.claims:
+        yield '<ul class="claims">'
+        for claim in reading.claims:
+            kind = "holds" if claim.holds else "broken"
+            yield f'<li class="{kind}">{_escape(describe_claim(claim))}</li>'
+        yield "</ul>"
+    yield from map(_image, pictures)
     if figures:
         yield '<dl class="headlines">'
         yield from (
@@ -125,24 +143,23 @@ def _verdict(reading: LoadedSuite, before: LoadedSuite | None) -> Iterator[str]:
             for one in figures
         )
         yield "</dl>"
-    if reading.suite is not None and reading.suite.claims:
-        yield '<ul class="claims">'
-        for claim in reading.suite.claims:
-            kind = "holds" if claim.holds else "broken"
-            yield f'<li class="{kind}">{_escape(describe_claim(claim))}</li>'
-        yield "</ul>"
-    if scope := common_parameters(featured(reading)):
-        yield f"<p>{_escape(scope)}</p>"
+    yield f'<p class="note">{_escape(note)}</p></section>'
+
+
+def _card(card: Card) -> str:
+    lines = (f"<p><b>{_escape(one.figure)}</b> {_escape(one.words)}</p>" for one in card.figures)
+    return f"<div><h3>{_escape(card.name)}</h3>{''.join(lines)}</div>"
+
+
+def _differences(reading: LoadedSuite) -> Iterator[str]:
     if lines := differences(reading):
+        yield '<h2 id="differences">Differences</h2>'
         yield '<ul class="differences">'
         for change, effects in lines:
             yield f"<li><strong>{_escape(change)}</strong>"
             yield from (f"<div>{_escape(effect)}</div>" for effect in effects)
             yield "</li>"
         yield f'</ul><p class="note">{METHOD}</p>'
-    yield f"<p>{_escape(completeness(reading))}</p>"
-    yield from _problems("Some results could not be read:", reading.problems)
-    yield "</section>"
 
 
 def _section(section: Section) -> Iterator[str]:
@@ -163,17 +180,28 @@ def _section(section: Section) -> Iterator[str]:
 def _picture(picture: Picture) -> str:
     keys = "".join(f"<li>{key.mark}{_escape(key.name)}</li>" for key in picture.legend)
     legend = f'<ul class="legend">{keys}</ul>' if keys else ""
+    return _figure(picture, picture.svg + legend, _data_uri(standalone_svg(picture)))
+
+
+def _image(picture: Picture) -> str:
+    """A complete SVG document, as an image, so that its style and the page's stay apart."""
+    address = _data_uri(picture.svg)
+    return _figure(picture, f'<img src="{address}" alt="{_escape(picture.title)}">', address)
+
+
+def _figure(picture: Picture, content: str, address: str) -> str:
     note = f'<p class="note">{_escape(picture.note)}</p>' if picture.note else ""
     name = re.sub(r"\W+", "-", picture.title.lower()).strip("-")
-    content = base64.b64encode(standalone_svg(picture).encode()).decode()
     download = (
         f'<a download="{name}.svg" aria-label="Download SVG: {_escape(picture.title)}"'
-        f' href="data:image/svg+xml;base64,{content}">Download SVG</a>'
+        f' href="{address}">Download SVG</a>'
     )
-    return (
-        f"<figure><figcaption><h3>{_escape(picture.title)}</h3>{note}</figcaption>"
-        f'{picture.svg}{legend}<p class="note">{download}</p></figure>'
-    )
+    caption = f"{download}<h3>{_escape(picture.title)}</h3>{note}"
+    return f"<figure><figcaption>{caption}</figcaption>{content}</figure>"
+
+
+def _data_uri(svg: str) -> str:
+    return f"data:image/svg+xml;base64,{base64.b64encode(svg.encode()).decode()}"
 
 
 def _table(table: Table, *, has_gap: bool) -> str:
@@ -216,7 +244,7 @@ def _data(reading: LoadedSuite, archive: Archive) -> Iterator[str]:
     rows = base64.b64encode(to_csv(reading.results).encode()).decode()
     yield (
         f'<p><a download="results.csv" href="data:text/csv;base64,{rows}">Download results.csv</a>:'
-        " one row per case and round.</p>"
+        " one row per case and round, including the metrics that the tables omit.</p>"
     )
     yield (
         f'<p><a download="{_escape(name)}" href="data:application/zip;base64,{content}">Download '

@@ -30,6 +30,13 @@ class Table(NamedTuple):
     rows: Sequence[Sequence[str]]
     leads: bool = False  # it opens its section, and is never collapsed
 
+    def with_column(self, head: str, cells: Sequence[str]) -> Table:
+        """Append a column, unless all its cells are empty."""
+        if not any(cells):
+            return self
+        rows = [[*row, cell] for row, cell in zip(self.rows, cells, strict=True)]
+        return self._replace(heads=[*self.heads, head], rows=rows)
+
 
 class Section(NamedTuple):
     """A part of the report with its own heading."""

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from raycons.lab.bench.suite.records import Case, Environment, Result
+from raycons.lab.report.conditions import leaders, store_disks
 from raycons.lab.report.formatting import (
     MORE_IS_BETTER,
     common_and_distinct,
@@ -14,9 +15,11 @@ from raycons.lab.report.formatting import (
     heading,
     split_unit,
 )
-from raycons.lab.report.loading import OLD_MEASURES, LoadedSuite
+from raycons.lab.report.loading import OLD_MEASURES, OLD_METHOD, LoadedSuite
+from raycons.lab.report.lower_bounds import are_comparable, bound_notes
 from raycons.lab.report.noise import Significance, compare_rounds
 from raycons.lab.report.parts import Section, Table
+from raycons.lab.report.searches import THROUGHPUT, at_common_rate, common_rate_text, is_search
 from raycons.lab.report.text import subtitle
 
 RULE = (
@@ -33,11 +36,11 @@ HOST_PROPERTIES = (
     "cores",
     "memory_bytes",
     "kernel",
-    "disk",
     "python",
     "ray",
 )
 MAX_SYNC_RATIO = 1.3
+ERRATIC = ("max_ms", "backlog_growth_percent")  # figures that depend too much on chance
 
 
 class Change(NamedTuple):
@@ -50,6 +53,12 @@ class Change(NamedTuple):
     judgement: Significance
 
     @property
+    def heading(self) -> str:
+        """The figure, with the rate at which searches are compared."""
+        rate = "" if self.figure == THROUGHPUT else common_rate_text([self.after])
+        return ", ".join(filter(None, [heading(self.figure), rate]))
+
+    @property
     def percent(self) -> float | None:
         """The change of the median in percent; None if it was zero."""
         old, new = self.before.value(self.figure), self.after.value(self.figure)
@@ -59,14 +68,18 @@ class Change(NamedTuple):
 def changes(before: Sequence[Result], after: Sequence[Result]) -> list[Change]:
     """The figures of the cases in both runs, if their unit shows whether more or less is better.
 
-    The longest of all samples (max_ms) is left out, because it depends on chance.
+    Two searches are compared at a common rate.
     """
     found = []
-    for earlier, result in _matching_results(before, after):
+    for earlier, result in map(at_common_rate, _matching_results(before, after)):
         for name in {name: None for one in result.rounds for name in one.figures}:
-            words, unit = split_unit(name)
-            values = earlier.values(name), result.values(name)
-            if unit in MORE_IS_BETTER and words != "max" and all(values):
+            unit = split_unit(name)[1]
+            if (
+                unit in MORE_IS_BETTER
+                and name not in ERRATIC
+                and are_comparable(earlier, result, name)
+            ):
+                values = earlier.values(name), result.values(name)
                 judgement = compare_rounds(*values, more_is_better=MORE_IS_BETTER[unit])
                 found.append(Change(result.case, name, earlier, result, judgement))
     return found
@@ -78,6 +91,7 @@ def comparison(before: LoadedSuite, after: LoadedSuite) -> Section:
     words = [
         f"{_describe_baseline(before)} {summarize_changes(found)}",
         *_warnings(before, after),
+        *_omissions(before, after),
         RULE,
     ]
     tables = []
@@ -98,7 +112,7 @@ def _table(caption: str, found: Sequence[Change]) -> Table:
     rows = [
         [
             label,
-            heading(one.figure),
+            one.heading,
             figure_text(one.before, one.figure),
             figure_text(one.after, one.figure),
             "" if one.percent is None else f"{one.percent:+.0f} %",
@@ -116,6 +130,24 @@ def summarize_changes(found: Sequence[Change]) -> str:
     counts = {kind: sum(one.judgement is kind for one in found) for kind in Significance}
     parts = [f"{count} {kind.value}" for kind, count in counts.items() if count]
     return f"Of {len(found)} metrics common to both runs: {', '.join(parts)}."
+
+
+def method_warnings(before: LoadedSuite, after: LoadedSuite) -> list[str]:
+    """A warning if the same system would get other figures in the two runs."""
+    if before.method is None or after.method is None or before.method == after.method:
+        return []
+    warning = "The methods differ, which may explain changes."
+    if 1 in (before.method, after.method):
+        warning += f" {'The earlier' if before.method == 1 else 'This'} run used {OLD_METHOD}"
+    return [warning]
+
+
+def _omissions(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
+    pairs = [*map(at_common_rate, _matching_results(before.results, after.results))]
+    if any(is_search(one) and not common_rate_text([one]) for pair in pairs for one in pair):
+        yield "Searches that have no rate in common are compared only by their throughput."
+    for note in bound_notes(one for pair in pairs for one in pair):
+        yield f"{note} It is compared only with a lower, exact value."
 
 
 def _matching_results(
@@ -151,6 +183,11 @@ def _warnings(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
         if old.rounds and new.rounds
     ):
         yield "The numbers of client processes differ, which may explain changes."
+    if any(
+        leaders(old) and leaders(new) and leaders(old) != leaders(new)
+        for old, new in _matching_results(before.results, after.results)
+    ):
+        yield "The leaders differ, which may explain changes."
     if before.suite is None or after.suite is None:
         yield "It is not known whether both ran on the same host."
         return
@@ -160,6 +197,9 @@ def _warnings(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
         for name in HOST_PROPERTIES
         if getattr(old, name) != getattr(new, name)
     ]
+    old_disks, new_disks = store_disks(before), store_disks(after)
+    if old_disks and new_disks and old_disks.keys() != new_disks.keys():
+        other.append(f"disk ({'; '.join(old_disks)}, now {'; '.join(new_disks)})")
     if _disks_differ(old, new):
         other.append(f"sync time ({old.sync_ms:.3g} ms, now {new.sync_ms:.3g} ms)")
     if other:

@@ -18,9 +18,11 @@ from raycons.lab.bench.suite.records import (
 )
 from raycons.lab.bench.suite.statistics import POOLED_FAMILIES, is_sustained
 from raycons.lab.report.formatting import Value, roles_text
+from raycons.lab.report.searches import sustains
 
 Row = dict[str, Value | None]
 
+SETTINGS = ("seconds", "keys", "heartbeat_ms")
 # Failover times must not share a column with the latencies of operations.
 FAILOVER_COLUMNS = {"p50_ms": "failover_ms"} | {
     name: f"failover_{name}" for name in ("min_ms", "mean_ms", "p99_ms", "max_ms")
@@ -58,10 +60,15 @@ def round_rows(results: Sequence[Result]) -> list[Row]:
                 row = labels | (rate_columns(part.rate) if isinstance(part, RateStep) else {})
                 row["round"] = number
                 row |= {names.get(name, name): value for name, value in part.figures.items()}
-                if (rate := row.get("rate")) and "offered" in row:
+                row |= {name: result.settings[name] for name in SETTINGS if name in result.settings}
+                if isinstance(part, RateStep):
+                    row |= _step_columns(taken, part)
+                elif (rate := row.get("rate")) and "offered" in row:
                     row["sustained"] = is_sustained(part.figures, float(rate))
                 if part.limited_by:
                     row["limited_by"] = part.limited_by
+                if taken.leader is not None:
+                    row |= {"leader": taken.leader, "leader_changed": taken.leader_changed}
                 rows.append(row | _node_columns(taken))
         if result.problem:
             rows.append({**labels, "round": len(result.rounds), "problem": result.problem})
@@ -88,6 +95,14 @@ def _load_columns(case: Case) -> Row:
         counted = "clients" if clients < connections else counted
     sources = {"connections": counted, "rate": "offered_per_second"}
     return {column: given[name] for column, name in sources.items() if name and name in given}
+
+
+def _step_columns(taken: Round, step: RateStep) -> Row:
+    return {
+        "sustained": sustains(taken, step),
+        "confirmed": step.rate == taken.confirmed_rate,
+        **({"seconds": step.seconds} if step.seconds else {}),
+    }
 
 
 def _node_columns(taken: Round) -> Row:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from raycons.lab.bench.suite.records import Family, Result
 from raycons.lab.report.capacity import curve_pictures, curves, usual_limit
+from raycons.lab.report.conditions import leaders, round_settings
 from raycons.lab.report.curves import (
     bar_chart,
     distributions,
@@ -22,14 +24,21 @@ from raycons.lab.report.formatting import (
     heading,
 )
 from raycons.lab.report.loading import LoadedSuite
+from raycons.lab.report.lower_bounds import LOSSES, bound_notes
 from raycons.lab.report.partition import partitions
 from raycons.lab.report.parts import Picture, Section, Table
 from raycons.lab.report.peers import not_interleaved, ratio_pictures
+from raycons.lab.report.searches import COMMON_RATE, at_common_rate, common_rate_notes
 
 Draw = Callable[[Sequence[Result], AllSamples], Iterator[Picture]]
 Tabulate = Callable[[Sequence[Result], AllSamples], Iterator[Table]]
 
 LATENCIES = ("p50_ms", "p99_ms")
+MAX_FIGURES = 7  # in one table, so that it fits on a desktop
+OMITTED_FIGURES = (  # from tables
+    "offered", "completed", "recovered", "backlog_growth_percent", "client_cpu", "member_cpu",
+    "messages_per_commit", "cpu_per_commit_us", "p999_ms", COMMON_RATE,
+)  # fmt: skip
 
 
 class SectionSpec(NamedTuple):
@@ -202,14 +211,17 @@ def sections(reading: LoadedSuite) -> list[Section]:
     for family, part in SECTIONS.items():
         results = [result for result in reading.results if result.case.family == family]
         if results:
-            measured = [result for result in results if result.rounds]
+            measured = at_common_rate([result for result in results if result.rounds])
             pictures = list(part.draw(measured, reading.samples))
             tables = [*part.tabulate(measured, reading.samples)]
-            tables += [results_table(measured)] if measured else []
-            measured_ones = figures(measured)
+            tables += results_tables(measured)
+            measured_ones = _shown_figures(measured)
             told = [words for name, words in part.figures.items() if name in measured_ones]
             words = [
                 " ".join([part.words, *told]),
+                *round_settings(measured),
+                *common_rate_notes(measured),
+                *bound_notes(measured),
                 *failures_table(
                     [*results, *(not_interleaved(results) if family == "peer" else ())]
                 ),
@@ -218,22 +230,39 @@ def sections(reading: LoadedSuite) -> list[Section]:
     return found
 
 
-def results_table(results: Sequence[Result]) -> Table:
-    """All figures of all cases, with their spread."""
-    names = figures(results)
+def results_tables(results: Sequence[Result]) -> Iterator[Table]:
+    """The main figures of all cases, with their spread, in as many tables as they need."""
+    names = _shown_figures(results)
+    count = math.ceil(len(names) / MAX_FIGURES)
+    for number in range(count):
+        part = names[len(names) * number // count : len(names) * (number + 1) // count]
+        yield _results_table("More results" if number else "Results", results, part)
+
+
+def _shown_figures(results: Sequence[Result]) -> list[str]:
+    return [
+        name
+        for name in figures(results)
+        if name not in OMITTED_FIGURES
+        if name not in LOSSES or any(any(result.values(name)) for result in results)
+    ]
+
+
+def _results_table(title: str, results: Sequence[Result], names: Sequence[str]) -> Table:
     promises = {result.case.durable for result in results}
     durable = len(promises) > 1
     common, labels = common_and_distinct([result.case for result in results])
-    heads = ["case", *["durability when acknowledged"] * durable, "rounds"]
-    has_limits = any(map(usual_limit, results))
-    heads += [*map(heading, names), *["limited by"] * has_limits]
+    heads = ["case", *["durability when acknowledged"] * durable, "rounds", *map(heading, names)]
     rows = []
     for label, result in zip(labels, results, strict=True):
         row = [label, *[result.case.durable] * durable, str(len(result.rounds))]
-        row += [figure_text(result, name) for name in names]
-        rows.append(row + [usual_limit(result)] * has_limits)
+        rows.append(row + [figure_text(result, name) for name in names])
     shared = "".join(f"; {words}" for words in (common, *(() if durable else promises)) if words)
-    return Table(f"All results: median (range of the rounds){shared}", heads, rows)
+    return (
+        Table(f"{title}: median (range of the rounds){shared}", heads, rows)
+        .with_column("leader", [*map(leaders, results)])
+        .with_column("limited by", [*map(usual_limit, results)])
+    )
 
 
 def failures_table(results: Sequence[Result]) -> list[str]:

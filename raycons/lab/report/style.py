@@ -10,9 +10,9 @@ body {
   font: 16px/1.55 system-ui, -apple-system, "Segoe UI", Roboto, sans-serif;
   overflow-wrap: break-word;
 }
-header, main, footer { max-width: 1120px; margin: 0 auto; padding: 0 20px }
-header { padding-top: 36px }
-h1 { font-size: 1.9rem; line-height: 1.2; margin: 0 0 4px; letter-spacing: -.01em }
+header, main, footer { max-width: 1200px; margin: 0 auto; padding: 0 20px }
+header { display: flex; flex-wrap: wrap; align-items: baseline; gap: 0 16px; padding-top: 18px }
+h1 { font-size: 1.6rem; line-height: 1.2; margin: 0 0 4px; letter-spacing: -.01em }
 h2 { font-size: 1.35rem; line-height: 1.3; margin: 52px 0 8px }
 h3 { font-size: 1rem; line-height: 1.35; margin: 0 }
 p { max-width: 72ch; margin: 8px 0 }
@@ -25,9 +25,13 @@ a { color: var(--accent) }
 nav ul { display: flex; flex-wrap: wrap; gap: 4px 18px; list-style: none; padding: 0;
   margin: 18px 0 }
 nav a { display: inline-block; padding: 4px 0 }
-.headlines, .parts { display: grid; gap: 16px }
+.cards, .headlines, .parts { display: grid; gap: 16px }
+.cards { grid-template-columns: repeat(auto-fit, minmax(240px, 1fr)) }
+.cards div { padding: 10px 14px }
+.cards p { color: var(--soft); font-size: .85rem; line-height: 1.35; margin: 4px 0 0 }
+.cards b { color: var(--ink); font-size: 1rem }
 .headlines { grid-template-columns: repeat(auto-fit, minmax(160px, 1fr)); margin: 16px 0 }
-.headlines div, figure, details, .problems {
+.cards div, .headlines div, figure, details, .problems {
   background: var(--card); border: 1px solid var(--rule); border-radius: 10px;
 }
 .headlines div { padding: 14px 16px; display: flex; flex-direction: column-reverse;
@@ -36,9 +40,10 @@ nav a { display: inline-block; padding: 4px 0 }
   white-space: nowrap;
   font-variant-numeric: tabular-nums }
 .headlines dt { color: var(--soft); font-size: .88rem; line-height: 1.4; margin-top: 4px }
-.problems { border-left: 4px solid var(--bad); padding: 10px 16px; margin: 16px 0 }
-.problems ul { font-size: .85rem; padding-left: 20px; margin: 6px 0 }
-.claims { list-style: none; padding: 0; margin: 16px 0 }
+.problems { border-left: 4px solid var(--bad); padding: 6px 14px; margin: 10px 0;
+  max-width: none; font-size: .85rem }
+.problems ul { padding-left: 20px; margin: 6px 0 }
+.claims { list-style: none; padding: 0; margin: 16px 0; font-size: .88rem }
 .claims li { border-left: 4px solid var(--good); padding: 2px 12px; margin: 6px 0 }
 .claims .broken { border-color: var(--bad); font-weight: 650 }
 .parts { margin: 16px 0; align-items: start }
@@ -49,6 +54,8 @@ nav a { display: inline-block; padding: 4px 0 }
 }
 figure { margin: 0; padding: 14px 14px 12px; min-width: 0 }
 figure > svg { display: block; width: 100%; height: auto; margin-top: 10px }
+figure > img { display: block; max-width: 100%; margin: 10px auto 0 }
+figcaption a { float: right; margin-left: 12px; font-size: .8rem }
 .legend { display: flex; flex-wrap: wrap; gap: 2px 16px; list-style: none; padding: 0;
   margin: 6px 0 0; font-size: .85rem }
 .legend li { display: flex; align-items: center; gap: 6px }
@@ -62,10 +69,14 @@ details .note { margin: -4px 0 8px }
 th, td { text-align: right; padding: 6px 8px; border-top: 1px solid var(--rule);
   vertical-align: top }
 td small { display: block; color: var(--soft) }
-#comparison table { width: 100% }
+.wide table { width: 100% }
 .differences li { margin: 10px 0 }
-header p, #highlights > p { max-width: none; margin: 2px 0 }
-#highlights h2, #axes, #verdict h2, #comparison h2 { margin-top: 24px }
+header p { max-width: 100%; margin: 2px 0; font-size: .9rem }
+#highlights > p { max-width: none; margin: 10px 0 }
+#highlights .parts { align-items: stretch }
+#highlights figure > svg { max-height: 320px }
+#highlights h2 { margin-top: 12px }
+#axes, #differences, #comparison h2 { margin-top: 24px }
 th:first-child, .words { text-align: left; overflow-wrap: anywhere; min-width: 8rem;
   max-width: 24rem }
 th:first-child { padding-left: 0 }
@@ -74,7 +85,7 @@ tbody th { font-weight: 500 }
 footer { padding: 40px 20px 48px; color: var(--soft); font-size: .9rem }
 @media print { details > * { display: block } body { background: #fff } }
 """
-MAX_COLUMNS = 13  # so many never fit on the page
+MAX_COLUMNS = 14  # so many never fit on the page
 
 
 def _cards(columns: int) -> str:

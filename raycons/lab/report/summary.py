@@ -1,4 +1,4 @@
-"""The report in Markdown, for a pull request or a chat: the verdict and the tables."""
+"""The report in Markdown, for a pull request or a chat: the highlights and the tables."""
 
 from __future__ import annotations
 
@@ -6,18 +6,12 @@ from collections.abc import Iterator
 
 from raycons.lab.report.conditions import distortions
 from raycons.lab.report.differences import METHOD, differences
-from raycons.lab.report.headlines import (
-    common_parameters,
-    completeness,
-    describe_claim,
-    featured,
-    headlines,
-)
+from raycons.lab.report.headlines import Headline, describe_claim
 from raycons.lab.report.highlights import highlights
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.overview import overview, swept
 from raycons.lab.report.parts import Section, Table
-from raycons.lab.report.regressions import comparison
+from raycons.lab.report.regressions import comparison, method_warnings
 from raycons.lab.report.sections import sections
 from raycons.lab.report.text import environment, methodology, subtitle
 
@@ -27,35 +21,22 @@ def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
     parts = sections(reading)
     if before is not None:
         parts.insert(0, comparison(before, reading))
+    warnings = [*distortions(reading), *(method_warnings(before, reading) if before else ())]
     lines = [
         "# raycons benchmark report",
         "",
         _escape_markdown(subtitle(reading)),
-        *(f"\n> **Warning.** {_escape_markdown(one)}" for one in distortions(reading)),
-        *_sections([part for part in highlights(reading) if part.words]),
+        *(f"\n> **Warning.** {_escape_markdown(one)}" for one in warnings),
+        *_highlights(reading),
         *_axes(reading),
         *_sections(overview(reading)),
-        "",
-        "## Verdict",
-        "",
     ]
-    lines += [
-        f"- **{_escape_markdown(one.figure)}** {_escape_markdown(one.words)}"
-        for one in headlines(featured(reading))
-    ]
-    if reading.suite is not None and reading.suite.claims:
-        lines += [
-            "",
-            *(f"- {_escape_markdown(describe_claim(claim))}" for claim in reading.suite.claims),
-        ]
-    if scope := common_parameters(featured(reading)):
-        lines += ["", _escape_markdown(scope), ""]
     if found := differences(reading):
+        lines += ["", "## Differences", ""]
         for change, effects in found:
             lines.append(f"- **{_escape_markdown(change)}**")
             lines += [f"  - {_escape_markdown(effect)}" for effect in effects]
         lines += ["", METHOD]
-    lines += ["", _escape_markdown(completeness(reading))]
     if reading.problems:
         lines += [
             "",
@@ -68,6 +49,21 @@ def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
         Section("environment", "Environment", [], tables=environment(reading)),
     ]
     return "\n".join([*lines, *_sections(parts)]) + "\n"
+
+
+def _highlights(reading: LoadedSuite) -> Iterator[str]:
+    found = highlights(reading)
+    yield from ("", "## Highlights", "")
+    for card in found.cards:
+        yield f"- {_escape_markdown(card.name)}"
+        yield from (f"  - {_headline(one)}" for one in card.figures)
+    yield from (f"- {_escape_markdown(describe_claim(claim))}" for claim in reading.claims)
+    yield from (f"- {_headline(one)}" for one in found.others)
+    yield from ("", _escape_markdown(found.note))
+
+
+def _headline(headline: Headline) -> str:
+    return f"**{_escape_markdown(headline.figure)}** {_escape_markdown(headline.words)}"
 
 
 def _axes(reading: LoadedSuite) -> Iterator[str]:

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from raycons.cluster.supervision.slow_disks import ENOUGH
 from raycons.config import RaftSettings
 from raycons.formatting import format_bytes, format_number
-from raycons.lab.bench.suite.records import Environment
-from raycons.lab.report.conditions import hardware, network_rtt_ms, placement
-from raycons.lab.report.loading import LoadedSuite
+from raycons.lab.bench.suite.records import CONFIRMATION_FACTOR, Environment
+from raycons.lab.report.conditions import hardware, network_rtt_ms, placement, store_disks
+from raycons.lab.report.loading import OLD_METHOD, LoadedSuite
 from raycons.lab.report.parts import Table
 
 ROUNDS = (
@@ -27,8 +27,12 @@ CLOCK = (
 SEARCH = (
     "To find the highest sustained rate, each round doubles the offered rate and then bisects. A "
     "rate is sustained if all operations complete, the throughput reaches 95 % of it, and the "
-    "latency does not keep rising. A rate that fails is measured once more. A curve shows the "
-    "sustained rates of the median round, and the CSV has all rates."
+    "latency does not keep rising. A curve shows the sustained rates of the median round, and the "
+    "CSV has all rates."
+)
+CONFIRMATION = (
+    f"These short steps only bracket the limit. A run that is {CONFIRMATION_FACTOR} times as long "
+    "confirms it, and the search steps down if that run fails."
 )
 LIMITS = (
     "A load is limited by the clients or by a member if one such process used at least 85 % of a "
@@ -41,18 +45,21 @@ def methodology(reading: LoadedSuite) -> list[str]:
     several = any(len(one.rounds) > 1 for one in reading.results)
     rounds = [taken for result in reading.results for taken in result.rounds]
     search = [SEARCH] if any(taken.steps for taken in rounds) else []
+    if any(taken.confirmed_rate is not None for taken in rounds):
+        search.append(CONFIRMATION)
+    old = [f"This run used {OLD_METHOD}"] if reading.method == 1 else []
     limits = [LIMITS] if any(taken.limited_by for taken in rounds) else []
-    return [ROUNDS if several else ONCE, CLOCK, *search, *limits, *_slow_disk(reading)]
+    return [ROUNDS if several else ONCE, CLOCK, *search, *limits, *old, *_slow_disk(reading)]
 
 
 def _slow_disk(reading: LoadedSuite) -> Iterator[str]:
-    sync_ms = reading.suite.environment.sync_ms if reading.suite is not None else 0.0
+    sync_ms = max(store_disks(reading).values(), default=0.0)
     timeout_ms = 1e3 * RaftSettings().election_timeout_s
     if sync_ms * ENOUGH > timeout_ms:
         yield (
             f"The disk took {format_number(sync_ms)} ms for a sync, too long for the usual "
             f"election timeout of {format_number(timeout_ms)} ms, so the results mostly reflect "
-            "the disk. Set TMPDIR to measure on another disk."
+            "the disk. Set RAYCONS_HOME to measure on another disk."
         )
 
 

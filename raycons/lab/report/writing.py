@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -10,6 +11,7 @@ from raycons.errors import BadArgument
 from raycons.lab.report.archive import pack
 from raycons.lab.report.loading import read
 from raycons.lab.report.page import framed, page
+from raycons.lab.report.parts import Picture
 from raycons.lab.report.summary import summary
 
 
@@ -24,7 +26,9 @@ class Report(NamedTuple):
         return framed(self.page.read_text(encoding="utf-8"))
 
 
-def write(directory: Path, before: Path | None, file: Path) -> Report:
+def write(
+    directory: Path, before: Path | None, file: Path, *, pictures: Sequence[Picture] = ()
+) -> Report:
     """Write a report about `directory` to `file`, and as Markdown beside it.
 
     If the Markdown file exists and is not a report, the summary gets another name.
@@ -33,6 +37,7 @@ def write(directory: Path, before: Path | None, file: Path) -> Report:
         directory: the directory of a suite.
         before: the directory of an earlier suite, to compare with.
         file: ends in .html; a missing directory is created.
+        pictures: complete SVG documents, which the page shows below its first charts.
 
     Raises BadArgument if a directory has nothing to report, or the files cannot be written.
     """
@@ -40,7 +45,7 @@ def write(directory: Path, before: Path | None, file: Path) -> Report:
         raise BadArgument(f"{file}: the report's file name must end in .html")
     reading = read(directory)
     earlier = None if before is None else read(before)
-    html, markdown = page(reading, pack(directory), earlier), summary(reading, earlier)
+    html, markdown = page(reading, pack(directory), earlier, pictures), summary(reading, earlier)
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(html, encoding="utf-8")

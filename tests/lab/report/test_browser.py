@@ -8,6 +8,7 @@ import pytest
 
 from raycons.lab.report import write
 from tests.browser import Browser, needs_browser
+from tests.lab.report.models import demo_report, wide_report
 from tests.lab.report.suites import fill
 
 pytestmark = needs_browser
@@ -40,6 +41,34 @@ document.addEventListener("focusin", ({ target }) => {
 return [...document.querySelectorAll("a, summary, button, input, select, [tabindex='0']")]
   .filter((e) => e.checkVisibility()).map((e) => e.outerHTML.slice(0, 80));
 """
+DESKTOP = """
+const all = (selector) => [...document.querySelectorAll(selector)];
+all("details").forEach((e) => e.open = true);
+return {
+  tables: all("table").map((e) => getComputedStyle(e).display),
+  figures: all("#highlights figure").map((e) =>
+    [e.querySelector("h3").textContent, e.getBoundingClientRect().bottom <= innerHeight]),
+  loaded: all("img").map((e) => e.naturalWidth > 0),
+  warnings: all(".problems").map((e) => e.textContent.split(":")[0]),
+}"""
+
+
+@pytest.mark.usefixtures("processes")
+def test_a_desktop_shows_whole_tables_and_both_charts_without_scrolling(tmp_path: Path) -> None:
+    with Browser(tmp_path) as browser:
+        browser.show_as(DESK, "light", height=800)
+        for page in wide_report(tmp_path / "wide"), demo_report(tmp_path / "demo"):
+            browser.open(page)
+            seen = browser.run(DESKTOP)
+            assert set(seen["tables"]) == {"table"}
+            assert browser.run(LOOK)["wide"] == []
+    assert seen["figures"] == [
+        ["Median latency against throughput", True],
+        ["Distribution of failover times", True],
+        ["One election", False],
+    ]
+    assert seen["loaded"] == [True]
+    assert seen["warnings"] == ["Warning. Too few cores"]
 
 
 @pytest.mark.usefixtures("processes")

@@ -26,7 +26,7 @@ def grid(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def test_a_report_opens_with_its_axes(grid: Path) -> None:
     for text in written(grid):
-        top = text[: min(text.index("Verdict"), text.index("Comparison"))]
+        top = text[: text.index("Comparison")]
         assert "clients: 1, 8" in top and "added round-trip time: 0 ms, 20 ms" in top
         assert "protocol" not in top
         assert "clients 1 → 8" in text
@@ -39,7 +39,7 @@ def test_a_report_opens_with_its_axes(grid: Path) -> None:
         (1, *["Noise unknown, with fewer than 3 rounds"] * 2),
     ],
 )
-def test_the_verdict_has_the_size_of_each_difference_and_its_noise(
+def test_a_report_has_the_size_of_each_difference_and_its_noise(
     grid: Path, rounds: int, small: str, large: str
 ) -> None:
     reading = read(grid)

@@ -11,38 +11,89 @@ from raycons.lab.bench.suite.records import Hardware
 from raycons.lab.grids.planning import plan_grid
 from raycons.lab.report.highlights import highlights
 from raycons.lab.report.loading import read
-from tests.lab.report.suites import IDLE_NODE, fill_plan
+from raycons.lab.report.rows import round_rows
+from tests.lab.report.models import Model, fill_with, sweep
+from tests.lab.report.suites import IDLE_NODE, fill, fill_plan
 from tests.lab.report.test_report import written
 
 
-def test_a_report_opens_with_sentences_and_two_pictures(tmp_path: Path) -> None:
+def lines(folder: Path) -> list[str]:
+    cards = highlights(read(folder)).cards
+    return [line for card in cards for line in (card.name, *map(" ".join, card.figures))]
+
+
+def test_a_report_opens_with_one_headline_and_two_pictures(tmp_path: Path) -> None:
     grid = {"protocol": ["raft", "caspaxos"], "rate": "auto", "fault": [None, "kill"]}
     hardware = Hardware(processor="Graviton", memory_bytes=1 << 30, disk="xfs", sync_ms=1)
     fill_plan(tmp_path / "run", plan_grid(grid), replace(IDLE_NODE, hardware=hardware, rtt_ms=0.25))
-    (section,) = highlights(read(tmp_path / "run"))
-    assert section.words == [
-        f"{name} sustained 4,000 writes per second (rounds: 2,000 to 8,000) at a median latency "
-        "of 2 ms, limited by a member's CPU."
-        for name in ("Raft", "CASPaxos")
-    ]
+    section = highlights(read(tmp_path / "run"))
+    assert [card.name for card in section.cards] == ["Raft", "CASPaxos"]
+    light, peak, failover = map(" ".join, section.cards[0].figures)
+    assert light == "2 ms median latency at 250 writes/s"
+    assert peak == (
+        "4,000 writes/s confirmed for 10 s (rounds: 2,000 to 8,000) at a median of 2 ms,"
+        " limited by a member's CPU"
+    )
+    assert failover.endswith(" ms median failover after a kill")
     titles = ["Median latency against throughput", "Distribution of failover times"]
     assert [picture.title for picture in section.pictures] == titles
     for text in written(tmp_path / "run"):
-        assert text.index("round trip 0.25 ms") < text.index("Raft sustained") < text.index("Axes")
+        assert text.index("round trip 0.25 ms") < text.index("confirmed for") < text.index("Axes")
         assert "Graviton" in text and "rtt 0" not in text
+        assert "Verdict" not in text
+        assert "Disk: xfs (1 ms per sync)." in text  # not that of the measuring process
 
 
 @pytest.mark.parametrize(
     ("grid", "words"),
     [
-        ({"rate": [5, 60_000]}, "of 60,000 offered writes per second"),
-        ({"rate": 100, "read_share": 1}, "kept up with the highest offered rate, 100 reads"),
-        ({"replicas": [3, 5]}, " replicas) reached "),
+        ({"rate": [5, 60_000]}, "writes/s completed, of 60,000 offered"),
+        ({"rate": 100, "read_share": 1}, "100 reads/s sustained, the highest offered rate"),
+        ({"replicas": [3, 5]}, " replicas) "),
     ],
 )
-def test_a_sentence_claims_only_what_was_measured(
+def test_a_card_claims_only_what_was_measured(
     grid: dict[str, object], words: str, tmp_path: Path
 ) -> None:
     fill_plan(tmp_path, plan_grid(grid))
-    (sentence,) = highlights(read(tmp_path))[0].words
-    assert words in sentence
+    assert words in " ".join(lines(tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("bound", "words"),
+    [
+        (10.5, "1,000 writes/s confirmed for 10 s with a p99 within 10.5 ms"),
+        (0.01, "No rate was sustained with a p99 within 0.01 ms, down to 1"),
+    ],
+)
+def test_a_bound_is_named_with_its_rate(bound: float, words: str, tmp_path: Path) -> None:
+    _, light, peak = lines(sweep(tmp_path, Model(4000, 10), rate="auto", max_p99_ms=bound))
+    assert "median latency at" in light and peak.startswith(words)
+
+
+def test_a_cluster_that_keeps_up_with_nothing_has_no_rate(tmp_path: Path) -> None:
+    folder = sweep(tmp_path / "run", Model(1, 10), rate="auto")
+    _, peak = lines(folder)
+    assert peak.startswith("No rate was sustained, down to")
+    assert "| no rate |" in written(folder, folder)[1]
+
+
+def test_a_rate_that_passed_only_a_short_run_is_no_headline(tmp_path: Path) -> None:
+    folder = sweep(tmp_path, Model(1000, 10, burst=4), rate="auto")
+    assert lines(folder)[2].startswith("1,000 writes/s confirmed")
+    rows = round_rows(read(folder).results)
+    assert {row["rate"] for row in rows if row["confirmed"]} == {1000}
+    assert all(row["sustained"] == (float(row["rate"] or 0) <= 1000) for row in rows)
+
+
+def test_all_cards_have_the_same_light_load(tmp_path: Path) -> None:
+    plan = plan_grid({"protocol": ["raft", "caspaxos"], "rate": "auto"})
+    fill_with(tmp_path, plan, {"raft": Model(4000, 4), "caspaxos": Model(300, 8)})
+    assert lines(tmp_path)[1::3] == [f"{ms} ms median latency at 250 writes/s" for ms in (1, 2)]
+
+
+def test_other_figures_do_not_compete_with_the_cards(tmp_path: Path) -> None:
+    fill(tmp_path, rounds=1)
+    others = [one.words for one in highlights(read(tmp_path)).others]
+    assert all(any(name in words for words in others) for name in ("pause", "etcd"))
+    assert not any(words.startswith("writes") or "kill" in words for words in others)

@@ -45,7 +45,7 @@ def test_a_profile_opens_with_all_four_forms(
     assert ("etcd, 3 replicas" in rows) == (profile == "full")
     assert "64 clients" in table.caption
     for text in written(tmp_path / "run"):
-        assert text.index("Comparison") < text.index("Verdict")
+        assert text.index("Comparison") < text.index("Differences")
 
 
 @pytest.mark.parametrize(("rounds", "percentiles"), [(3, []), (5, ["p90"])])

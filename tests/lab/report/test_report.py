@@ -83,7 +83,7 @@ def test_a_page_has_a_section_for_each_family_and_nothing_from_elsewhere(full: P
         assert address.startswith("data:") or address.removeprefix("#") in names
     assert not outline.values("src")
     assert len(page) < 5_000_000
-    assert page.index('id="verdict"') < page.index('id="throughput"')
+    assert page.index('id="highlights"') < page.index('id="throughput"')
     assert "## Growth" in summary
     assert "| raycons | 0.1.0, revision 0a1b2c3 |" in summary
     assert "| 1,000 entries | 3 | " in summary
@@ -138,7 +138,7 @@ def test_figures_of_a_slow_disk_are_marked(full: Path) -> None:
     assert reading.suite is not None
     slow = msgspec.structs.replace(reading.suite.environment, sync_ms=430.0)
     suite = msgspec.structs.replace(reading.suite, environment=slow)
-    assert "TMPDIR" not in " ".join(methodology(reading))
+    assert "RAYCONS_HOME" not in " ".join(methodology(reading))
     assert "took 430 ms for a sync" in methodology(reading._replace(suite=suite))[-1]
 
 
@@ -253,7 +253,7 @@ def test_what_is_left_of_a_damaged_directory_is_reported(tmp_path: Path, place: 
     file.write_bytes(file.read_bytes()[:-9])
     for text in written(tmp_path / "run"):
         assert f"{file.name} cannot be read" in text
-        assert "fault: kill" in text
+        assert "median failover after a kill" in text
 
 
 def test_the_command_names_its_files(full: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -307,7 +307,7 @@ def test_a_peer_that_was_installed_later_is_not_compared(
     assert ("etcd, 3 cases: measured at a different time from raycons" in words) != is_compared
 
 
-def test_the_verdict_compares_writes_though_reads_were_measured_last(tmp_path: Path) -> None:
+def test_a_headline_compares_writes_though_reads_were_measured_last(tmp_path: Path) -> None:
     maker = SuiteBuilder(tmp_path / "run")
     for operation, share in (("write", 0.1), ("read", 0.5)):
         for clients in (1, 64):
@@ -318,7 +318,7 @@ def test_the_verdict_compares_writes_though_reads_were_measured_last(tmp_path: P
     assert float(told[0][0].split()[0]) == pytest.approx(10, rel=0.05)
 
 
-def test_the_verdict_prefers_blocking_processes_to_coroutines(tmp_path: Path) -> None:
+def test_a_headline_prefers_blocking_processes_to_coroutines(tmp_path: Path) -> None:
     maker = SuiteBuilder(tmp_path / "run")
     for subject, share in (("raycons, Raft", 1.0), ("etcd", 0.1)):
         maker.load("peer", subject, share, 64)

@@ -1,0 +1,100 @@
+"""Two points of a curve in words: the latency at a light load, and the highest rate."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from statistics import median
+
+from raycons.formatting import format_number
+from raycons.lab.bench.suite.records import CONFIRMATION_FACTOR
+from raycons.lab.bench.suite.statistics import is_sustained
+from raycons.lab.report.capacity import Curve, Load
+from raycons.lab.report.formatting import format_parameter
+from raycons.lab.report.headlines import (
+    Headline,
+)
+from raycons.lab.report.lower_bounds import bound_mark
+from raycons.lab.report.searches import THROUGHPUT, is_search
+
+BOUND = "max_p99_ms"
+MAX_GAP = 2  # the ratio of the first rate that was too high to the last one that was not
+LIMITS = {
+    "clients": ", limited by the clients' CPU, so the cluster may be faster",
+    "member": ", limited by a member's CPU",
+    "host": ", limited by a host's CPU",
+    "none": "; no CPU was saturated",
+}
+
+
+def light_load(curve: Curve, shown: Sequence[Curve]) -> Iterator[Headline]:
+    """The latency at the lightest load, preferably one that the other cards have too."""
+    if loads := _steady_loads(curve):
+        labels = [load.label for one in shown for load in _steady_loads(one)]
+        load = max(loads, key=lambda one: labels.count(one.label))
+        at = f"at {format_number(load.rate)} {_unit(curve)}" if load.rate else f"with {load.label}"
+        yield Headline(_latency(load.rounds), f"median latency {at}")
+
+
+def _steady_loads(curve: Curve) -> list[Load]:
+    timed = [load for load in curve.loads if "p50_ms" in load.figures]
+    sustained = [load for load in timed if load.is_sustained]
+    return sustained or [load for load in timed if is_sustained(load.figures, load.rate)]
+
+
+def peak_load(curve: Curve) -> Headline:
+    """The highest rate, the evidence for it, and what limited it."""
+    peak, overload = curve.peak, curve.overload
+    if is_search(peak.result):
+        return _highest_rate(curve) if peak.is_sustained else _no_rate(curve)
+    if overload and overload.rate > MAX_GAP * peak.rate:
+        peak = overload  # the sustained rate says little about the limit
+    rate, limit = peak.figures[THROUGHPUT], LIMITS.get((overload or peak).limited_by, "")
+    if not peak.rate:
+        words = f"with {peak.label}{_spread(peak)}"
+    elif not peak.is_sustained:
+        words = f"completed, of {format_number(peak.rate)} offered,"
+    elif overload is None:
+        rate, words, limit = peak.rate, "sustained, the highest offered rate,", ""
+    else:
+        words = f"sustained{_spread(peak)}"
+    if "p50_ms" in peak.figures and [peak] != _steady_loads(curve):
+        words += f" at a median of {_latency(peak.rounds)}"
+    return Headline(f"{format_number(rate)} {_unit(curve)}", words.rstrip(",") + limit)
+
+
+def _highest_rate(curve: Curve) -> Headline:
+    peak, overload = curve.peak, curve.overload
+    if peak.result.rounds[0].confirmed_rate is None:
+        rate, words = peak.figures[THROUGHPUT], "in a short run, not confirmed"
+    else:
+        seconds = CONFIRMATION_FACTOR * peak.result.settings["seconds"]
+        rate, words = peak.rate, f"confirmed for {seconds:g} s"
+    words += _spread(peak)
+    if BOUND in curve.case.parameters:
+        words += f" with a {format_parameter(BOUND, curve.case.parameters[BOUND])}"
+    elif "p50_ms" in peak.figures:
+        words += f" at a median of {_latency([peak.figures])}"
+    limit = LIMITS.get(overload.limited_by, "") if overload else "; no higher rate was offered"
+    return Headline(f"{format_number(rate)} {_unit(curve)}", words + limit)
+
+
+def _no_rate(curve: Curve) -> Headline:
+    bound, lowest = curve.case.parameters.get(BOUND), curve.loads[0]
+    within = "" if bound is None else f" with a {format_parameter(BOUND, bound)}"
+    tried = f"down to {format_number(lowest.rate)} {_unit(curve)}"
+    return Headline("No rate", f"was sustained{within}, {tried}{_spread(lowest)}")
+
+
+def _unit(curve: Curve) -> str:
+    operation = curve.case.parameters.get("operation")
+    return f"{operation if operation in ('write', 'read') else 'operation'}s/s"
+
+
+def _spread(load: Load) -> str:
+    least, most = (format_number(pick(load.throughputs)) for pick in (min, max))
+    return "" if least == most else f" (rounds: {least} to {most})"
+
+
+def _latency(rounds: Sequence[Mapping[str, float]]) -> str:
+    median_ms = median(figures["p50_ms"] for figures in rounds if "p50_ms" in figures)
+    return f"{bound_mark('p50_ms', rounds)}{format_number(median_ms)} ms"
