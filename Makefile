@@ -2,6 +2,8 @@
 
 VENV := .venv
 BIN := $(VENV)/bin
+# `make demo` installs only raycons and its dependencies. The other targets add the tools.
+RUNTIME := $(VENV)/.raycons-runtime
 STAMP := $(VENV)/.raycons-installed
 NEWEST := .venv-newest-ray
 OLDEST := .venv-lower-bounds
@@ -62,7 +64,7 @@ setup: $(STAMP) ## create .venv with the pinned versions, and install PostgreSQL
 	@command -v chromedriver >/dev/null || $(BIN)/python tools/debian.py chromium $(CHROMIUM) || \
 	echo "The tests in a browser are skipped without Chromium and chromedriver on the PATH" >&2
 
-$(STAMP): pyproject.toml constraints.txt
+$(RUNTIME): pyproject.toml constraints.txt
 	@test -n "$(PYTHON)" && $(PYTHON) -c '$(SUPPORTED)' || { echo "raycons needs Python 3.11 to 3.14, \
 	for which Ray has packages, on the PATH (or: make setup PYTHON=/path/to/python3.14)" >&2; exit 1; }
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV) || { rm -rf $(VENV); \
@@ -71,13 +73,18 @@ $(STAMP): pyproject.toml constraints.txt
 	@echo "Installing raycons and its pinned dependencies into $(VENV) ..."
 	@# The pip that comes with Python 3.11 takes twice as long as its successors.
 	@$(BIN)/python $(INSTALL) -c constraints.txt pip setuptools
-	@# pip would compile on one core, and also the packages' own tests. Like pip, ignore bad files.
+	@$(PINNED) . --no-compile
+	@touch $@
+
+$(STAMP): $(RUNTIME)
+	@echo "Installing the development tools into $(VENV) ..."
 	@$(PINNED) '.[dev]' --no-compile
+	@# pip would compile on one core, and also the packages' own tests. Like pip, ignore bad files.
 	@$(BIN)/python -W ignore -m compileall -qq -j 0 -x /tests/ $(VENV)/lib raycons || true
 	@touch $@
 
-demo: $(STAMP) ## run three members under load through five leader kills, a partition and a full restart; verify and report
-	@$(BIN)/raycons demo
+demo: $(RUNTIME) ## compare Raft and MultiPaxos on Ray: throughput, latency and failover; verify and report
+	@$(BIN)/raycons demo --compare
 
 check: $(STAMP) ## run the linters, the type checker and the import layer check
 	$(BIN)/ruff check .
@@ -161,7 +168,7 @@ figures: setup ## rerun the benchmarks for the manual's tables, or those in ONLY
 behavior: $(STAMP) ## rewrite the table of each protocol under each fault, or its rows with the words in ONLY
 	$(BIN)/python -m tools.behavior $(ONLY)
 
-pictures: setup ## regenerate the manual's images: an election, the dashboard, and a chart of failovers
+pictures: setup ## regenerate the manual's images: an election, the demo's report, the dashboard, and a chart of failovers
 	$(BIN)/python -m tests.dashboard.pictures docs/images
 
 docs: $(STAMP) ## build the manual and the API reference as a searchable site in build/docs

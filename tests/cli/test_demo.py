@@ -1,4 +1,4 @@
-"""The whole demonstration, as `make demo` runs it: one succeeds, and one has a failed proof."""
+"""All of `raycons demo`: one run succeeds, and one has a failed proof."""
 
 from __future__ import annotations
 

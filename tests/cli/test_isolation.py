@@ -67,6 +67,7 @@ def seen(users: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> Seen:
     [
         "bench write",
         "demo",
+        "demo --compare",
         "demo --dashboard",
         "chaos",
         "chaos --faults everything",

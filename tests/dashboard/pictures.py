@@ -25,6 +25,15 @@ def election(sandbox: Sandbox, _: Browser) -> bytes:
     return (sandbox.root / "election.svg").read_bytes()
 
 
+def report(sandbox: Sandbox, browser: Browser) -> bytes:
+    """The first screen of the page that `make demo` writes."""
+    page = sandbox.root / "demo.html"
+    sandbox.run("demo", "--compare", "--report", str(page), timeout_s=900).check_returncode()
+    browser.show_as(1280, "light", scale=1.5)
+    browser.open(page)
+    return browser.screenshot()
+
+
 def failover(sandbox: Sandbox, browser: Browser) -> bytes:
     """A chart of the benchmarks' report."""
     results, grid = sandbox.root / "results", sandbox.root / "grid.toml"
@@ -47,7 +56,12 @@ def dashboard(sandbox: Sandbox, browser: Browser) -> bytes:
         return browser.screenshot()
 
 
-PICTURES = {"election.svg": election, "failover.png": failover, "dashboard.png": dashboard}
+PICTURES = {
+    "election.svg": election,
+    "report.png": report,
+    "failover.png": failover,
+    "dashboard.png": dashboard,
+}
 
 
 def main(folder: Path, *names: str) -> None:

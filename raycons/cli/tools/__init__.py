@@ -1,6 +1,7 @@
 """The commands that test raycons, and show how it works.
 
 demo                         `raycons demo`
+demo_compare                 `raycons demo --compare`
 chaos, chaos_transactions    faults on real clusters
 chaos_losses                 the loss of Ray and all disks
 isolation                    hides the user's Ray, data and archive from these and the benches

@@ -31,6 +31,12 @@ if TYPE_CHECKING:
     help="The file for the report; an existing one is overwritten.",
 )
 @click.option(
+    "--compare",
+    is_flag=True,
+    help="Instead, compare the throughput, latency and failover of Raft and MultiPaxos, and check "
+    "that each stays linearizable.",
+)
+@click.option(
     "--dashboard",
     is_flag=True,
     help="Instead, keep a cluster busy until Ctrl-C, so you can watch and break it in the "
@@ -39,7 +45,7 @@ if TYPE_CHECKING:
 @port_option
 @format_option
 @isolated_command
-def demo(page: Path, dashboard: bool, port: int | None, form: Format) -> int:
+def demo(page: Path, compare: bool, dashboard: bool, port: int | None, form: Format) -> int:
     """Kill leaders under load, and check the result.
 
     The demo also kills lock holders and the program that started a job over files (or a plain map,
@@ -50,13 +56,25 @@ def demo(page: Path, dashboard: bool, port: int | None, form: Format) -> int:
     and checks to a web page. The exit code is 1 if a check fails. A history that is not
     linearizable is saved.
     """
+    if compare and dashboard:
+        raise click.UsageError("--compare and --dashboard are different demos: choose one")
     if dashboard:
         return serve_demo(port, form)
     if port is not None:
         raise click.UsageError("--port sets the dashboard's port: add --dashboard")
+    if page.suffix != ".html":
+        raise click.UsageError(f"--report {page}: the file name must end in .html")
+    configure_ray()
+    if compare:
+        from raycons.cli.tools.demo_compare import run_comparison
+
+        return run_comparison(page, form)
+    return _run_faults(page, form)
+
+
+def _run_faults(page: Path, form: Format) -> int:
     import uvloop
 
-    configure_ray()
     from raycons.lab.bench.demo.run import STEPS, run_demo
     from raycons.lab.bench.harness.arena import private_ray
     from raycons.lab.bench.harness.scratch import scratch_directory

@@ -58,6 +58,7 @@ class RecordedClients:
         keep_in: a directory to keep it in if the proof fails.
         prefix: the prefix of their keys, different for each history in a cluster.
         pace_s: the pause between two operations of a client.
+        operations_per_key: after about this many, the clients move on to new keys.
         seed: determines their operations.
     """
 
@@ -68,11 +69,13 @@ class RecordedClients:
         keep_in: Path,
         prefix: str = "",
         pace_s: float = 0.0,
+        operations_per_key: int = OPERATIONS_PER_KEY,
         seed: int = SEED,
     ) -> None:
         self._path = path
         self._keep_in = keep_in
         self._pace_s = pace_s
+        self._operations_per_key = operations_per_key
         self._seed = seed
         self._recorder = Recorder(path)
         self._prefix = prefix
@@ -117,7 +120,7 @@ class RecordedClients:
                 self._latest[key] = None
 
     def _key(self, rng: random.Random) -> str:
-        batch = self._turns // (OPERATIONS_PER_KEY * len(NAMES))
+        batch = self._turns // (self._operations_per_key * len(NAMES))
         self._turns += 1
         key = f"{self._prefix}witness/{batch}{rng.choice(NAMES)}"
         self._latest.setdefault(key, None)

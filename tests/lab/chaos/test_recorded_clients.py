@@ -80,9 +80,9 @@ class FakeKv:
 
 
 async def evidence(
-    path: Path, kv: FakeKv, restarted: FakeKv, timeout_s: float = 30.0
+    path: Path, kv: FakeKv, restarted: FakeKv, timeout_s: float = 30.0, per_key: int = 250
 ) -> HistoryResult:
-    with RecordedClients(path, keep_in=path.parent) as recorded:
+    with RecordedClients(path, keep_in=path.parent, operations_per_key=per_key) as recorded:
         async with asyncio.TaskGroup() as group:
             for client in range(RECORDED_CLIENTS):
                 group.create_task(recorded.run(lambda: kv, client, lambda: kv.turns >= TURNS))
@@ -112,23 +112,17 @@ def test_a_sound_store_holds(tmp_path: Path) -> None:
     }
 
 
-def test_a_long_history_is_on_many_keys_each_looked_at_in_the_end(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(recorded_clients, "OPERATIONS_PER_KEY", 20)
+def test_a_long_history_is_on_many_keys_each_looked_at_in_the_end(tmp_path: Path) -> None:
     kv = FakeKv()
-    assert asyncio.run(evidence(tmp_path / "history.jsonl", kv, kv)).proof.holds
+    assert asyncio.run(evidence(tmp_path / "history.jsonl", kv, kv, per_key=20)).proof.holds
     history = read_history(tmp_path / "history.jsonl")
     keys = {one.key for one in history}
     assert len(keys) > len(NAMES)
     assert {one.key for one in history[-len(keys) :] if one.op == "get"} == keys
 
 
-def test_what_is_lost_in_the_restart_fails_and_the_history_is_kept(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(recorded_clients, "OPERATIONS_PER_KEY", 25)
-    told = asyncio.run(evidence(tmp_path / "history.jsonl", FakeKv(), FakeKv()))
+def test_what_is_lost_in_the_restart_fails_and_the_history_is_kept(tmp_path: Path) -> None:
+    told = asyncio.run(evidence(tmp_path / "history.jsonl", FakeKv(), FakeKv(), per_key=25))
     assert not told.proof.holds
     assert told.history is not None
     assert Path(told.history).read_bytes() == (tmp_path / "history.jsonl").read_bytes()

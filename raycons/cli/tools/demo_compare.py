@@ -1,0 +1,71 @@
+"""`raycons demo --compare`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import uvloop
+from rich import box
+from rich.console import Group, RenderableType
+from rich.table import Table
+
+from raycons.cli.output import Format, Text, emit, note
+from raycons.lab.bench.demo.comparison import (
+    ComparisonReport,
+    ProtocolResult,
+    compare_protocols,
+    draw_election,
+)
+from raycons.lab.bench.harness.arena import private_ray
+from raycons.lab.bench.harness.scratch import scratch_directory
+from raycons.lab.bench.suite.records import ResultStore
+from raycons.lab.report import write
+
+LINEARIZABLE = {True: Text("yes", "green"), False: Text("NO", "bold red"), None: Text("-")}
+
+
+def run_comparison(page: Path, form: Format) -> int:
+    """Measure, print the table and write the report; returns the exit code."""
+    note("starting Ray; the demo takes a minute or two")
+    with scratch_directory("demo-results") as root, private_ray():
+        results, picture = root / "results", root / "election.svg"
+        note("Raft: recording one election")
+        draw_election(picture)
+        report = uvloop.run(compare_protocols(ResultStore(results), note))
+        emit(report, form, lambda: comparison_table(report))
+        written = write(results, None, page)
+    note(f"the report: {written.page.resolve()}")
+    return 0 if report.verdict else 1
+
+
+def comparison_table(report: ComparisonReport) -> RenderableType:
+    """A row per protocol, followed by what went wrong."""
+    table = Table(
+        "protocol",
+        title="Durable writes per second, and their median latency",
+        caption=f"Failover is the median write outage after {report.kills} kills of the leader.",
+        title_justify="left",
+        caption_justify="left",
+        box=box.HORIZONTALS,
+        padding=(0, 0, 0, 1),
+        show_lines=True,
+    )
+    table.columns[0].max_width = 16
+    loads = (f"{count} client{'s' * (count != 1)}" for count in report.clients)
+    for heading in (*loads, "failover", "linearizable"):
+        table.add_column(heading, justify="right", no_wrap=True)
+    for row in report.protocols:
+        table.add_row(
+            row.protocol,
+            *(_load(row, count) for count in report.clients),
+            "-" if row.failover_ms is None else f"{row.failover_ms:,.0f} ms",
+            LINEARIZABLE[row.linearizable],
+        )
+    problems = (f"{row.protocol}: {each}" for row in report.protocols for each in row.problems)
+    return Group(table, *map(Text, problems))
+
+
+def _load(row: ProtocolResult, clients: int) -> str:
+    if clients not in row.p50_ms:
+        return "-"
+    return f"{row.operations_per_second[clients]:,.0f}/s\n{row.p50_ms[clients]:,.1f} ms"
