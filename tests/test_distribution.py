@@ -20,6 +20,7 @@ from packaging.requirements import Requirement
 
 import raycons
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
+from tests.cli.test_demo_compare import short_comparison
 from tests.docs.first_job import Job, blocks
 from tests.docs.pages import ROOT, read
 from tools import lower_bounds
@@ -27,12 +28,19 @@ from tools import lower_bounds
 FOR_AN_IMAGE = re.findall(r"^!(.*)", read(".dockerignore"), re.MULTILINE)
 BESIDE = {*FOR_AN_IMAGE, "CHANGELOG.md", "MANIFEST.in"} - {"raycons"}
 MADE = {"PKG-INFO", "setup.cfg", "raycons.egg-info"}  # by setuptools
+TUTORIAL = "docs/tutorial.md"
 SQUARES = """
 import raycons
 
 for square in raycons.start("prod").map("squares", lambda n: n * n, range(10)):
     print(square)
 """
+
+
+def copy_sources(clone: Path) -> None:
+    shutil.copytree(ROOT / "raycons", clone / "raycons", ignore=shutil.ignore_patterns("*.pyc"))
+    for name in BESIDE:
+        shutil.copy(ROOT / name, clone)
 
 
 def build(kind: str, source: Path, folder: Path) -> Path:
@@ -46,9 +54,7 @@ def build(kind: str, source: Path, folder: Path) -> Path:
 def source(processes: None, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The source archive, unpacked."""
     clone, unpacked = tmp_path_factory.mktemp("clone"), tmp_path_factory.mktemp("unpacked")
-    shutil.copytree(ROOT / "raycons", clone / "raycons", ignore=shutil.ignore_patterns("*.pyc"))
-    for name in BESIDE:
-        shutil.copy(ROOT / name, clone)
+    copy_sources(clone)
     (clone / "tests").mkdir()
     (clone / "tests" / "test_stray.py").touch()
     archive = build("sdist", clone, tmp_path_factory.mktemp("sdist"))
@@ -137,18 +143,52 @@ def test_a_map_runs_with_the_wheel_alone(wheel: Path, sandbox: Sandbox) -> None:
     assert [int(line) for line in printed if line.isdecimal()] == [n * n for n in range(10)]
 
 
+@pytest.mark.timeout(900)
+def test_the_readme_installs_what_its_program_needs(sandbox: Sandbox) -> None:
+    """The line as it is written, in the clone's top folder. This needs a package index."""
+    clone, environment = sandbox.root / "raycons", sandbox.root / "environment"
+    copy_sources(clone)
+    venv.create(environment, symlinks=True, with_pip=True)
+    variables = sandbox.environment | {
+        "PATH": f"{environment / 'bin'}{os.pathsep}{os.defpath}",
+        "PIP_COMPILE": "false",
+        "PIP_CONSTRAINT": str(ROOT / "constraints.txt"),
+        "PYTHONPATH": "",
+    }
+    line, program = blocks("README.md", "text")[0], blocks("README.md", "python")[0]
+    for command in (["sh", "-c", line], ["raycons", "--version"], ["python", "-c", program]):
+        subprocess.run(command, cwd=clone, env=variables, check=True, timeout=600)
+    assert (clone / "election.svg").exists()
+
+
+@pytest.mark.timeout(600)
+def test_the_comparison_runs_with_the_wheel_alone(wheel: Path, sandbox: Sandbox) -> None:
+    """`make demo` installs no extras."""
+    environment = sandbox.root / "environment"
+    install(wheel, environment)
+    sandbox.environment |= {"PATH": os.defpath, "PYTHONPATH": ""}
+    code, report, page = short_comparison(sandbox, python=str(environment / "bin" / "python"))
+    assert (code, report.verdict) == (0, True), report
+    names = [row.protocol for row in report.protocols]
+    assert names == ["Raft", "MultiPaxos", "MultiPaxos with separate roles"]
+    for row in report.protocols:
+        assert row.linearizable and row.failover_ms
+        assert all(row.operations_per_second[n] and row.p50_ms[n] for n in report.clients)
+    assert page.count('<li class="holds">') == 3
+
+
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_the_job_of_the_readme_goes_on_after_a_kill(wheel: Path, sandbox: Sandbox) -> None:
-    """With no more than what the README's line installs."""
-    _, extra = re.findall(r"pip install '\./raycons\[(\w+)\]'", read("README.md"))
-    (*_, source), (*_, resumed) = blocks("README.md", "python"), blocks("README.md", "text")
+def test_the_job_of_the_tutorial_goes_on_after_a_kill(wheel: Path, sandbox: Sandbox) -> None:
+    """With no more than what the tutorial's line installs."""
+    [extras] = re.findall(r"pip install '\./raycons\[(.+)\]'", read(TUTORIAL))
+    (source, _), (_, resumed, *_) = blocks(TUTORIAL, "python"), blocks(TUTORIAL, "text")
     environment = sandbox.root / "environment"
-    install(wheel, environment, extra)
+    install(wheel, environment, *extras.split(","))
     variables = sandbox.environment | {"PATH": os.defpath, "PYTHONPATH": ""}
     job = Job(source, sandbox.root, variables, str(environment / "bin" / "python"))
 
-    job.stop_after(18, signal.SIGKILL)
+    job.stop_after(10, signal.SIGKILL)
     saved = set(job.texts())
     assert "4000 rows are in words/" in job.run()
     assert job.found(resumed), job.output()

@@ -236,7 +236,7 @@ def test_a_console_block_runs(
         share_ray(sandbox)
     measured: set[str] = set()
     for line, output in commands(block):
-        program, *arguments = shlex.split(line)
+        program, *arguments = shlex.split(line, comments=True)
         if program == "make":
             planned = subprocess.run(
                 ["make", "-n", *arguments], cwd=ROOT, capture_output=True, timeout=60, check=False

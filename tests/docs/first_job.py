@@ -1,4 +1,4 @@
-"""Runs the job of the README and the tutorial as a reader does, but stops it at a known place."""
+"""Runs the job of the tutorial as a reader does, but stops it at a known place."""
 
 from __future__ import annotations
 

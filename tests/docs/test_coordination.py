@@ -61,7 +61,7 @@ def test_a_page_runs_and_prints_what_it_says(
 
 @pytest.mark.usefixtures("cluster")
 def test_the_readme_writes_a_key_under_a_lock(capsys: pytest.CaptureFixture[str]) -> None:
-    _, keys, _ = blocks("README.md", "python")
+    _, keys = blocks("README.md", "python")
     run("README.md", keys, capsys)
 
 

@@ -27,11 +27,6 @@ def type_in(sandbox: Sandbox, block: str) -> None:
     assert is_shown("\n".join(shown), (done.stdout + done.stderr).decode())
 
 
-def test_the_tutorial_has_the_job_of_the_readme() -> None:
-    (*_, first), (job, _) = blocks("README.md", "python"), blocks(PAGE, "python")
-    assert job == first.replace('start("first")', 'start("tutorial")')
-
-
 def test_an_output_is_shown_only_with_all_its_lines_in_order() -> None:
     assert is_shown("a ... c\nd\n", "a b c\nx\nd")
     assert not is_shown("a ... c\nd\n", "d\na b c")
