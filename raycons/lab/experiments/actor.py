@@ -28,6 +28,7 @@ class Observation(NamedTuple):
     log: MemberLog | None
     failure: str  # the exception that has stopped it; "": none
     decisions: Sequence[bytes] = ()  # of a `Node`
+    remarks: Sequence[str] = ()  # on its persistent fields
 
 
 class MemberUnderTest(Member):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Literal, Self
 
@@ -14,6 +14,7 @@ from raycons.errors import BadArgument, Unavailable, Unsupported
 from raycons.lab.experiments import saved
 from raycons.lab.experiments.contract import Backend
 from raycons.lab.experiments.faults import Member, is_list
+from raycons.lab.experiments.node_backends.contract import NodeBackend
 from raycons.lab.experiments.node_backends.simulated import SimulatedNodes
 from raycons.lab.experiments.results import ObservedCluster
 from raycons.lab.experiments.simulated import SimulatedBackend
@@ -24,7 +25,7 @@ from raycons.lab.experiments.spec import (
     experiment_workload,
     member_name,
 )
-from raycons.lab.nodes.inspection import mentions, real_clock_remarks
+from raycons.lab.nodes.inspection import mentions, real_clock_remarks, refers_to
 from raycons.lab.nodes.node import Node
 from raycons.lab.variants.links import RoundTrips
 from raycons.lab.variants.rules import Rules
@@ -32,6 +33,7 @@ from raycons.member.monitoring.trace_recorder import member_label
 
 START_S = 30.0  # for the first election, in addition to
 START_TIMEOUTS = 20  # this many election timeouts
+ELECTING = frozenset({"follower", "candidate"})
 
 
 class Experiment(ObservedCluster):
@@ -191,6 +193,20 @@ class Experiment(ObservedCluster):
             raise Unsupported("only a simulation of a Node has nodes, and a saved copy has none")
         return self._backend.nodes()
 
+    def _run(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
+        is_met = super()._run(seconds, until)
+        if isinstance(self._backend, NodeBackend):
+            self._has_leader = self._backend.has_leader
+        return is_met
+
+    def _node_remarks(self) -> list[str] | None:
+        if isinstance(self._backend, NodeBackend):
+            return [*(super()._node_remarks() or ()), *self._backend.remarks()]
+        return super()._node_remarks()
+
+    def _roles(self) -> set[str]:
+        return {it.text for it in self._backend.events(messages=False) if it.kind is Kind.ROLE}
+
     def _record_from_start(self) -> None:
         if self._backend.placement():  # on Ray, members run before the back end is ready
             times_s = [event.at_s for event in self._backend.events(messages=True)]
@@ -201,6 +217,11 @@ class Experiment(ObservedCluster):
         needs_leader = self._spec.has_leader
         if node and (workload.clients or not mentions(node, "leader")):
             needs_leader = False
+        # Announcements that inspection has missed suggest an election, but do not promise one.
+        expects_leader = False
+        if node and not workload.clients and not refers_to(node, "announce"):
+            expects_leader = bool(roles := self._roles()) and roles <= ELECTING
+            needs_leader = expects_leader
 
         def serves() -> bool:
             is_led = not needs_leader or backend.leadership().leader != 0
@@ -210,8 +231,8 @@ class Experiment(ObservedCluster):
         if self._run(timeout_s, serves):
             return
         if node and not workload.clients:
-            roles = {it.text for it in backend.events(messages=False) if it.kind is Kind.ROLE}
-            if roles and roles.isdisjoint({"follower", "candidate"}):  # it holds no elections
+            roles = self._roles()
+            if expects_leader or (roles and roles.isdisjoint(ELECTING)):  # it holds no elections
                 return
         self._record_from_start()
         error = Unavailable.timed_out(

@@ -34,6 +34,7 @@ from raycons.exit_hooks import before_ray_ends
 from raycons.lab.bench.harness.hosts import HostReservation
 from raycons.lab.bench.harness.reaper import Cancel, remove_after_driver
 from raycons.lab.bench.harness.scratch import scratch_root
+from raycons.lab.experiments.actor import Observation
 from raycons.lab.experiments.calls import Call, Period
 from raycons.lab.experiments.contract import (
     Leadership,
@@ -114,8 +115,8 @@ class RayBase(ABC):
     async def _connect(self, homes: Iterable[ReplicaId]) -> list[Connection]:
         """Open the clients' connections, each through `_locate`."""
 
-    def _check_decisions(self, member: RayMember, decisions: Iterable[bytes]) -> None:  # noqa: B027
-        """Check what a member has decided, if the protocol reports that."""
+    def _observed(self, member: RayMember, seen: Observation) -> None:  # noqa: B027
+        """Handle the news that only this kind of protocol has."""
 
     # --- start and end ----------------------------------------------------------------------------
 
@@ -252,7 +253,7 @@ class RayBase(ABC):
                 return
             self._error = error
         else:
-            self._check_decisions(member, seen.decisions)
+            self._observed(member, seen)
             if not (failure := seen.failure):
                 return
             if self.violations or failure.startswith(AssertionError.__name__):

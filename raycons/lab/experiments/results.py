@@ -268,11 +268,14 @@ class ObservedCluster(ScriptedCluster):
         """
         calls = self._backend.calls(self._backend.now)
         verdict = judge(calls, self._backend.violations, check_seconds("timeout", timeout))
-        if self._setup.node_remarks is None:
+        if (remarks := self._node_remarks()) is None:
             return verdict
         roles = (it for it in self._backend.events(messages=False) if it.kind is Kind.ROLE)
         rivals = rival_leader_remarks((it.actor, it.term) for it in roles if it.text == "leader")
-        return dataclasses.replace(verdict, remarks=(*rivals, *self._setup.node_remarks))
+        return dataclasses.replace(verdict, remarks=(*rivals, *remarks))
+
+    def _node_remarks(self) -> list[str] | None:
+        return self._setup.node_remarks
 
     def trace(self) -> Trace:
         """The members' roles and messages, with an animation. Under load it omits some messages."""
@@ -312,7 +315,7 @@ class ObservedCluster(ScriptedCluster):
         backend, now = self._backend, self._backend.now
         return saved.Record(
             saved.VERSION,
-            setup=self._setup,
+            setup=replace(self._setup, node_remarks=self._node_remarks()),
             now=now,
             dropped=backend.dropped,
             members=self._ids,

@@ -18,7 +18,7 @@ from raycons.errors import BadArgument
 from raycons.lab.experiments.calls import LEVELS
 from raycons.lab.experiments.workload import Workload
 from raycons.lab.nodes.host import check_class, client_operations, is_node_class
-from raycons.lab.nodes.inspection import refers_to
+from raycons.lab.nodes.inspection import announces
 from raycons.lab.nodes.node import Node
 from raycons.lab.variants.links import (
     Link,
@@ -91,8 +91,7 @@ def experiment_spec(
         spec = experiment_spec(
             "raft", replicas=replicas, rtt_ms=rtt_ms, jitter_ms=jitter_ms, sync_ms=sync_ms
         )
-        announces = refers_to(protocol, "announce")
-        return spec._replace(name=protocol.__name__, node=protocol, has_leader=announces)
+        return spec._replace(name=protocol.__name__, node=protocol, has_leader=announces(protocol))
     variant = None if isinstance(protocol, str) else check_variant(protocol)
     shape["protocol"] = protocol if variant is None else variant.protocol
     if pre_vote not in (True, False):

@@ -13,11 +13,13 @@ from __future__ import annotations
 
 import sys
 import weakref
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 ITEMS_PER_HANDLER = 100  # to compare, on average
 ITEMS_PER_OBJECT = 10  # the cost of visiting an object in Python
+MAX_CHANGED = 3  # members of a group that one pass compares with all others, the latest first
 
 Group = dict[int, "weakref.ref[Any]"]  # journaled containers by id
 
@@ -73,6 +75,7 @@ class CopyMonitor:
 
     def changed(self, container: Any, group: Group) -> None:
         """A member of this group may have changed."""
+        self._changed.pop(id(container), None)
         self._changed[id(container)] = container, group, self._clock
 
     def handler_ended(self) -> None:
@@ -84,6 +87,11 @@ class CopyMonitor:
     def compare(self) -> None:
         """Report each copy that has become stale, and forget what can no longer change."""
         self._debt = 0
+        self._find_changed_originals()
+        if self._changed and (stale := self._take_stale()):
+            self._debt += ITEMS_PER_OBJECT * self._report(stale)
+
+    def _find_changed_originals(self) -> None:
         for key in reversed(list(self._originals)):  # a parent first, which releases its children
             original = self._originals[key]
             if not self._members(original.group):
@@ -95,9 +103,15 @@ class CopyMonitor:
                 del self._originals[key]
             else:
                 self._debt += len(original.value) + ITEMS_PER_OBJECT * len(original.group)
+
+    def _take_stale(self) -> list[Any]:
         stale = []
+        visits: Counter[int] = Counter()
         while self._changed:
             container, group, changed_at = self._changed.popitem()[1]
+            visits[id(group)] += 1
+            if visits[id(group)] > MAX_CHANGED:
+                continue
             for copy in self._members(group):
                 if copy is not container and copy.copied_at <= changed_at:
                     self._debt += len(copy) + ITEMS_PER_OBJECT
@@ -105,8 +119,7 @@ class CopyMonitor:
                         stale.append(copy)
                         del group[id(copy)]
                         copy.group = None
-        if stale:
-            self._debt += ITEMS_PER_OBJECT * self._report(stale)
+        return stale
 
     @staticmethod
     def _members(group: Group) -> list[Any]:

@@ -108,6 +108,8 @@ class Journal:
         """Call a method that changes a list, dict or set, and record the change."""
         key, plain, before = container.key, container.plain, len(container)
         call = getattr(plain, method)
+        if container.group is not None and len(container.group) > 1:
+            self._copies.changed(container, container.group)
         if key is None:  # its field has been assigned since
             return call(container, *arguments, **options)
         if before != container.length:
@@ -151,8 +153,6 @@ class Journal:
             except (LookupError, ValueError):  # and so would the recovery
                 self._remark_on_bypassed([container])
                 container.saved = plain(container)
-        if container.group is not None and len(container.group) > 1:
-            self._copies.changed(container, container.group)
         self._changes.append((key, method, recorded))
         return result
 

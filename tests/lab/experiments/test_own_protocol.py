@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import heapq
 import pickle
 import runpy
 import time
@@ -125,6 +126,45 @@ class Backends:
         assert [event.text for event in x.trace().events].count("token(best='m3')") == 2 * 3
         assert x._repr_html_() and x.trace()._repr_html_()
 
+    def test_lost_changes_are_remarked_at_a_kill_and_at_the_end(self) -> None:
+        class Loses(Node):
+            state, heaps, queue = persistent(None), persistent({"a": []}), persistent([2, 1])
+
+            def on_start(self) -> None:
+                if self.state is None:
+                    state = self.state = {}
+                    state["n"] = 1
+                    heapq.heappush(self.heaps["a"], 1)
+                else:
+                    heapq.heapify(self.queue)
+
+            def on_request(self, request: Any) -> None:
+                self.reply(request)
+
+        with Experiment(Loses, backend=self.backend, replicas=1, rate=50, read_share=0) as x:
+            x.kill("m1")
+            x.restart()
+        heaps, queue, state = x.check().remarks
+        assert x.check() and "self.heaps" in heaps and "self.queue" in queue
+        assert "self.state missed a change" in state
+
+    def test_an_announcement_that_inspection_misses_counts(self) -> None:
+        class Hidden(Node):
+            method = "announce"
+
+            def on_start(self) -> None:
+                getattr(self, self.method)("Follower")
+                self.set_timer("win", 0.3)
+
+            def on_win(self) -> None:
+                if self.name == "m2":
+                    getattr(self, self.method)("LEADER", 1)
+
+        with Experiment(Hidden, backend=self.backend, replicas=2) as x:
+            assert x.leader == "m2"
+            x.kill(x.leader)
+            assert x.leader is None
+
     def test_a_mistake_is_raised_with_its_line(self) -> None:
         class Mistaken(Node):
             def on_request(self, request: Any) -> None:
@@ -242,6 +282,23 @@ def test_an_experiment_that_never_serves_can_be_inspected() -> None:
     x = vars(caught.value)["experiment"]
     assert x.nodes["m2"].last and not x.operations().ok.any() and x._repr_html_()
     assert "forward(request=" in str(x.trace().chart())
+
+
+def test_an_experiment_waits_for_a_leader_that_a_helper_announces() -> None:
+    class Elector:
+        def win(self, node: Node) -> None:
+            node.announce("leader", 1)
+
+    class Composed(Node):
+        def on_start(self) -> None:
+            self.elector = Elector()
+            if self.name == "m2":
+                self.set_timer("timeout", 0.2)
+
+        def on_timeout(self) -> None:
+            self.elector.win(self)
+
+    assert Experiment(Composed).leader == "m2"
 
 
 def test_roles_need_no_leader() -> None:

@@ -29,6 +29,7 @@ from raycons.lab.nodes.agreement import AgreementMonitor
 from raycons.lab.nodes.host import Effects, Host, timer_name
 from raycons.lab.nodes.journal import Change
 from raycons.lab.nodes.mistakes import NodeError
+from raycons.lab.nodes.sharing import SharedObjects
 
 STEP_S = 1e-5  # so that no two handlers read the same time
 MAX_TIMER_CALLS = 5000  # in one step, and per member while waiting for progress
@@ -87,7 +88,8 @@ class Cluster:
         self.servers: list[str] = []  # the members that have served a client, the latest last
         self.agreement = AgreementMonitor()
         self.violation: Violation | None = None
-        self.remarks: dict[str, str] = {}  # by topic
+        self._remarks: dict[str, str] = {}
+        self._shared = SharedObjects(spec.protocol)
         self.deciders: set[str] = set()
         self.leaders: list[tuple[str, Any]] = []  # as announced, with their terms
         self.longest_timer_s = 0.0
@@ -97,6 +99,13 @@ class Cluster:
         for member in self.members:
             self.do("restart", member)
         self.steps.clear()
+
+    @property
+    def remarks(self) -> dict[str, str]:
+        """By topic; a caller may add more. It compares whole fields, so read it after the run."""
+        for source in (*self.hosts.values(), self._shared):
+            self._remarks |= source.remarks()
+        return self._remarks
 
     def do(
         self, action: Action, member: str, detail: Any = None, max_calls: int = 1
@@ -244,6 +253,7 @@ class Cluster:
         random, disk, crashed = self._randoms[member], self._disks[member], self.hosts.get(member)
         self.hosts[member] = host = Host(self.spec.protocol, member, self.members, random, disk)
         if crashed is not None:
+            self._remarks |= crashed.remarks()
             host.journal.check_recovered(crashed.journal)
         return host.start(now)
 

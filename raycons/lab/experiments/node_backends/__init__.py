@@ -1,5 +1,6 @@
 """The back ends for a user's `Node` class.
 
+contract       what both offer to an experiment
 messages       what nodes and clients send
 runner         runs one node: syncs its journal, and then acts on its effects
 client         finds a member that serves, and never sends a request twice

@@ -76,8 +76,8 @@ class MemberNode:
         )
 
     async def observe(self, with_log: bool) -> Observation:
-        """Report the news."""
-        return self._process.observe()
+        """Report the news. The driver asks for the log before a kill or a pause, and at the end."""
+        return self._process.observe(audit=with_log)
 
     async def set_links(self, links: Links) -> None:
         """Replace all delays, losses and cuts."""
@@ -177,12 +177,17 @@ class _Process:
         apply_cuts(self._gate, self._id, links)
         self._emulator.set_links(links)
 
-    def observe(self) -> Observation:
+    def observe(self, *, audit: bool) -> Observation:
+        journal = self._runner.host.journal
+        if audit or self._failure:
+            journal.audit()
         sent, self.sent = self.sent, Counter()
         decisions, self._decisions = self._decisions, []
         events = self.recorder.take(MAX_MESSAGES_PER_POLL)
-        term = self._runner.led_term
-        return Observation(boottime(), term, 0, events, sent, None, self._failure, decisions)
+        term, remarks = self._runner.led_term, list(journal.remarks.values())
+        return Observation(
+            boottime(), term, 0, events, sent, None, self._failure, decisions, remarks
+        )
 
     @contextmanager
     def _reporting_errors(self) -> Iterator[None]:

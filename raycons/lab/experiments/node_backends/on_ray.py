@@ -8,11 +8,14 @@ from functools import partial
 from itertools import count
 from random import Random
 
+from raycons.charts.events import Kind
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import ClusterError
-from raycons.lab.experiments.contract import SafetyViolation
+from raycons.lab.experiments.actor import Observation
+from raycons.lab.experiments.contract import Leadership, SafetyViolation
 from raycons.lab.experiments.node_backends.actor import MemberNode, NodeSpec
 from raycons.lab.experiments.node_backends.client import NodeClient
+from raycons.lab.experiments.node_backends.contract import NodeBackend
 from raycons.lab.experiments.node_backends.messages import NodeCodec
 from raycons.lab.experiments.ray_base import RayBase
 from raycons.lab.experiments.ray_clients import LoopScheduler
@@ -30,7 +33,7 @@ from raycons.transport.tcp import TcpClientTransport
 from raycons.transport.tls import ray_tls_contexts
 
 
-class RayNodes(RayBase):
+class RayNodes(RayBase, NodeBackend):
     """Implements `contract.Backend`."""
 
     def __init__(self, spec: ExperimentSpec, workload: Workload, hosts: int) -> None:
@@ -40,7 +43,24 @@ class RayNodes(RayBase):
         self._incarnations = count(1)
         self._agreement, self._codec = AgreementMonitor(), ValueCodec()
         self._transports: list[ClientTransport] = []
+        self._remarks: set[str] = set()
         super().__init__(spec, workload, hosts)
+
+    @property
+    def has_leader(self) -> bool:
+        """See NodeBackend."""
+        return self._spec.has_leader
+
+    def leadership(self) -> Leadership:
+        """See Backend."""
+        if not self.has_leader:
+            self._refresh(self._poll)
+        return super().leadership()
+
+    def remarks(self) -> list[str]:
+        """See NodeBackend."""
+        self._refresh(lambda: self._observe(with_logs=True))
+        return sorted(self._remarks)
 
     def _greeting(self, id: ReplicaId) -> Greeting:
         incarnation = next(self._incarnations) if id else 0  # a client has none
@@ -87,8 +107,11 @@ class RayNodes(RayBase):
             clients.append(client)
         return clients
 
-    def _check_decisions(self, member: RayMember, decisions: Iterable[bytes]) -> None:
-        for decision in decisions:
+    def _observed(self, member: RayMember, seen: Observation) -> None:
+        self._remarks.update(seen.remarks)
+        if any(event.kind is Kind.ROLE and event.text == "leader" for event in seen.events):
+            self._spec = self._spec._replace(has_leader=True)
+        for decision in seen.decisions:
             try:
                 conflict = self._agreement.observe(member.name, self._codec.decode(decision))
             except NodeError as error:

@@ -106,6 +106,7 @@ class NodeRunner:
     def __init__(self, host: Host, ports: NodePorts, connections: int) -> None:
         self.host, self._ports, self._connections = host, ports, connections
         self.led_term = 0  # while it is the leader
+        self.has_led = False
         self._ids = {name: id for id, name in enumerate(host.node.members, 1)}
         self._id = self._ids[host.name]
         self._buffered: dict[ReplicaId, list[PeerMessage]] = {id: [] for id in self._ids.values()}
@@ -197,6 +198,7 @@ class NodeRunner:
         self._ports.recorder.note(Kind.ROLE, role, term=text)
         self.led_term = 0
         if role == "leader":
+            self.has_led = True
             # If terms are not numbers, the latest announcement counts as the highest.
             number = whole_number(term)
             self.led_term = 1 + (round(1e6 * self._ports.now) if number is None else number)

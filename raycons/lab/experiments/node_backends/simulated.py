@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -15,6 +16,7 @@ from raycons.lab.experiments.contract import (
     without_messages,
 )
 from raycons.lab.experiments.node_backends.client import NodeClient
+from raycons.lab.experiments.node_backends.contract import NodeBackend
 from raycons.lab.experiments.node_backends.runner import NodeRunner, node_recorder
 from raycons.lab.experiments.simulated_base import (
     SYNC_S,
@@ -28,6 +30,7 @@ from raycons.lab.nodes.agreement import AgreementMonitor
 from raycons.lab.nodes.host import Host
 from raycons.lab.nodes.journal import Change
 from raycons.lab.nodes.mistakes import NodeError
+from raycons.lab.nodes.sharing import SharedObjects
 from raycons.lab.simulation.environment.disk import Disk
 from raycons.lab.simulation.environment.network import EndpointId
 from raycons.lab.simulation.tracing import PAUSED
@@ -39,27 +42,68 @@ MAX_SCHEDULED = 50_000  # events; more are a storm of messages
 EVENTS_PER_OPERATION = 4  # and per member: a backlog of operations is no storm
 
 
-class SimulatedNodes(SimulatedBase["_Process"]):
+class SimulatedNodes(SimulatedBase["_Process"], NodeBackend):
     """Implements `contract.Backend`."""
 
     def __init__(self, spec: ExperimentSpec, workload: Workload, seed: int) -> None:
         super().__init__(spec, workload, seed)
         self.agreement = AgreementMonitor()
+        self._remarks: dict[str, str] = {}
         self.members |= {id: _Process(id, self) for id in spec.duties}
         self.clients = [NodeClient(n, workload, self) for n in range(len(workload.locations))]
         for number, client in enumerate(self.clients):
             client.send = partial(self.network.send, client_address(number))
             self.network.add(_ClientEndpoint(client_address(number), client))
         self.set_links(spec.links)
-        for member in self.members.values():
-            member.start()
+        with self._running_handlers():
+            for member in self.members.values():
+                member.start()
         self._start_clients(self.clients)
 
     def run(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
         """See Backend."""
         for member in self.members.values():
             member.history()
-        return super().run(seconds, until)
+        with self._running_handlers():
+            return super().run(seconds, until)
+
+    def restart(self, id: ReplicaId) -> float:
+        """See Backend."""
+        self._remarks |= self.members[id].runner.host.remarks()
+        with self._running_handlers():
+            return super().restart(id)
+
+    def resume(self, id: ReplicaId) -> float:
+        """See Backend."""
+        with self._running_handlers():
+            return super().resume(id)
+
+    @contextmanager
+    def _running_handlers(self) -> Iterator[None]:
+        """Watch the class body only now: between steps, the user may change a setting there."""
+        assert self.spec.node is not None
+        shared = SharedObjects(self.spec.node)
+        try:
+            yield
+        finally:
+            self._remarks |= shared.remarks()
+
+    def remarks(self) -> list[str]:
+        """See NodeBackend."""
+        for member in self.members.values():
+            self._remarks |= member.runner.host.remarks()
+        return sorted(self._remarks.values())
+
+    @property
+    def has_leader(self) -> bool:
+        """See NodeBackend."""
+        return self.spec.has_leader
+
+    def leadership(self) -> Leadership:
+        """See Backend."""
+        if not self.has_leader and any(each.runner.has_led for each in self.members.values()):
+            self.spec = self.spec._replace(has_leader=True)
+        return super().leadership()
 
     def nodes(self) -> dict[str, Any]:
         """The instances of the user's class that have not been killed, by name."""

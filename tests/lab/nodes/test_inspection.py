@@ -1,0 +1,104 @@
+"""Inspection includes a node's helper classes, but no code that the node cannot reach."""
+
+import logging
+import time
+from dataclasses import dataclass, field
+from functools import partial
+from types import ModuleType
+from typing import NamedTuple
+
+import pytest
+
+from raycons.lab import Experiment, Node, check
+from raycons.lab.nodes.inspection import mentions, real_clock_remarks, refers_to
+
+
+class Learner:
+    def learn(self, node):
+        if len(node.peers) > len(node.members):  # the bug: never true
+            node.decide(0, "v")
+
+    def stamp(self):
+        return time.time()
+
+
+class Derived(Learner):
+    pass
+
+
+@dataclass
+class Parts:
+    learner: Learner = field(default_factory=Learner)
+
+
+class Coordinator:
+    def step(self):
+        self.decide()
+
+    def decide(self):
+        self.outcome = "commit"
+
+
+class Wrapper(Coordinator):
+    def decide(self):
+        self.node.decide(0, "commit")
+
+
+ROLES, PARTS, MAKE = {"learner": Learner}, Parts(), partial(Learner)
+helpers = ModuleType("helpers")
+helpers.Imported = Learner
+
+
+def starting(on_start):
+    return type("Mine", (Node,), {"on_start": on_start})
+
+
+@pytest.mark.parametrize(
+    "on_start",
+    [
+        lambda self: Derived().learn(self),
+        lambda self: Parts().learner.learn(node=self),
+        lambda self: PARTS.learner.learn(node=self),
+        lambda self: ROLES["learner"]().learn(self),
+        lambda self: MAKE().learn(self),
+        lambda self: helpers.Imported().learn(self),
+        lambda self: getattr(Learner(), self.action)(self),
+        lambda self, kind=Learner: kind().learn(self),
+        lambda self: Wrapper().step(),
+    ],
+)
+def test_a_helper_that_decides_is_found(on_start):
+    assert refers_to(starting(on_start), "decide")
+
+
+def test_unused_methods_namesakes_and_libraries_do_not_count():
+    assert not refers_to(stamps := starting(lambda self: Learner().stamp()), "decide")
+    assert not refers_to(starting(lambda self: Coordinator().step()), "decide")
+    assert real_clock_remarks(stamps)
+    assert not real_clock_remarks(starting(lambda self: Learner().learn(self)))
+    assert not real_clock_remarks(starting(lambda self: logging.getLogger("mine").info("started")))
+
+
+def test_the_field_of_a_record_is_no_role():
+    @dataclass(frozen=True)
+    class View:
+        leader: str
+
+    class Ballot(NamedTuple):
+        leader: str
+
+    assert not mentions(starting(lambda self: getattr(View(Ballot("m1")), self.name)), "leader")
+
+
+def test_a_predicate_does_not_excuse_a_helper_that_never_decides():
+    result = check(starting(lambda self: Learner().learn(self)), seeds=2, always=lambda nodes: True)
+    assert result.violations[0].invariant == "progress"
+
+
+def test_a_helper_with_other_roles_promises_no_leader():
+    class Backup:
+        def __init__(self, node):
+            node.announce("backup")
+
+    x = Experiment(starting(lambda self: [Backup(self)]))
+    assert x.now < 1 and x.leader == "m1"
