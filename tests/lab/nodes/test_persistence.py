@@ -1,6 +1,7 @@
 """A persistent field behaves like a plain one, or an error or a remark says that it does not."""
 
 import pickle
+import re
 from random import Random
 from types import SimpleNamespace
 
@@ -91,6 +92,38 @@ class TestIdioms:
             except NodeError as error:
                 explanation = str(error)
             assert ("be saved" if idiom in idioms.ERRORS else "or store") in explanation, idiom
+
+
+@pytest.mark.usefixtures("ray_session")
+def test_no_idiom_silently_loses_a_change_when_a_process_on_ray_is_killed():
+    cases, names = [*idioms.EXACT, *idioms.STALE, *idioms.BYPASSES], idioms.NAMES
+    # One process runs them all, each with fields of its own.
+    codes = [re.sub(r"\b([fgv])\b", rf"\g<1>{n}", it).split(" | ") for n, it in enumerate(cases)]
+    expected = [(plain.f, plain.g) for plain in map(in_python, idioms.EXACT)]
+
+    class All(Node):
+        step = persistent(1)
+
+        def on_start(self):
+            for n, values in enumerate(expected if self.step > 2 else []):
+                assert (getattr(self, f"f{n}"), getattr(self, f"g{n}")) == values, cases[n]
+
+        def on_request(self, request):
+            if self.step > 2:
+                self.reply(request)
+                return
+            for code in codes:
+                exec(code[self.step], names, {"s": self})
+            self.step += 1
+            self.refuse(request)
+
+    for n, code in enumerate(codes):
+        setattr(All, f"f{n}", persistent(eval(code[0], names)))
+        setattr(All, f"g{n}", persistent(None))
+    with Experiment(All, backend="ray", replicas=1, rate=50, read_share=0) as x:
+        verdict = crashed(x).check()
+    named = {cases[int(n)] for n in re.findall(r"self\.[fg](\d+)", str(verdict))}
+    assert verdict and named == {*idioms.STALE, *idioms.BYPASSES}
 
 
 @pytest.mark.parametrize(
