@@ -25,6 +25,7 @@ PAGES = (
     "docs/guides/keys.md",
     "docs/guides/locks.md",
     "docs/guides/own-protocol.md",
+    "docs/guides/node-state.md",
     "docs/guides/processes.md",
     "docs/guides/queues.md",
     "docs/guides/rate-limits.md",

@@ -53,6 +53,16 @@ def class_attributes(kind: type) -> dict[str, Any]:
     }
 
 
+def is_users(module: object, protocol: type[Node]) -> bool:
+    """Whether the module with this name is no library, apart from the protocol's own package."""
+    package = str(module).partition(".")[0]
+    if package == "raycons" or package in sys.builtin_module_names:
+        return False
+    file = getattr(sys.modules.get(str(module)), "__file__", None) or ""
+    packages = (str(kind.__module__).partition(".")[0] for kind in protocol.__mro__)
+    return not file.startswith(_LIBRARIES) or package in packages
+
+
 def refers_to(protocol: type[Node], method: str) -> bool:
     """Whether the code refers to this method of `Node`."""
     program = _Program(protocol)
@@ -116,7 +126,7 @@ class _Program:
         self.attributes = [each for kind in kinds for each in vars(kind).items()]
         self.code: list[tuple[CodeType, FunctionType]] = []
         self._helpers = helpers
-        self._packages = {str(kind.__module__).partition(".")[0] for kind in kinds}
+        self._protocol = protocol
         self._names: set[str] = set()  # that the code so far uses
         self._unused: list[tuple[str, Any]] = []  # the other attributes of helpers
         seen: dict[int, object] = {}
@@ -137,7 +147,7 @@ class _Program:
         """Note a value's code or attributes, and yield the values that it uses."""
         if isinstance(value, FunctionType):
             yield vars(value).get("__wrapped__")
-            if self._is_users(value.__globals__.get("__name__")):
+            if is_users(value.__globals__.get("__name__"), self._protocol):
                 yield from self._visit_function(value)
         elif isinstance(value, property):
             yield from (value.fget, value.fset)
@@ -162,7 +172,7 @@ class _Program:
 
     def _visit_helper(self, value: Any) -> Iterator[object]:
         if isinstance(value, type):
-            if self._is_users(value.__module__) and not issubclass(value, Node):
+            if is_users(value.__module__, self._protocol) and not issubclass(value, Node):
                 self._unused += [
                     it for it in vars(value).items() if not _is_generated(value, it[0])
                 ]
@@ -172,18 +182,10 @@ class _Program:
             return
         if isinstance(value, list | tuple | dict):
             yield from islice(value.values() if isinstance(value, dict) else value, MAX_ITEMS)
-        if self._is_users(type(value).__module__) and not isinstance(value, Node):
+        if is_users(type(value).__module__, self._protocol) and not isinstance(value, Node):
             yield type(value)
             if type(value).__dictoffset__:
                 self._unused += vars(value).items()
-
-    def _is_users(self, module: object) -> bool:
-        """Whether the module with this name is no library, apart from the protocol's own."""
-        package = str(module).partition(".")[0]
-        if package == "raycons" or package in sys.builtin_module_names:
-            return False
-        file = getattr(sys.modules.get(str(module)), "__file__", None) or ""
-        return package in self._packages or not file.startswith(_LIBRARIES)
 
 
 def _is_generated(kind: type, name: str) -> bool:
