@@ -25,6 +25,7 @@ T = TypeVar("T")
 def on_cluster(place: BenchTarget, measure: Callable[[AsyncCluster], Awaitable[T]]) -> T:
     """Measure the selected cluster."""
     from raycons.lab.bench.harness.arena import running_cluster, throwaway_cluster
+    from raycons.lab.bench.harness.connections import open_session
 
     name, shape = place
 
@@ -33,6 +34,7 @@ def on_cluster(place: BenchTarget, measure: Callable[[AsyncCluster], Awaitable[T
 
     async def main() -> T:
         async with arena() as cluster:
+            await open_session(cluster)
             return await measure(cluster)
 
     return run(main, name)

@@ -13,7 +13,7 @@ from raycons.cluster.status import ClusterStatus
 from raycons.config import Roles
 from raycons.lab.bench.availability.failover import Milliseconds, Trial, milliseconds, run_trials
 from raycons.lab.bench.availability.faults import FaultKind, LeaderFaultInjector
-from raycons.lab.bench.harness.connections import open_connections
+from raycons.lab.bench.harness.connections import open_connections, open_session
 from raycons.lab.bench.harness.costs import costs_per_commit, read_usage
 from raycons.lab.bench.harness.workload import ClosedLoopResult, LoadReport, closed_loop, summarize
 from raycons.lab.bench.keys import bound
@@ -214,6 +214,7 @@ async def failover_report(
 
     `nodes` are the cluster's nodes, for the fault "node".
     """
+    await open_session(cluster)
     status = await cluster.status()
     faults = LeaderFaultInjector(cluster, fault, len(status.members), nodes)
     done = await run_trials(write_operation(cluster, 64), faults, count=count, progress=progress)
