@@ -3,6 +3,7 @@
 experiment      the public class
 spec            its checked arguments
 faults          its steps, which `raycons.trace.simulate` shares
+steps           their record
 membership      the requests that add and remove a member
 workload        what its clients ask, and when
 calls           the record of their operations
@@ -22,6 +23,7 @@ results         tables, verdict and picture, from a back end or a saved record
 saved           that record, and its file
 outages         the periods in which clients waited
 elections       the phases of elections, from events and operations
+causes          the step that led to an election
 verdict         the result of a check
 zones           its fast check for puts of unique values
 picture         roles, faults, throughput and latency over time

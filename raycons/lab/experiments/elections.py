@@ -9,12 +9,14 @@ from __future__ import annotations
 import math
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from raycons.charts.events import Event, Kind
 from raycons.lab.bench.measures import CAMPAIGNING, failover_phases
 from raycons.lab.experiments.calls import Call
-from raycons.lab.experiments.faults import InjectedFault
+from raycons.lab.experiments.causes import CauseFinder
+from raycons.lab.experiments.steps import InjectedFault
 from raycons.member.protocol import ReadLevel
 from raycons.trace.elections import Election, elections
 
@@ -47,6 +49,7 @@ def election_rows(
     faults: Sequence[InjectedFault],
     calls: Sequence[Call],
     distances_s: Sequence[Mapping[str, float]],
+    finder: CauseFinder,
 ) -> list[ElectionRow]:
     """All elections, in the order of their start. `distances_s` is as in `saved.Setup`."""
     roles = [event for event in events if event.kind is Kind.ROLE]
@@ -69,7 +72,9 @@ def election_rows(
             recent = [fault for fault in faults if previous_s <= fault.start_s <= one.began_s]
             last = answers[: bisect_right(answers, (one.began_s,))][-1:]
             old_leader = leaders.get(previous_s, first_leader)
-            cause = _cause(recent, last, old_leader) or _degradation(recent, old_leader)
+            find = partial(finder.find, leader=old_leader, served_s=last[0][1] if last else None)
+            deposed_s = _stepped_down_s(old_leader, roles, one.began_s)
+            cause = find([fault for fault in recent if fault.start_s <= deposed_s]) or find(recent)
             fault_s = cause.start_s if cause else math.nan
             term = answers[bisect_right(answers, (won_s,)) : bisect_right(answers, (next_s,))]
             # A distant client can still receive the old leader's last answers.
@@ -87,32 +92,14 @@ def election_rows(
     return rows
 
 
-def _cause(
-    faults: Sequence[InjectedFault],
-    last_answer: Sequence[tuple[float, float, int]],
-    old_leader: str,
-) -> InjectedFault | None:
-    """The first fault after which no operation got through, preferably one of the old leader.
-
-    Without operations, it is the last such fault.
-    """
-    if last_answer:
-        [(_, start_s, _)] = last_answer
-        suspects = [fault for fault in faults if fault.end_s >= start_s]
-    else:
-        suspects = list(reversed(faults))
-    return min(suspects, key=lambda fault: not fault.names(old_leader), default=None)
-
-
-def _degradation(faults: Sequence[InjectedFault], leader: str) -> InjectedFault | None:
-    """The leader's slow disk or lossy link, with which it can serve until it steps down."""
-    for fault in reversed(faults):
-        if fault.text.startswith("slow disk") or fault.text.endswith("% loss"):
-            if fault.names(leader):
-                return None if fault.text.endswith((" 0 ms", " 0% loss")) else fault
-        elif fault.text == "heal" or fault.text.startswith("partition") or fault.names(leader):
-            break  # a later step has healed it, or may be the cause itself
-    return None
+def _stepped_down_s(leader: str, roles: Sequence[Event], until_s: float) -> float:
+    """When a member last gave up its leadership; `until_s` if it has not by then."""
+    for event in reversed(roles):
+        if event.actor == leader and event.at_s <= until_s:
+            if event.text == "leader":
+                break
+            until_s = event.at_s
+    return until_s
 
 
 def _campaigns_s(won: Election, roles: Sequence[Event], cause: InjectedFault | None) -> list[float]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
-from typing import Literal, NamedTuple, TypeGuard, cast
+from typing import Literal, TypeGuard, cast
 
 from raycons.charts.events import Event, Kind
 from raycons.cluster.settings import check_seconds
@@ -13,6 +13,7 @@ from raycons.errors import BadArgument, Closed, Unavailable, Unsupported
 from raycons.lab.experiments.contract import Backend, BuiltInBackend, ImpossibleStep
 from raycons.lab.experiments.membership import MembershipChange
 from raycons.lab.experiments.spec import ExperimentSpec, check_count, check_share, member_name
+from raycons.lab.experiments.steps import Change, InjectedFault
 from raycons.lab.simulation.environment.network import split
 from raycons.lab.variants.links import Link, Links, check_milliseconds
 from raycons.member.monitoring.trace_recorder import member_label
@@ -22,18 +23,6 @@ Member = str | int  # "m1" or 1
 Members = Member | Iterable[Member] | None  # None is refused: `leader` returns it
 NEWCOMER: ReplicaId = 0  # in a faulty link: each member that is added later
 TRANSFER_TIMEOUTS = 10  # how many election timeouts a transfer may take after its own timeout
-
-
-class InjectedFault(NamedTuple):
-    """A step that changed the cluster."""
-
-    start_s: float
-    end_s: float  # when it was in effect
-    text: str  # such as "kill m1"
-
-    def names(self, member: str) -> bool:
-        """Whether the step names this member."""
-        return member in self.text.replace(",", "").split()
 
 
 class ScriptedCluster:
@@ -151,12 +140,20 @@ class ScriptedCluster:
         ids = self._select("slow the disk of", members)
         self._slow_disks.update(ids)
         note = f" by {ms:g} ms"
-        self._apply("slow disk", ids, lambda id: self._backend.slow_disk(id, ms / 1e3), note)
+        self._apply(
+            "slow disk", ids, lambda id: self._backend.slow_disk(id, ms / 1e3), note, ms / 1e3
+        )
 
     def _apply(
-        self, action: str, ids: list[ReplicaId], step: Callable[[ReplicaId], float], note: str = ""
+        self,
+        action: str,
+        ids: list[ReplicaId],
+        step: Callable[[ReplicaId], float],
+        note: str = "",
+        amount: float = 0.0,
     ) -> None:
-        self._record(min([step(id) for id in ids]), f"{action} {_names(ids)}{note}")
+        change = Change(action, _member_names(ids), amount=amount)
+        self._record(min([step(id) for id in ids]), change, _describe(change) + note)
 
     # --- links ------------------------------------------------------------------------------------
 
@@ -168,9 +165,10 @@ class ScriptedCluster:
         With `loss` below 1, each message is dropped with that probability. Clients are unaffected.
         """
         loss = check_share("loss", loss)
-        links, text = self._between("cut", member, other, one_way)
+        links, change = self._between("cut", member, other, one_way, loss)
         self._cuts |= {(link, frozenset(link)): loss for link in links}
-        self._update_links(text if loss == 1 else f"{text} with {_describe_loss(loss)}")
+        note = "" if loss == 1 else f" with {_describe_loss(loss)}"
+        self._update_links(change, _describe(change) + note)
 
     def partition(self, *members: Members) -> None:
         """Cut these members off from the others, but not from each other.
@@ -188,7 +186,8 @@ class ScriptedCluster:
             raise ImpossibleStep("cannot partition all members: none would be on the other side")
         links += split(named, [NEWCOMER])
         self._cuts |= {(link, named.intersection(link)): 1.0 for link in links}
-        self._update_links(f"partition {' | '.join(map(_names, sides))}")
+        change = Change("partition", _member_names(id for side in sides for id in side))
+        self._update_links(change, f"partition {' | '.join(map(_names, sides))}")
 
     def delay(
         self, member: Members, other: Members = (), *, ms: float, one_way: bool = False
@@ -204,9 +203,9 @@ class ScriptedCluster:
             member = self._select("delay", [member])
             other = self._others(member)
             later = [link for link in split(member, [NEWCOMER]) if link[0] or not one_way]
-        links, text = self._between("delay", member, other, one_way)
+        links, change = self._between("delay", member, other, one_way, ms / 1e3)
         self._delays_s |= dict.fromkeys(links + later, ms / 1e3)
-        self._update_links(f"{text} by {ms:g} ms")
+        self._update_links(change, f"{_describe(change)} by {ms:g} ms")
 
     def heal(self, *members: Members) -> None:
         """Undo all cuts, partitions, delays and slow disks, or those that named these members.
@@ -224,22 +223,24 @@ class ScriptedCluster:
                 self._backend.slow_disk(id, 0.0)
             self._slow_disks -= disks
             self._cuts, self._delays_s = cuts, delays_s
-            self._update_links(f"heal {_names(ids)}" if members else "heal")
+            self._update_links(Change("heal", _member_names(ids) if members else ()))
         elif members:
             raise ImpossibleStep(
                 f"cannot heal {_names(ids)}: not named in a cut, partition, delay or slow disk"
             )
 
     def _between(
-        self, action: str, member: Members, other: Members, one_way: bool
-    ) -> tuple[list[Link], str]:
+        self, action: str, member: Members, other: Members, one_way: bool, amount: float
+    ) -> tuple[list[Link], Change]:
         senders, receivers = self._select(action, [member]), self._select(action, [other])
         self._select(action, [senders, receivers])  # which refuses overlaps
         links = [link for link in split(senders, receivers) if link[0] in senders or not one_way]
-        return links, f"{action} {_names(senders)} {'→' if one_way else '↔'} {_names(receivers)}"
+        return links, Change(
+            action, _member_names(senders), _member_names(receivers), bool(one_way), amount
+        )
 
-    def _update_links(self, text: str) -> None:
-        self._record(self._send_links(), text)
+    def _update_links(self, change: Change, text: str = "") -> None:
+        self._record(self._send_links(), change, text)
 
     def _send_links(self) -> float:
         delays_s = dict(self._distances_s)
@@ -281,7 +282,7 @@ class ScriptedCluster:
         try:
             change.add(joiner)
         finally:
-            self._record(start_s, f"add {name}")
+            self._record(start_s, Change("add", (name,)))
         self._run(0.0)
         return name
 
@@ -312,9 +313,10 @@ class ScriptedCluster:
         """
         backend, id = self._resizable("remove"), self._id("remove", member)
         name, start_s = member_label(id), backend.now
-        step = f"remove {name}"
+        step = Change("remove", (name,))
+        change = MembershipChange(backend, f"remove {name}", check_seconds("timeout", timeout))
         try:
-            MembershipChange(backend, step, check_seconds("timeout", timeout)).remove(id)
+            change.remove(id)
         except Unavailable:
             self._record(start_s, step)
             raise
@@ -355,7 +357,7 @@ class ScriptedCluster:
         timeout_s = raft.transfer_timeout_s + TRANSFER_TIMEOUTS * raft.election_timeout_s
         has_succeeded = self._run(timeout_s, leads)
         if has_begun:
-            self._record(start_s, f"transfer to {name}")
+            self._record(start_s, Change("transfer to", (name,)))
         if not has_succeeded:
             raise Unavailable.timed_out(f"{name} did not become the leader within {timeout_s:g} s")
 
@@ -372,7 +374,9 @@ class ScriptedCluster:
         For a split vote, use `pre_vote=False`: the pre-vote lets one of them go first.
         """
         ids = self._select_proposers("time out", members)
-        self._record(self._built_in("time_out").time_out(ids), f"time out {_names(ids)}")
+        self._record(
+            self._built_in("time_out").time_out(ids), Change("time out", _member_names(ids))
+        )
 
     # --- checking and recording -------------------------------------------------------------------
 
@@ -442,8 +446,9 @@ class ScriptedCluster:
         if self._is_closed:
             raise Closed("this experiment has ended; only its results are available")
 
-    def _record(self, start_s: float, text: str) -> None:
-        self._faults.append(InjectedFault(start_s, self._backend.now, text))
+    def _record(self, start_s: float, change: Change, text: str = "") -> None:
+        text = text or _describe(change)
+        self._faults.append(InjectedFault(start_s, self._backend.now, text, change))
 
 
 def is_list(value: object) -> TypeGuard[Iterable[object]]:
@@ -455,8 +460,18 @@ def _flatten(members: Iterable[object]) -> list[object]:
     return [one for each in members for one in (_flatten(each) if is_list(each) else [each])]
 
 
+def _describe(change: Change) -> str:
+    text = f"{change.action} {', '.join(change.members)}".rstrip()
+    arrow = "→" if change.one_way else "↔"
+    return f"{text} {arrow} {', '.join(change.others)}" if change.others else text
+
+
 def _describe_loss(loss: float) -> str:
     return "cut" if loss == 1 else f"{100 * loss:g}% loss"
+
+
+def _member_names(ids: Iterable[ReplicaId]) -> tuple[str, ...]:
+    return tuple(map(member_label, ids))
 
 
 def _names(ids: Iterable[ReplicaId]) -> str:

@@ -15,6 +15,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise, product
 from statistics import median
 
+import numpy as np
+
 from raycons.lab.experiments.calls import Call, Period
 from raycons.lab.experiments.workload import RETRY_PAUSE_S
 
@@ -102,8 +104,24 @@ class OutageDetector:
                 done = _typical([call for call in calls if call.ok])[: 2 * MIN_SAMPLES]
                 # Under overload, only the first operations do not wait in a queue.
                 usual_s = median(map(self._latency_s, done)) if done else self._expected_s
-                if self._latency_s(pending[0]) > max(self._floor_s, FACTOR * usual_s):
+                is_slow = self._latency_s(pending[0]) > max(self._floor_s, FACTOR * usual_s)
+                if is_slow and self._falls_behind(calls, pending[0]):
                     yield from pending
+
+    def _falls_behind(self, calls: Sequence[Call], oldest: Call) -> bool:
+        """Whether the number of calls in flight keeps growing, or only failures limit it."""
+        if any(call.error and self._end_s(call) > oldest.start_s for call in calls):
+            return True
+        # A step can move that number to a new level, which takes about one latency.
+        settled_s = oldest.start_s - self._latency_s(oldest)
+        since_s = max((at_s for at_s in self._steps_s if at_s < settled_s), default=-math.inf)
+        ends_s = sorted(call.end_s for call in calls if call.end_s is not None)
+        in_flight = [
+            begun - bisect_right(ends_s, call.start_s)
+            for begun, call in enumerate(calls)
+            if call.start_s >= since_s
+        ]
+        return _keeps_growing(in_flight)
 
     def _stuck(self, calls: Sequence[Call]) -> Iterator[Call]:
         limit_s, done = self._threshold_s(calls), _typical([call for call in calls if call.ok])
@@ -199,6 +217,18 @@ def _is_steady(wait: Period, series: Sequence[Period]) -> bool:
     around = [*series[max(0, before - MIN_SAMPLES) : before], *series[after : after + MIN_SAMPLES]]
     alike = [FACTOR * (b - a) > end_s - start_s for a, b in around]
     return any(all(alike[n - MIN_SAMPLES : n]) for n in range(MIN_SAMPLES, len(alike) + 1))
+
+
+def _keeps_growing(counts: Sequence[int]) -> bool:
+    """Whether they rise through the last three quarters, by more than their scatter.
+
+    >>> _keeps_growing(range(20)), _keeps_growing([1] * 15 + [9] * 5)
+    (True, False)
+    """
+    if len(counts) < 4:
+        return False
+    second, third, last = (np.percentile(it, (25, 50, 75)) for it in np.array_split(counts, 4)[1:])
+    return bool(second[1] < third[1] < last[1] and last[0] > second[2] + 1)
 
 
 def _merge(periods: Iterable[Period]) -> list[Period]:

@@ -31,6 +31,7 @@ from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.errors import ClusterError, Unsupported
 from raycons.exit_hooks import before_ray_ends
+from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.hosts import HostReservation
 from raycons.lab.bench.harness.reaper import Cancel, remove_after_driver
 from raycons.lab.bench.harness.scratch import scratch_root
@@ -126,7 +127,7 @@ class RayBase(ABC):
             await self._bootstrap()
             await self._announce(self._members.values())
             self._connections = await self._connect(self._workload.locations)
-            self._workload.start(LoopScheduler(), self._connections)
+            self._workload.start(LoopScheduler(), self._connections, collector_paused)
             self._observer = asyncio.create_task(self._keep_observing())
 
     async def _spawn_founders(self) -> None:

@@ -22,10 +22,12 @@ from raycons.lab.bench.harness.job_files import keep_for_download
 from raycons.lab.bench.measures import latency_measures, load_measures
 from raycons.lab.experiments import picture, saved, workload
 from raycons.lab.experiments.calls import Call
+from raycons.lab.experiments.causes import CauseFinder
 from raycons.lab.experiments.contract import NODE_DIED, Backend
 from raycons.lab.experiments.elections import ElectionRow, election_rows, term_value
-from raycons.lab.experiments.faults import InjectedFault, ScriptedCluster
+from raycons.lab.experiments.faults import ScriptedCluster
 from raycons.lab.experiments.outages import OutageDetector
+from raycons.lab.experiments.steps import Change, InjectedFault
 from raycons.lab.experiments.verdict import Verdict, judge
 from raycons.lab.nodes.agreement import rival_leader_remarks
 from raycons.lab.variants.links import check_milliseconds
@@ -71,7 +73,7 @@ class ObservedCluster(ScriptedCluster):
         The columns are `client`, `kind` ("write" or "read"), `start_s`, `latency_ms`, `ok`, `error`
         (the name of the exception), and the client's `location` and `connection`. An operation
         that is still waiting has `ok=False` and its latency so far. Its error is "Pending" in an
-        outage, and "Unanswered" in the backlog of an open loop. Dropped operations have no row.
+        outage, and "Unanswered" in an open loop's growing backlog. Dropped operations have no row.
         """
         columns = {"client": int, "kind": object, "start_s": float, "latency_ms": float}
         columns |= {"ok": bool, "error": object, "location": object}
@@ -143,7 +145,12 @@ class ObservedCluster(ScriptedCluster):
         """The steps, and the deaths of Ray nodes."""
         events = self._backend.events(messages=False) if self._backend.placement() else []
         deaths = [
-            InjectedFault(event.at_s, event.at_s + NODE_DEATH_S, f"{event.actor} {NODE_DIED}")
+            InjectedFault(
+                event.at_s,
+                event.at_s + NODE_DEATH_S,
+                f"{event.actor} {NODE_DIED}",
+                Change("kill", (event.actor,)),
+            )
             for event in events
             if event.text == NODE_DIED
         ]
@@ -197,7 +204,7 @@ class ObservedCluster(ScriptedCluster):
 
     def steps(self) -> pandas.DataFrame:
         """Return one row per step that changed the cluster: `start_s`, `duration_ms` and `step`."""
-        rows = ((a - self._start_s, 1e3 * (b - a), text) for a, b, text in self._faults)
+        rows = ((a - self._start_s, 1e3 * (b - a), text) for a, b, text, _ in self._faults)
         return _frame(rows, {"start_s": float, "duration_ms": float, "step": object})
 
     def placement(self) -> pandas.DataFrame:
@@ -224,7 +231,8 @@ class ObservedCluster(ScriptedCluster):
         """
         events = self._backend.events(messages=False)
         calls = self._backend.calls(self._backend.now)
-        rows = election_rows(events, self._causes(), calls, self._setup.distances_s)
+        finder = CauseFinder(self._setup.arguments)
+        rows = election_rows(events, self._causes(), calls, self._setup.distances_s, finder)
         kinds = {
             name: float if name.endswith(("_s", "_ms")) else None for name in ElectionRow._fields
         }
@@ -321,7 +329,8 @@ class ObservedCluster(ScriptedCluster):
             members=self._ids,
             labels=self._labels,
             has_leader=self._has_leader,
-            steps=self._faults,
+            steps=[fault[:3] for fault in self._faults],
+            changes=[fault.change for fault in self._faults],
             link_events=self._link_events,
             down=sorted(backend.down),
             paused=sorted(backend.paused),
@@ -341,7 +350,7 @@ class ObservedCluster(ScriptedCluster):
         self._backend = cast(Backend, record)
         self._setup, self._ids, self._labels = record.setup, record.members, record.labels
         self._has_leader = record.has_leader
-        self._faults, self._link_events = record.steps, record.link_events
+        self._faults, self._link_events = record.faults(), record.link_events
 
     def __getstate__(self) -> bytes:
         return saved.encode(self._snapshot())

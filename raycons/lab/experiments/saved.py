@@ -26,7 +26,7 @@ from raycons.lab.experiments.contract import (
     SafetyViolation,
     without_messages,
 )
-from raycons.lab.experiments.faults import InjectedFault
+from raycons.lab.experiments.steps import Change, InjectedFault, parse_change
 from raycons.lab.variants.runner import MessageCounts
 
 SUFFIX = ".raycons"
@@ -57,7 +57,7 @@ class Record(_Header):
     members: dict[str, ReplicaId]
     labels: dict[ReplicaId, str]
     has_leader: bool
-    steps: list[InjectedFault]
+    steps: list[tuple[float, float, str]]  # the start, end and text of each
     link_events: list[Event]
     down: list[ReplicaId]
     paused: list[ReplicaId]
@@ -71,7 +71,13 @@ class Record(_Header):
     idle_s: float = 0.0
     idle_periods: list[Period] = msgspec.field(default_factory=list)
     dropped: int = 0
+    changes: list[Change] = msgspec.field(default_factory=list)  # of the steps
     lost = ()  # not stored, because no member of a record can restart
+
+    def faults(self) -> list[InjectedFault]:
+        """The steps, with their changes."""
+        changes = self.changes or [parse_change(text) for _, _, text in self.steps]
+        return [InjectedFault(*step, it) for step, it in zip(self.steps, changes, strict=True)]
 
     def idle(self, now: float) -> list[Period]:
         """See Observations. Older files have only the total, which is placed before the start."""

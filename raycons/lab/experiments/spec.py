@@ -179,6 +179,7 @@ def experiment_workload(
         rate=per_second,
         keys=None if keys is None else check_count("keys", keys, 1),
         write=write,
+        has_sessions=spec.node is None,
     )
 
 

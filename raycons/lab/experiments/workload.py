@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from functools import partial
 from random import Random
 from typing import Any, Protocol
@@ -78,6 +79,7 @@ class Workload:
         rate: float | None = None,
         keys: int | None = None,
         write: str = "cas",
+        has_sessions: bool = False,
     ) -> None:
         self.clients = clients
         self.locations = [0] * clients if locations is None else locations
@@ -90,18 +92,27 @@ class Workload:
         self._timeout_s = timeout_s
         self.read_share, self._read_level = read_share, read_level
         self._rate, self._write = rate, write
+        # A client's first write also opens its session. That takes long from afar, and at a low
+        # rate, first writes are a large share of all. So they are the warm-up.
+        self._warms_up_writes = any(self.locations) or (has_sessions and rate is not None)
         self._random = Random(f"{seed}/workload")
         self._keys = [f"key{number}" for number in range(keys or clients)]
         self._shares_keys = keys is not None
         # For swaps: the value of each client's key. A client that is not sure of it is missing.
         self._values: dict[int, Any] = dict.fromkeys(range(clients))
         self._connections: list[Connection] = []  # by client
+        self._busy = ExitStack()
         self._arrivals = 0  # in the open loop
         self._due_s = math.inf  # the time of its next operation; infinity during a break
 
-    def start(self, scheduler: Scheduler, connections: Sequence[Connection]) -> None:
-        """Let the clients work until `stop`."""
-        self._scheduler = scheduler
+    def start(
+        self,
+        scheduler: Scheduler,
+        connections: Sequence[Connection],
+        while_busy: Callable[[], AbstractContextManager[None]] = nullcontext,
+    ) -> None:
+        """Let the clients work until `stop`. Unless they rest, they hold a `while_busy` context."""
+        self._scheduler, self._while_busy = scheduler, while_busy
         self._connections = [connections[n % len(connections)] for n in range(self.clients)]
         for client in range(self.clients):
             self._continue_after(0.0, client)
@@ -112,6 +123,7 @@ class Workload:
         """Begin no operations that are due after `now`."""
         self._begin_due(now)
         self._connections = []
+        self._busy.close()
 
     def idle(self, now: float) -> list[Period]:
         """The periods until `now` in which no operation was due or in flight."""
@@ -173,8 +185,11 @@ class Workload:
     def _note_rest(self, now: float) -> None:
         if not (self.is_warming_up or self.in_flight or self._is_idle):
             self._idle.append((now, math.inf))
+            self._busy.close()
 
     def _begin(self, client: int, start_s: float) -> None:
+        if self._is_idle or not self.calls:
+            self._busy.enter_context(self._while_busy())
         if self._is_idle:
             self._idle[-1] = self._idle[-1][0], start_s
         self.in_flight += 1
@@ -189,8 +204,7 @@ class Workload:
         keys, random = self._keys, self._random
         if client not in self._values:
             return Call(client, start_s, "get", keys[client])
-        # The first write also opens a session. From afar that takes long, so it is the warm-up.
-        must_write = self.is_warming_up and self.locations[0] and self.read_share < 1
+        must_write = self.is_warming_up and self._warms_up_writes and self.read_share < 1
         if random.random() < self.read_share and not must_write:
             return Call(client, start_s, "get", random.choice(keys), read_level=self._read_level)
         key = random.choice(keys) if self._shares_keys else keys[client]
