@@ -84,6 +84,6 @@ class Node:
 
         This is optional. An experiment uses it for `leader`, `elections()` and its picture.
         Its clients follow the announced leader; otherwise they wait `client_timeout` at a silent
-        member. These three roles are case-insensitive.
+        member. "LEADER" means the same as "leader".
         """
         self._host.announce(role, term)

@@ -24,7 +24,7 @@ MUTABLE: dict[type, type] = {list: list, set: set, dict: dict}  # the journal ad
 MAX_REMEMBERED = 2000
 
 _IMMUTABLE = frozenset({tuple, frozenset, Request})
-_ALTERNATIVES = {
+_ALTERNATIVES: dict[type, str] = {
     defaultdict: "Use a dict, and write d.setdefault(key, []).append(item).",
     Counter: "Use a dict, and write d[key] = d.get(key, 0) + 1.",
     OrderedDict: "Use a dict, which also keeps its order.",

@@ -103,8 +103,9 @@ class Cluster:
     @property
     def remarks(self) -> dict[str, str]:
         """By topic; a caller may add more. It compares whole fields, so read it after the run."""
-        for source in (*self.hosts.values(), self._shared):
-            self._remarks |= source.remarks()
+        for host in self.hosts.values():
+            self._remarks |= host.remarks()
+        self._remarks |= self._shared.remarks()
         return self._remarks
 
     def do(
