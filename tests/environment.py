@@ -18,6 +18,15 @@ _HIDDEN = (
 _ROOT = pytest.StashKey[Path]()
 
 
+def new_home() -> Path:
+    """A temporary home directory."""
+    # Short: the paths of Ray's sockets lie in it, and may have at most 107 characters.
+    home = Path(tempfile.mkdtemp(prefix="rc-", dir="/tmp"))
+    # Without this file, Ray queries the clouds' metadata services, even with usage stats disabled.
+    (home / "ray_bootstrap_config.yaml").write_text("{}")
+    return home
+
+
 def suite_environment(root: Path, given: Mapping[str, str]) -> dict[str, str]:
     """`given` with `root` as the home, and as the place in which Ray looks for a running head."""
     home = Path(given.get("HOME", "/"))
@@ -40,8 +49,7 @@ def suite_environment(root: Path, given: Mapping[str, str]) -> dict[str, str]:
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     """Before `conftest` imports Ray, which reads some of its variables at once."""
-    # Short: the paths of Ray's sockets lie in it, and may have at most 107 characters.
-    early_config.stash[_ROOT] = root = Path(tempfile.mkdtemp(prefix="rc-", dir="/tmp"))
+    early_config.stash[_ROOT] = root = new_home()
     early_config.add_cleanup(lambda: _remove_root(early_config))
     environment = suite_environment(root, os.environ)
     os.environ.clear()

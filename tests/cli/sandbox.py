@@ -9,12 +9,13 @@ import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import Any
 
 import pytest
+
+from tests.environment import new_home
 
 TIMEOUT_S = 120.0
 
@@ -46,8 +47,7 @@ class Sandbox(Runner):
     """An environment in which no other Ray or cluster is to be found."""
 
     def __init__(self) -> None:
-        # Short: the paths of Ray's sockets lie in it, and may have at most 107 characters.
-        self.root = Path(tempfile.mkdtemp(prefix="rc-", dir="/tmp"))
+        self.root = new_home()
         self.environment = {
             name: value
             for name, value in os.environ.items()

@@ -42,6 +42,7 @@ class Host:
         self.ray: subprocess.Popen[bytes] | None = None
         (home / ".ray").mkdir(parents=True)
         (home / ".ray/auth_token").write_text("t" * 64)
+        (home / "ray_bootstrap_config.yaml").write_text("{}")  # see `new_home`
         (home / "raycons").symlink_to(ROOT)
         (home / "raycons-venv").symlink_to(sys.prefix)
 
