@@ -202,6 +202,7 @@ def _status_of(error: Any) -> int:
             return int(error.code)
         if _is_among(error, {"botocore": {"ClientError"}}):
             code = error.response.get("Error", {}).get("Code") or ""
+            code = code[:1].upper() + code[1:]  # event streams say "throttlingException"
             known = next((it for codes, it in _AWS_STATUSES.items() if codes.search(code)), 0)
             return known or int(error.response["ResponseMetadata"]["HTTPStatusCode"])
         if _is_among(error, {"openai": {"ConflictError"}}):  # its client retries a 409

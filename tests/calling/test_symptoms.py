@@ -198,6 +198,8 @@ def test_the_codes_that_botocore_retries_are_transient() -> None:
     assert all(
         of(it).is_transient for it in standard.TransientRetryableChecker._TRANSIENT_ERROR_CODES
     )
+    assert {of(it[0].lower() + it[1:]) for it in throttled} == {Symptom.THROTTLED}
+    assert of("accessDeniedException") is Symptom.DENIED
     assert of("TextSizeLimitExceededException") is Symptom.UNKNOWN
 
 
