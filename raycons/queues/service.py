@@ -23,16 +23,23 @@ class TickerService(Service):
 
     def __init__(self, cluster: str, actors: Callable[[], MemberActors | None]) -> None:
         self._client: AsyncClient | None = None
+        self._ticker: ScheduleTicker | None = None
         self._task: asyncio.Task[None] | None = None
 
     def follow(self, client: AsyncClient) -> None:
         """Propose ticks through this client, unless that is under way."""
         if client is not self._client or self._task is None or self._task.done():
-            self._client, self._task = client, asyncio.create_task(_run(client))
+            self._client, self._ticker = client, ScheduleTicker(client)
+            self._task = asyncio.create_task(_run(self._ticker))
+
+    @property
+    def notes(self) -> tuple[str, ...]:  # type: ignore[override]  # nobody else assigns them
+        """The ticker's warnings."""
+        return self._ticker.notes() if self._ticker else ()
 
 
-async def _run(client: AsyncClient) -> None:
+async def _run(ticker: ScheduleTicker) -> None:
     try:
-        await ScheduleTicker(client).run()
+        await ticker.run()
     except Exception:
         log.exception("event=ticking-failed")  # the next `follow` begins again

@@ -10,6 +10,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable
+from datetime import UTC, datetime
 
 from raycons import errors
 from raycons.client.names import decode_name
@@ -23,6 +24,7 @@ from raycons.machines.kv.queues.messages import (
     Tick,
 )
 from raycons.member.clock import time_of_day
+from raycons.queues.listings import queue_name
 from raycons.queues.rules import LATE_US, ScheduleRule
 
 _log = logging.getLogger(__name__)
@@ -30,6 +32,7 @@ _log = logging.getLogger(__name__)
 POLL_S = 1.0  # the longest time between two looks at the wall clock, which may be set
 RETRY_S = 0.5
 MAX_SKEW_US = 1_000_000  # a provisional start stays if it is so close to this host's clock
+MAX_AHEAD_US = 60_000_000  # the status reports a schedule that is further ahead of the clock
 
 
 def wall_us() -> int:
@@ -75,6 +78,23 @@ class ScheduleTicker:
             except errors.RayconsError as error:  # also while some members run an earlier release
                 _log.debug("event=ticks-postponed error=%s", error)
                 await asyncio.sleep(RETRY_S)
+
+    def notes(self) -> tuple[str, ...]:
+        """A warning if schedules wait for a clock that was set back, since no tick enters twice."""
+        limit_us = self._now_us() + MAX_AHEAD_US
+        started = (each for each in self._followed.values() if each and each.set_us is None)
+        ahead = [each for each in started if each.last_us > limit_us]
+        if not ahead:
+            return ()
+        first, *others = ahead
+        name, queue = decode_name(first.scheduled.name), queue_name(first.scheduled.queue)
+        until = datetime.fromtimestamp(first.last_us / 1e6, UTC)
+        note = (
+            f"schedule {name!r} of queue {queue!r} does not tick until {until:%Y-%m-%d %H:%M} UTC, "
+            "because the head node's clock once showed that time; if the clock is right now, call "
+            f"unschedule({name!r}) on the queue, and then every() again"
+        )
+        return (f"{note} (also affected: {len(others)} more)" if others else note,)
 
     async def _wait_for_change(self, listing: SchedulesListed) -> None:
         known = self._followed

@@ -25,6 +25,7 @@ from raycons.member.protocol import AWAITED, Answer, Read, Submit
 from raycons.queues import AsyncQueue, Length, handle
 from raycons.queues.builder import QueueOperationBuilder
 from raycons.queues.rules import LATE_US
+from raycons.queues.service import TickerService
 from raycons.queues.ticker import ScheduleTicker, wall_us
 from raycons.serialization.codecs import codec_named
 from tests.client.cluster import ADDRESSES, Cluster
@@ -537,6 +538,28 @@ async def test_a_paused_schedule_ticks_only_from_its_resumption_on(
     assert await drained(queue) == ["report"]
     assert [each.paused for each in await queue.schedules()] == [False]
     assert not await queue.resume("60")
+
+
+@in_an_office
+async def test_the_status_says_how_to_reset_a_schedule_that_ticked_in_the_future(
+    office: Office,
+) -> None:
+    queue = office.queue()
+    await queue.every(60, "early", name="report")
+    for ahead_s in (0, 365 * 86400):
+        await propose(office, wall_us() + ahead_s * SECOND_US)
+    service = TickerService("prod", lambda: None)
+    service.follow(office.connect())
+    await turns()
+    [note] = service.notes
+    assert "'report' of queue 'jobs' does not tick" in note and "unschedule('report')" in note
+
+    await queue.unschedule("report")
+    await queue.every(60, "on time", name="report")
+    await turns()
+    assert service.notes == ()
+    await propose(office, wall_us() + 60 * SECOND_US)
+    assert "on time" in await drained(queue)
 
 
 @in_an_office
