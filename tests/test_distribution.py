@@ -175,6 +175,7 @@ def test_the_comparison_runs_with_the_wheel_alone(wheel: Path, sandbox: Sandbox)
         assert row.linearizable and row.failover_ms
         assert all(row.operations_per_second[n] and row.p50_ms[n] for n in report.clients)
     assert page.count('<li class="holds">') == 3
+    assert "One election" in page
 
 
 @pytest.mark.long

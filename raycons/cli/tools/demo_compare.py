@@ -28,12 +28,12 @@ def run_comparison(page: Path, form: Format) -> int:
     """Measure, print the table and write the report; returns the exit code."""
     note("starting Ray; the demo takes a minute or two")
     with scratch_directory("demo-results") as root, private_ray():
-        results, picture = root / "results", root / "election.svg"
+        results = root / "results"
         note("Raft: recording one election")
-        draw_election(picture)
+        election = draw_election(root / "election.svg")
         report = uvloop.run(compare_protocols(ResultStore(results), note))
         emit(report, form, lambda: comparison_table(report))
-        written = write(results, None, page)
+        written = write(results, None, page, pictures=[election])
     note(f"the report: {written.page.resolve()}")
     return 0 if report.verdict else 1
 
