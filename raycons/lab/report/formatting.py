@@ -13,7 +13,7 @@ from raycons.formatting import format_bytes, format_number
 from raycons.lab.bench.suite.records import AUTO, PER_CLIENT, PER_PROCESS, Case, Result
 from raycons.lab.report.lower_bounds import AT_LEAST, is_lower_bound
 from raycons.lab.report.noise import Spread, figure_spread, spread
-from raycons.lab.report.searches import THROUGHPUT
+from raycons.lab.report.searches import THROUGHPUT, common_rate_text
 
 Value = str | int | float
 
@@ -110,6 +110,12 @@ def figure_text(result: Result, name: str) -> str:
     if name == THROUGHPUT and all(taken.confirmed_rate == 0 for taken in result.rounds):
         return "no rate"
     return AT_LEAST * is_lower_bound(result, name) + _spread_text(name, figure_spread(result, name))
+
+
+def cell_text(result: Result, name: str) -> str:
+    """A figure beside a throughput, with its own rate if it was measured at another one."""
+    text, rate = figure_text(result, name), common_rate_text([result])
+    return f"{text} {rate}" if text and rate and name != THROUGHPUT else text
 
 
 def roles_text(parameters: Mapping[str, Value]) -> str:

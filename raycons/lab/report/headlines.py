@@ -55,7 +55,7 @@ def common_parameters(results: Sequence[Result]) -> str:
         return ""
     case = loads[0].case
     common = {name: value for name, value in case.parameters.items() if name not in VARIED}
-    return f"These are the results for {case.subject}: {format_parameters(common)}."
+    return f"The other results are for {case.subject}: {format_parameters(common)}."
 
 
 def completeness(reading: LoadedSuite) -> str:
@@ -95,16 +95,17 @@ def _load_headlines(results: Sequence[Result]) -> Iterator[Headline]:
     for operation, alike in operations.items():
         most = max(alike, key=lambda result: result.value(THROUGHPUT))
         figure = f"{format_number(most.value(THROUGHPUT))}/s"
-        yield Headline(figure, f"{operation}s{_clients_suffix(most)}")
+        yield Headline(figure, f"{operation}s{clients_suffix(most)}")
         timed = [result for result in alike if result.values("p50_ms")]
         if timed:
             least = min(timed, key=lambda result: result.value("p50_ms"))
             mark = AT_LEAST * is_lower_bound(least, "p50_ms")
             figure = f"{mark}{format_number(least.value('p50_ms'))} ms"
-            yield Headline(figure, f"median {operation} latency{_clients_suffix(least)}")
+            yield Headline(figure, f"median {operation} latency{clients_suffix(least)}")
 
 
-def _clients_suffix(result: Result) -> str:
+def clients_suffix(result: Result) -> str:
+    """The clients of a closed loop, such as ", with 64 independent clients"."""
     clients = result.case.parameters.get("clients")
     if clients is None:
         return ""
@@ -128,7 +129,7 @@ def _fault_headlines(results: Sequence[Result]) -> Iterator[Headline]:
             fault = result.case.parameters.get("fault", "unknown")
             yield Headline(
                 f"{format_number(result.value('p50_ms'))} ms",
-                f"median downtime; fault: {fault}{_timeout_suffix(result)}",
+                f"median failover; fault: {fault}{_timeout_suffix(result)}",
             )
 
 
@@ -157,7 +158,7 @@ def _peer_headlines(results: Sequence[Result]) -> Iterator[Headline]:
     for (subject, blocking), ratio in (independent or best).items():
         times = f"{format_short(ratio.spread.median)} ×"  # noqa: RUF001  a sign for "times"
         operation = ratio.other.case.parameters.get("operation", "operation")
-        callers = _processes_suffix(ratio.other) if blocking else _clients_suffix(ratio.ours)
+        callers = _processes_suffix(ratio.other) if blocking else clients_suffix(ratio.ours)
         yield Headline(times, f"as many {operation}s as {subject}{callers}")
 
 

@@ -30,6 +30,8 @@ from raycons.lab.report.parts import Picture
 from raycons.lab.report.peers import OWN_PREFIX
 from raycons.lab.report.searches import THROUGHPUT, is_search
 
+OTHERS = "Other results"  # the title of `Highlights.others`
+
 
 class Card(NamedTuple):
     """The main figures of one protocol."""

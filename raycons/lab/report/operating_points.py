@@ -10,9 +10,7 @@ from raycons.lab.bench.suite.records import CONFIRMATION_FACTOR
 from raycons.lab.bench.suite.statistics import is_sustained
 from raycons.lab.report.capacity import Curve, Load
 from raycons.lab.report.formatting import format_parameter
-from raycons.lab.report.headlines import (
-    Headline,
-)
+from raycons.lab.report.headlines import Headline, clients_suffix
 from raycons.lab.report.lower_bounds import bound_mark
 from raycons.lab.report.searches import THROUGHPUT, is_search
 
@@ -50,7 +48,7 @@ def peak_load(curve: Curve) -> Headline:
         peak = overload  # the sustained rate says little about the limit
     rate, limit = peak.figures[THROUGHPUT], LIMITS.get((overload or peak).limited_by, "")
     if not peak.rate:
-        words = f"with {peak.label}{_spread(peak)}"
+        words = clients_suffix(peak.result).removeprefix(", ") + _spread(peak)
     elif not peak.is_sustained:
         words = f"completed, of {format_number(peak.rate)} offered,"
     elif overload is None:
@@ -72,8 +70,6 @@ def _highest_rate(curve: Curve) -> Headline:
     words += _spread(peak)
     if BOUND in curve.case.parameters:
         words += f" with a {format_parameter(BOUND, curve.case.parameters[BOUND])}"
-    elif "p50_ms" in peak.figures:
-        words += f" at a median of {_latency([peak.figures])}"
     limit = LIMITS.get(overload.limited_by, "") if overload else "; no higher rate was offered"
     return Headline(f"{format_number(rate)} {_unit(curve)}", words + limit)
 

@@ -14,8 +14,8 @@ from raycons.lab.report.formatting import (
     IMPLIED,
     ROLES,
     Value,
+    cell_text,
     common_and_distinct,
-    figure_text,
     format_parameters,
     roles_text,
     split_unit,
@@ -209,4 +209,4 @@ def _cell(result: Result | None, figure: str) -> str:
         return ""
     if result.problem and not result.rounds:
         return "not measured" if result.absent else "failed"
-    return figure_text(result, figure)
+    return cell_text(result, figure)

@@ -11,7 +11,7 @@ from raycons.lab.report.archive import Archive
 from raycons.lab.report.conditions import distortions
 from raycons.lab.report.differences import METHOD, differences
 from raycons.lab.report.headlines import describe_claim
-from raycons.lab.report.highlights import Card, highlights
+from raycons.lab.report.highlights import OTHERS, Card, highlights
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.noise import Significance
 from raycons.lab.report.overview import overview, swept
@@ -27,7 +27,10 @@ from raycons.lab.report.text import environment, methodology, subtitle
 CONTENT_SECURITY_POLICY = "default-src 'none'; style-src 'unsafe-inline'; img-src data:"
 MAX_EXPANDED_ROWS = 16  # longer tables are collapsed at first
 MAX_NARROW_COLUMNS = 3  # a table with more columns does not fit beside a picture
-NUMERIC = re.compile(r"(≥ )?[-+]?[\d.,]+( \w+)?( \(.*\)| %| to \d+)?|failed|no rate|not measured|")
+NUMERIC = re.compile(
+    r"(≥ )?[-+]?[\d.,]+( \w+)?( \(.*\)| %| to \d+)?( at \S+/s)?|failed|no rate|not measured|"
+)
+DETAIL = re.compile(r"\(.*\)|at \S+/s")  # of a number: its range, and its rate
 
 
 def page(
@@ -137,12 +140,7 @@ def _highlights(
         yield "</ul>"
     yield from map(_image, pictures)
     if figures:
-        yield '<dl class="headlines">'
-        yield from (
-            f"<div><dt>{_escape(one.words)}</dt><dd>{_escape(one.figure)}</dd></div>"
-            for one in figures
-        )
-        yield "</dl>"
+        yield from ('<div class="cards">', _card(Card(OTHERS, figures)), "</div>")
     yield f'<p class="note">{_escape(note)}</p></section>'
 
 
@@ -232,7 +230,7 @@ def _table(table: Table, *, has_gap: bool) -> str:
 def _row(cells: Sequence[str], heads: Sequence[str], kinds: Sequence[str]) -> str:
     parts = [f'<th scope="row">{_escape(cells[0])}</th>']
     for cell, head, kind in zip(cells[1:], heads[1:], kinds[1:], strict=True):
-        text = _escape(cell) if kind else re.sub(r"\(.*\)", r"<small>\g<0></small>", _escape(cell))
+        text = _escape(cell) if kind else DETAIL.sub(r"<small>\g<0></small>", _escape(cell))
         parts.append(f'<td{kind} data-head="{_escape(head)}">{text}</td>')
     return "".join(parts)
 

@@ -18,8 +18,8 @@ from raycons.lab.report.curves import (
 )
 from raycons.lab.report.failovers import AllSamples, percentiles, timelines, wait_plots
 from raycons.lab.report.formatting import (
+    cell_text,
     common_and_distinct,
-    figure_text,
     format_parameters,
     heading,
 )
@@ -256,7 +256,7 @@ def _results_table(title: str, results: Sequence[Result], names: Sequence[str]) 
     rows = []
     for label, result in zip(labels, results, strict=True):
         row = [label, *[result.case.durable] * durable, str(len(result.rounds))]
-        rows.append(row + [figure_text(result, name) for name in names])
+        rows.append(row + [cell_text(result, name) for name in names])
     shared = "".join(f"; {words}" for words in (common, *(() if durable else promises)) if words)
     return (
         Table(f"{title}: median (range of the rounds){shared}", heads, rows)

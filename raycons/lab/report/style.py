@@ -25,21 +25,15 @@ a { color: var(--accent) }
 nav ul { display: flex; flex-wrap: wrap; gap: 4px 18px; list-style: none; padding: 0;
   margin: 18px 0 }
 nav a { display: inline-block; padding: 4px 0 }
-.cards, .headlines, .parts { display: grid; gap: 16px }
+.cards, .parts { display: grid; gap: 16px }
 .cards { grid-template-columns: repeat(auto-fit, minmax(240px, 1fr)) }
 .cards div { padding: 10px 14px }
-.cards p { color: var(--soft); font-size: .85rem; line-height: 1.35; margin: 4px 0 0 }
+.cards p { color: var(--soft); font-size: .85rem; line-height: 1.35; margin: 4px 0 0;
+  max-width: none }
 .cards b { color: var(--ink); font-size: 1rem }
-.headlines { grid-template-columns: repeat(auto-fit, minmax(160px, 1fr)); margin: 16px 0 }
-.cards div, .headlines div, figure, details, .problems {
+.cards div, figure, details, .problems {
   background: var(--card); border: 1px solid var(--rule); border-radius: 10px;
 }
-.headlines div { padding: 14px 16px; display: flex; flex-direction: column-reverse;
-  justify-content: flex-end }
-.headlines dd { margin: 0; font-size: 1.5rem; line-height: 1.25; font-weight: 650;
-  white-space: nowrap;
-  font-variant-numeric: tabular-nums }
-.headlines dt { color: var(--soft); font-size: .88rem; line-height: 1.4; margin-top: 4px }
 .problems { border-left: 4px solid var(--bad); padding: 6px 14px; margin: 10px 0;
   max-width: none; font-size: .85rem }
 .problems ul { padding-left: 20px; margin: 6px 0 }
@@ -48,7 +42,6 @@ nav a { display: inline-block; padding: 4px 0 }
 .claims .broken { border-color: var(--bad); font-weight: 650 }
 .parts { margin: 16px 0; align-items: start }
 @media (min-width: 900px) {
-  .headlines { grid-template-columns: repeat(4, 1fr) }
   .parts { grid-template-columns: 1fr 1fr }
   .wide { grid-column: 1 / -1 }
 }
@@ -65,16 +58,19 @@ summary { cursor: pointer; padding: 12px 0; font-weight: 600 }
 .scroll { overflow-x: auto; margin: 0 -16px; padding: 0 16px 12px; container-type: inline-size }
 table { border-collapse: separate; border-spacing: 0; font-size: .88rem;
   font-variant-numeric: tabular-nums }
-details .note { margin: -4px 0 8px }
+details .note { margin: -4px 0 8px; max-width: none }
 th, td { text-align: right; padding: 6px 8px; border-top: 1px solid var(--rule);
   vertical-align: top }
 td small { display: block; color: var(--soft) }
+@media (min-width: 1200px) {
+  :is(.columns-6, .columns-7, .columns-8) small { white-space: nowrap }
+}
 .wide table { width: 100% }
 .differences li { margin: 10px 0 }
 header p { max-width: 100%; margin: 2px 0; font-size: .9rem }
 #highlights > p { max-width: none; margin: 10px 0 }
 #highlights .parts { align-items: stretch }
-#highlights figure > svg { max-height: 320px }
+#highlights figure > svg { max-height: 305px }
 #highlights h2 { margin-top: 12px }
 #axes, #differences, #comparison h2 { margin-top: 24px }
 th:first-child, .words { text-align: left; overflow-wrap: anywhere; min-width: 8rem;

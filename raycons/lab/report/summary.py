@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from raycons.lab.report.conditions import distortions
 from raycons.lab.report.differences import METHOD, differences
 from raycons.lab.report.headlines import Headline, describe_claim
-from raycons.lab.report.highlights import highlights
+from raycons.lab.report.highlights import OTHERS, Card, highlights
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.overview import overview, swept
 from raycons.lab.report.parts import Section, Table
@@ -54,11 +54,10 @@ def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
 def _highlights(reading: LoadedSuite) -> Iterator[str]:
     found = highlights(reading)
     yield from ("", "## Highlights", "")
-    for card in found.cards:
+    for card in (*found.cards, *([Card(OTHERS, found.others)] if found.others else ())):
         yield f"- {_escape_markdown(card.name)}"
         yield from (f"  - {_headline(one)}" for one in card.figures)
     yield from (f"- {_escape_markdown(describe_claim(claim))}" for claim in reading.claims)
-    yield from (f"- {_headline(one)}" for one in found.others)
     yield from ("", _escape_markdown(found.note))
 
 

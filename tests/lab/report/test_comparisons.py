@@ -66,7 +66,8 @@ def test_all_tables_and_charts_of_a_grid_use_the_common_rate(tmp_path: Path) -> 
     (comparison,), (rates,) = overview(reading), sections(reading)
     for part, head in (comparison, "median latency, ms"), (rates, "p50, ms"):
         (table,) = part.tables
-        assert [row[table.heads.index(head)] for row in table.rows] == ["20", "16", ""]
+        cells = [row[table.heads.index(head)] for row in table.rows]
+        assert cells == ["20 at 2,000/s", "16 at 2,000/s", ""]
         assert "at 2,000/s" in " ".join(part.words)
     assert ["at 2,000/s" in it.note for it in comparison.pictures] == [False, True, True]
     faster, slower = (" ".join(effects) for _, effects in differences(reading))

@@ -31,8 +31,7 @@ def test_a_report_opens_with_one_headline_and_two_pictures(tmp_path: Path) -> No
     light, peak, failover = map(" ".join, section.cards[0].figures)
     assert light == "2 ms median latency at 250 writes/s"
     assert peak == (
-        "4,000 writes/s confirmed for 10 s (rounds: 2,000 to 8,000) at a median of 2 ms,"
-        " limited by a member's CPU"
+        "4,000 writes/s confirmed for 10 s (rounds: 2,000 to 8,000), limited by a member's CPU"
     )
     assert failover.endswith(" ms median failover after a kill")
     titles = ["Median latency against throughput", "Distribution of failover times"]
@@ -49,6 +48,7 @@ def test_a_report_opens_with_one_headline_and_two_pictures(tmp_path: Path) -> No
     [
         ({"rate": [5, 60_000]}, "writes/s completed, of 60,000 offered"),
         ({"rate": 100, "read_share": 1}, "100 reads/s sustained, the highest offered rate"),
+        ({"connections": 1}, "writes/s with 64 batching clients"),
         ({"replicas": [3, 5]}, " replicas) "),
     ],
 )
