@@ -146,7 +146,8 @@ def _highlights(
 
 def _card(card: Card) -> str:
     lines = (f"<p><b>{_escape(one.figure)}</b> {_escape(one.words)}</p>" for one in card.figures)
-    return f"<div><h3>{_escape(card.name)}</h3>{''.join(lines)}</div>"
+    text = re.sub(r"(?<=\d) (?=m?s\b)", "&nbsp;", "".join(lines))  # a number stays with its unit
+    return f"<div><h3>{_escape(card.name)}</h3>{text}</div>"
 
 
 def _differences(reading: LoadedSuite) -> Iterator[str]:

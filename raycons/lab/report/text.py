@@ -26,9 +26,8 @@ CLOCK = (
 )
 SEARCH = (
     "To find the highest sustained rate, each round doubles the offered rate and then bisects. A "
-    "rate is sustained if all operations complete, the throughput reaches 95 % of it, and the "
-    "latency does not keep rising. A curve shows the sustained rates of the median round, and the "
-    "CSV has all rates."
+    "rate is sustained if all operations complete and the backlog does not keep growing. A curve "
+    "shows the sustained rates of the median round, and the CSV has all rates."
 )
 CONFIRMATION = (
     f"These short steps only bracket the limit. A run that is {CONFIRMATION_FACTOR} times as long "
