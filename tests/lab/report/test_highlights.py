@@ -79,7 +79,7 @@ def test_a_cluster_that_keeps_up_with_nothing_has_no_rate(tmp_path: Path) -> Non
 
 
 def test_a_rate_that_passed_only_a_short_run_is_no_headline(tmp_path: Path) -> None:
-    folder = sweep(tmp_path, Model(1000, 10, burst=3), rate="auto")
+    folder = sweep(tmp_path, Model(1000, 10, burst=6), rate="auto")
     assert lines(folder)[2].startswith("1,000 writes/s confirmed")
     rows = round_rows(read(folder).results)
     assert {row["rate"] for row in rows if row["confirmed"]} == {1000}
