@@ -14,12 +14,13 @@ from raycons.lab.bench.demo.comparison import (
     ComparisonReport,
     ProtocolResult,
     compare_protocols,
-    draw_election,
 )
 from raycons.lab.bench.harness.arena import private_ray
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.suite.records import ResultStore
+from raycons.lab.experiments.experiment import Experiment
 from raycons.lab.report import write
+from raycons.lab.report.parts import Picture
 
 LINEARIZABLE = {True: Text("yes", "green"), False: Text("NO", "bold red"), None: Text("-")}
 
@@ -30,12 +31,24 @@ def run_comparison(page: Path, form: Format) -> int:
     with scratch_directory("demo-results") as root, private_ray():
         results = root / "results"
         note("Raft: recording one election")
-        election = draw_election(root / "election.svg")
+        election = _draw_election(root / "election.svg")
         report = uvloop.run(compare_protocols(ResultStore(results), note))
         emit(report, form, lambda: comparison_table(report))
         written = write(results, None, page, pictures=[election])
     note(f"the report: {written.page.resolve()}")
     return 0 if report.verdict else 1
+
+
+def _draw_election(file: Path) -> Picture:
+    """Kill the leader of three Raft actors, and draw that into an SVG file."""
+    with Experiment("raft", clients=8, rtt_ms=20, backend="ray") as x:
+        x.run(0.5)
+        x.kill(x.leader)
+        x.wait_for("election")
+        x.run(0.5)
+    x.save(file)
+    note = "A separate run, with 20 ms added to each round trip to make the election visible."
+    return Picture("One election", file.read_text(encoding="utf-8"), note=note)
 
 
 def comparison_table(report: ComparisonReport) -> RenderableType:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterator
-from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
@@ -30,8 +29,6 @@ from raycons.lab.bench.suite.runner import Measurement, begin_suite, missing_rou
 from raycons.lab.bench.suite.setups import Setup
 from raycons.lab.bench.suite.statistics import with_statistics
 from raycons.lab.chaos.recorded_clients import RECORDED_CLIENTS, RecordedClients
-from raycons.lab.experiments.experiment import Experiment
-from raycons.lab.report.parts import Picture
 
 SETUPS = (
     Setup(Shape()),
@@ -105,18 +102,6 @@ async def compare_protocols(
     protocols = [_summarize(setup, records, checks.get(setup)) for setup in SETUPS]
     verdict = all(each.linearizable and not each.problems for each in protocols)
     return ComparisonReport(verdict=verdict, clients=CLIENTS, kills=KILLS, protocols=protocols)
-
-
-def draw_election(file: Path) -> Picture:
-    """Kill the leader of three Raft actors, and draw that into an SVG file."""
-    with Experiment("raft", clients=8, rtt_ms=20, backend="ray") as x:
-        x.run(0.5)
-        x.kill(x.leader)
-        x.wait_for("election")
-        x.run(0.5)
-    x.save(file)
-    note = "A separate run, with 20 ms added to each round trip to make the election visible."
-    return Picture("One election", file.read_text(encoding="utf-8"), note=note)
 
 
 def _loads(setup: Setup) -> Iterator[LoadCase]:
