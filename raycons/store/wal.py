@@ -48,7 +48,7 @@ import msgspec
 
 from raycons.errors import StoreCorrupt
 from raycons.store.contract import Operation
-from raycons.store.host import sync_directory, write_synced
+from raycons.store.host import CHUNK_BYTES, sync_directory, write_synced
 from raycons.store.permissions import DIRECTORY, FILE
 from raycons.system.disks import complete_plain_syncs, sync_data
 
@@ -248,8 +248,9 @@ def preallocate(directory: Path) -> None:
     metadata. Raises OSError.
     """
     directory.mkdir(DIRECTORY, parents=True)
+    zeros = bytes(SEGMENT_BYTES)
     for number in range(1, PREALLOCATED + 1):
-        write_synced(directory / str(number), bytes(SEGMENT_BYTES))
+        write_synced(directory / str(number), zeros)
     sync_directory(directory)
 
 
@@ -264,7 +265,7 @@ def read(directory: Path, position: WalPosition) -> list[WalRecord]:
             f"the log in {directory} has lost the segment {len(files) + 1} of at least "
             f"{position.segments}; this replica must not serve again: replace it with a new one"
         )
-    content = {str(file): file.read_bytes() for file in files}
+    content = {str(file): b"" if _is_blank(file) else file.read_bytes() for file in files}
     found, end = recover(content, position.salt, position.sequence)
     for file in files:  # the caller acts on these records, so the next crash must not lose them
         segment = _Segment(file, end)
@@ -307,6 +308,13 @@ def _files(directory: Path) -> list[Path]:
     while (file := directory / str(len(files) + 1)).exists():
         files.append(file)
     return files
+
+
+def _is_blank(file: Path) -> bool:
+    """Whether a segment still has only zeros. This is much faster than a search for records."""
+    zeros = bytes(CHUNK_BYTES)
+    with file.open("rb") as segment:
+        return all(chunk == zeros for chunk in iter(lambda: segment.read(CHUNK_BYTES), b""))
 
 
 def _contiguous_records(

@@ -371,3 +371,18 @@ def test_a_mac_empties_the_cache_of_its_drive_before_a_segment_loses_its_records
         lose()
         assert first.read_bytes() != before and seen[:1] == [before]
     log.close()
+
+
+def test_a_segment_that_only_begins_with_zeros_is_not_blank(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(wal, "CHUNK_BYTES", 100)
+    machine = Machine(tmp_path / "wal", monkeypatch)
+    for _ in range(3):
+        machine.append(100)
+        machine.sync()
+    machine.log.close()
+    with (machine.directory / "1").open("r+b") as segment:
+        segment.write(bytes(100))
+    with pytest.raises(StoreCorrupt, match="record 1 cannot be read"):
+        machine.open()
