@@ -47,11 +47,14 @@ def test_a_failed_start_is_retried_once(
 
 
 @pytest.mark.usefixtures("ray_session")
+@pytest.mark.parametrize("supervised", [True, False])
 def test_a_member_that_fails_to_start_is_named_with_its_host(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, supervised: bool
 ) -> None:
     monkeypatch.setattr(arena, "with_held_restarts", lambda it: replace(it, runner=b"no pickle"))
-    starting = arena.throwaway_cluster(arena.Shape(replicas=1, fault_injection=True))
+    starting = arena.throwaway_cluster(
+        arena.Shape(replicas=1, fault_injection=True), supervised=supervised
+    )
     with pytest.raises(ClusterError, match=f"on host {platform.node()}, replica 1"):
         asyncio.run(starting.__aenter__())
 

@@ -1,6 +1,7 @@
 """Where a bench runs, and the load that it makes.
 
 arena              a temporary Ray and cluster, or a running cluster
+unsupervised       starts such a cluster with one process fewer
 hosts              obtains and holds the nodes for members and clients
 reaper             removes temporary clusters after their driver has died
 placement          keeps the processes of comparisons on this host

@@ -9,6 +9,7 @@ import sys
 import uuid
 import warnings
 from collections.abc import AsyncIterator, Iterator
+from functools import partial
 
 import msgspec
 
@@ -17,16 +18,18 @@ from raycons.aio import AsyncCluster
 from raycons.api.arguments import parse_etcd_argument, settings_of_start
 from raycons.api.lifecycle import start_cluster
 from raycons.cluster.eligibility import Hosts
+from raycons.cluster.lifecycle import with_raycons
 from raycons.cluster.member_actors import MAKE_S
 from raycons.cluster.runtime.connecting import join_or_start_ray, start_local_ray
 from raycons.cluster.runtime.nodes import ray_nodes
-from raycons.cluster.settings import Protocol, Storage, TransportKind
+from raycons.cluster.settings import ClusterSettings, Protocol, Storage, TransportKind
 from raycons.config import RaftSettings, Roles
 from raycons.errors import ClusterError, ClusterNotFound
 from raycons.lab.bench.harness.disks import warn_of_slow_disks
 from raycons.lab.bench.harness.hosts import HostReservation, despite_dying_nodes, naming_hosts
 from raycons.lab.bench.harness.reaper import remove_after_driver
 from raycons.lab.bench.harness.scratch import scratch_directory
+from raycons.lab.bench.harness.unsupervised import start_members
 from raycons.lab.chaos.nodes import LocalNodes
 from raycons.lab.chaos.restarts import with_held_restarts
 from raycons.lab.variants.links import Links, RoundTrips, one_way_delays
@@ -125,18 +128,20 @@ async def throwaway_cluster(
     variant: type[Rules] | None = None,
     rtt_ms: RoundTrips = 0,
     hosts: Hosts | None = None,
+    supervised: bool = True,
 ) -> AsyncIterator[AsyncCluster]:
     """A new cluster in the running Ray, destroyed at the end, or when this process dies.
 
     `etcd` is the port of a gateway. `variant` and `rtt_ms` are as for an `Experiment`. `hosts`
     selects virtual hosts, which use their own data roots: nodes that share one count as one host.
+    A cluster that is not `supervised` starts faster, but has no repairs, gateways or schedules.
     A failed start is retried once.
     """
     await asyncio.to_thread(join_or_start_ray)
 
     async def start() -> AsyncCluster:
         async with naming_hosts():
-            new = _new_cluster(shape, purpose, etcd, variant, rtt_ms, hosts)
+            new = _new_cluster(shape, purpose, etcd, variant, rtt_ms, hosts, supervised)
             return await stack.enter_async_context(new)
 
     async with contextlib.AsyncExitStack() as stack:
@@ -156,6 +161,7 @@ async def _new_cluster(
     variant: type[Rules] | None,
     rtt_ms: RoundTrips,
     hosts: Hosts | None,
+    supervised: bool,
 ) -> AsyncIterator[AsyncCluster]:
     name = f"{purpose}-{uuid.uuid4().hex[:8]}"
     with (
@@ -178,8 +184,9 @@ async def _new_cluster(
                     settings = with_runner(settings, replica_factory(variant, settings), links)
                 settings = with_held_restarts(settings)
                 timeout_s = max(START_TIMEOUT_S, MEMBER_START_TIMEOUT_S * settings.size)
+                start = partial(start_cluster, etcd=gateways) if supervised else _start_unsupervised
                 cluster = await despite_dying_nodes(
-                    lambda: start_cluster(name, settings, timeout_s=timeout_s, etcd=gateways)
+                    lambda: start(name, settings, timeout_s=timeout_s)
                 )
             async with cluster:
                 await warn_of_slow_disks(cluster)
@@ -188,6 +195,13 @@ async def _new_cluster(
             with contextlib.suppress(ClusterNotFound):
                 await despite_dying_nodes(lambda: aio.stop(name, destroy=True, path=root))
             cancel_removal()
+
+
+async def _start_unsupervised(
+    name: str, settings: ClusterSettings, *, timeout_s: float
+) -> AsyncCluster:
+    cluster_spec = await with_raycons(partial(start_members, name, settings, timeout_s))
+    return await AsyncCluster.open(cluster_spec, None)
 
 
 @contextlib.asynccontextmanager

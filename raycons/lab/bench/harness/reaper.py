@@ -1,6 +1,6 @@
 """Removes the temporary clusters and folders of a driver that died before it could do so.
 
-The supervisor creates the members, so Ray does not tie them to the driver. Instead, a detached
+Members are detached actors, so Ray does not tie them to the driver. Instead, another detached
 actor watches an actor that the driver owns. Each driver has one such pair, on Ray's head.
 
 If the driver started Ray, all actors die with it. A shell watches a pipe to delete the data.

@@ -31,10 +31,12 @@ class Setup(msgspec.Struct, frozen=True):
     rtt_ms: RoundTrips = 0.0
     leader: int | None = None  # the member that must lead
 
-    def start(self) -> AbstractAsyncContextManager[AsyncCluster]:
+    def start(self, *, supervised: bool = True) -> AbstractAsyncContextManager[AsyncCluster]:
         """Start a new cluster, which is destroyed when the context ends."""
         shape = msgspec.structs.replace(self.shape, fault_injection=True)
-        return throwaway_cluster(shape, "suite", variant=self.variant, rtt_ms=self.rtt_ms)
+        return throwaway_cluster(
+            shape, "suite", variant=self.variant, rtt_ms=self.rtt_ms, supervised=supervised
+        )
 
     @property
     def settings(self) -> ClusterSettings:

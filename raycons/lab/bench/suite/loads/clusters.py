@@ -130,7 +130,9 @@ class LoadRunner:
         if setup is None:
             return await self._shared_target(planned.shape)
         if setup not in self._dedicated:
-            self._dedicated[setup] = await self._start(setup, self._until_release)
+            # Within a round, only a killed member without a disk needs a replacement.
+            supervised = setup.shape.storage == "memory"
+            self._dedicated[setup] = await self._start(setup, self._until_release, supervised)
         return self._dedicated[setup]
 
     async def _shared_target(self, shape: Shape) -> _Target:
@@ -138,11 +140,13 @@ class LoadRunner:
             self._shared[shape] = await self._start(Setup(shape), self._running)
         return self._shared[shape]
 
-    async def _start(self, setup: Setup, until: contextlib.AsyncExitStack) -> _Target:
+    async def _start(
+        self, setup: Setup, until: contextlib.AsyncExitStack, supervised: bool = True
+    ) -> _Target:
         if setup in self._failures:  # each further attempt would take a minute to fail
             raise ClusterError(self._failures[setup])
         try:
-            cluster = await until.enter_async_context(setup.start())
+            cluster = await until.enter_async_context(setup.start(supervised=supervised))
         except Exception as error:
             self._failures[setup] = f"its cluster did not start: {failure_reason(error)}"
             raise ClusterError(self._failures[setup]) from error
