@@ -63,6 +63,15 @@ def test_the_help_loads_no_command() -> None:
     assert not loaded & {"ray", "numpy", "asyncio", "msgspec"}
 
 
+@pytest.mark.quick
+@pytest.mark.usefixtures("processes")
+def test_a_member_loads_only_what_it_runs() -> None:
+    loaded = loaded_by("import raycons.lab.experiments.actor, raycons.member.process.lifecycle")
+    unused = {"client", "trace", "verify", "member.caspaxos"}
+    assert not loaded & {"numpy", *(f"raycons.{name}" for name in unused)}
+    assert sum(name.startswith("raycons") for name in loaded) <= 285
+
+
 def test_no_modules_import_each_other_in_a_circle() -> None:
     graph = grimp.build_graph("raycons", exclude_type_checking_imports=True, cache_dir=None)
     # The class of an actor, which Ray pickles by value, imports from its own module.

@@ -200,7 +200,8 @@ async def open_client(
     """
     if known is None:
         known = await find_live_members(cluster_spec)
-    return new_client(cluster_spec, settings, known, await transport_to(cluster_spec, known))
+    make = await transport_to(cluster_spec, addresses(known))
+    return new_client(cluster_spec, settings, known, make)
 
 
 def new_client(
@@ -263,7 +264,7 @@ class ClusterLocator:
         self._note_ray()
         now = cluster_spec_of(self.cluster_spec.name, next(iter(found.values())).introduction)
         if now.secret != self.cluster_spec.secret:
-            await self._transport.choose(await transport_to(now, found))
+            await self._transport.choose(await transport_to(now, addresses(found)))
             self.cluster_spec = now
         return addresses(serving_members(found))
 
@@ -284,10 +285,10 @@ class ClusterLocator:
 
 
 async def transport_to(
-    cluster_spec: ClusterSpec, found: Mapping[PeerId, FoundMember]
+    cluster_spec: ClusterSpec, members: Mapping[PeerId, Address]
 ) -> MakeTransport:
     """What creates the transport that reaches the members from here."""
-    over_sockets = cluster_spec.settings.transport == "tcp" and await _any_port_open(found)
+    over_sockets = cluster_spec.settings.transport == "tcp" and await _any_port_open(members)
     return partial(_fallback_transport if over_sockets else _actor_transport, cluster_spec)
 
 
@@ -308,12 +309,12 @@ def serving_members(found: Mapping[PeerId, FoundMember]) -> dict[PeerId, FoundMe
     return {id: each for id, each in found.items() if each.introduction.duty.applies}
 
 
-async def _any_port_open(known: Mapping[PeerId, FoundMember]) -> bool:
+async def _any_port_open(members: Mapping[PeerId, Address]) -> bool:
     """Whether any member's port accepts connections from here.
 
     Members that are just starting have no port yet. If this is true of all, returns True.
     """
-    listening = [at for at in addresses(known).values() if at.port]
+    listening = [at for at in members.values() if at.port]
     attempts = [asyncio.ensure_future(_accepts_connections(at)) for at in listening]
     try:
         for attempt in asyncio.as_completed(attempts):

@@ -1,4 +1,7 @@
-"""Creates and opens replicas; the store determines the protocol, and so the engine."""
+"""Creates and opens replicas; the store determines the protocol, and so the engine.
+
+The rarer engines are imported on demand, because imports take most of a member's start.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +13,10 @@ from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import Machine, State
 from raycons.machines.kv.settings import KeyValueSettings
-from raycons.member.caspaxos.engine import RegisterEngine
-from raycons.member.caspaxos.register_storage import bootstrap as bootstrap_registers
 from raycons.member.contract import GroupEngine
 from raycons.member.engine import Engine
 from raycons.member.ports import EnginePorts
 from raycons.member.protocols import MakeReplica
-from raycons.member.proxy_engine import ProxyEngine
 from raycons.member.storage.layout import EMPTY, LogBase, read_identity
 from raycons.member.storage.layout import bootstrap as bootstrap_log
 from raycons.store.contract import Store
@@ -41,6 +41,8 @@ def bootstrap(
     Raises StoreCorrupt if `store` already has records of the group.
     """
     if protocol == "caspaxos":
+        from raycons.member.caspaxos.register_storage import bootstrap as bootstrap_registers
+
         bootstrap_registers(store, group, id, nonce, configuration)
     else:
         bootstrap_log(store, group, id, nonce, configuration, protocol, duty, base)
@@ -67,8 +69,12 @@ def open_engine(
     """
     identity = read_identity(store, group)
     if identity.duty == Duty.PROXY:
+        from raycons.member.proxy_engine import ProxyEngine
+
         return ProxyEngine(group=group, store=store, ports=ports)
     if identity.protocol == "caspaxos":
+        from raycons.member.caspaxos.engine import RegisterEngine
+
         return RegisterEngine(
             group=group,
             store=store,

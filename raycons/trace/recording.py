@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from raycons.charts.events import Event, Kind
 from raycons.client.background import background
 from raycons.member.clock import time_of_day
-from raycons.member.monitoring.trace_recorder import member_label
+from raycons.member.monitoring.trace_recorder import MAX_MESSAGES_PER_POLL, member_label
 from raycons.trace.pairing import merge_histories
 from raycons.trace.trace import Trace
 
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 
 POLL_INTERVAL_S = 0.2  # between two requests
 ANSWER_TIMEOUT_S = 2.0
-MAX_MESSAGES_PER_POLL = 200  # the most messages in one answer; a busy member has thousands
 
 
 def record(cluster: Cluster | AsyncCluster, *, messages: int = 20_000) -> Recording:

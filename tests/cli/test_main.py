@@ -233,8 +233,8 @@ def test_every_command_gives_json() -> None:
 @pytest.mark.usefixtures("processes")
 def test_help_does_not_load_ray() -> None:
     code = (
-        "import sys; from raycons.cli.main import run\n"
-        "assert run(['--help']) == run(['simulate', '--help']) == 0\n"
+        "import sys; from raycons.cli.main import COMMANDS, run\n"
+        "assert not any(run([name, '--help']) for name in COMMANDS)\n"
         "sys.exit('ray' in sys.modules)"
     )
     done = subprocess.run(

@@ -34,6 +34,7 @@ NO_THREADS = {"OPENBLAS_NUM_THREADS": "1", "JE_ARROW_MALLOC_CONF": "background_t
 # Only if they come from this clone: tests replace other installations while their Ray runs.
 OF_RAYCONS = (
     "raycons.cluster.supervision.supervising",
+    "raycons.member.caspaxos.engine",
     "raycons.member.process.actor",
     "raycons.member.process.lifecycle",
 )

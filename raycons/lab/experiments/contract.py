@@ -7,17 +7,19 @@ end's clock.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from raycons.charts.events import Event, Kind
 from raycons.config import MIB
 from raycons.consensus.contract import Replica, Term
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.errors import BadArgument
-from raycons.lab.experiments.calls import Call, Period
 from raycons.lab.variants.links import Links
 from raycons.lab.variants.runner import MessageCounts
 from raycons.member.protocol import Action, AddLearner
+
+if TYPE_CHECKING:  # members import this module
+    from raycons.lab.experiments.calls import Call, Period
 
 NODE_DIED = "loses its Ray node"  # the text of such a crash
 

@@ -224,8 +224,10 @@ class Experiment(ObservedCluster):
             needs_leader = expects_leader
 
         def serves() -> bool:
-            is_led = not needs_leader or backend.leadership().leader != 0
-            return bool(backend.violations) or (is_led and len(workload.served) == workload.clients)
+            is_ready = len(workload.served) == workload.clients
+            if is_ready and needs_leader:  # last, because on Ray it calls every member
+                is_ready = backend.leadership().leader != 0
+            return is_ready or bool(backend.violations)
 
         timeout_s = START_S + START_TIMEOUTS * self._spec.settings.raft.election_timeout_s
         if self._run(timeout_s, serves):

@@ -12,12 +12,7 @@ from msgspec.structs import replace
 
 from raycons.client.background import background
 from raycons.client.shell import AsyncClient
-from raycons.cluster.connection import (
-    ClusterLocator,
-    find_live_members,
-    local_host,
-    transport_to,
-)
+from raycons.cluster.connection import ClusterLocator, local_host, transport_to
 from raycons.cluster.member_actors import ClusterSpec, new_uuid
 from raycons.cluster.supervision.creation import initial_configuration
 from raycons.consensus.configuration import Configuration, Duty
@@ -70,8 +65,7 @@ class RayBackend(RayBase):
         self._addresses |= {each.id: Address(*each.address) for each in started if each.address}
 
     async def _connect(self, homes: Iterable[ReplicaId]) -> list[Connection]:
-        found = await find_live_members(self._cluster)
-        self._make_transport = await transport_to(self._cluster, found)
+        self._make_transport = await transport_to(self._cluster, self._addresses)
         return [StoreConnection(self._open_client(home)) for home in homes]
 
     def _open_client(self, home: ReplicaId) -> AsyncClient:

@@ -163,7 +163,8 @@ class RayBase(ABC):
 
     async def _announce(self, started: Collection[RayMember]) -> None:
         """Begin to observe new processes, and connect them with the others."""
-        await gather_all(each.configure("slow_disk", each.disk_delay_s) for each in started)
+        slow = [each for each in started if each.disk_delay_s]
+        await gather_all(each.configure("slow_disk", each.disk_delay_s) for each in slow)
         await gather_all(self._observe_member(each, with_log=False) for each in started)
         await gather_all(it.configure("locate", self._addresses) for it in self._members.values())
 

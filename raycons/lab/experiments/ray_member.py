@@ -26,6 +26,7 @@ from raycons.lab.variants.runner import MessageCounts
 from raycons.member.clock import boottime
 from raycons.member.monitoring.trace_recorder import member_label
 from raycons.member.runtime.naming import NAMESPACE
+from raycons.member.runtime.portable import remote_class
 from raycons.system import processes
 
 log = logging.getLogger(__name__)
@@ -84,7 +85,7 @@ class RayMember:
 
     async def spawn(self, kind: type, name: str, spec: object) -> Any:
         """Start an actor of this class, and return the result of its `introduce`."""
-        remote: Any = ray.remote(kind)
+        remote = remote_class(kind)
         actor = remote.options(name=name, namespace=NAMESPACE, **pinned_to(self.home.node))
         deadline = boottime() + CALL_TIMEOUT_S
         while self._actor is None:

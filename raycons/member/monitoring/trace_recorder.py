@@ -9,6 +9,7 @@ from raycons.charts.events import Event, Kind
 from raycons.consensus.quorum import ReplicaId
 from raycons.member.monitoring.message_text import describe_message, format_term
 
+MAX_MESSAGES_PER_POLL = 200  # the most messages in one answer; a busy member has thousands
 TURN_S = 0.0005  # the approximate time from a decision to its messages
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from raycons.member.runtime.portable import portable
+from raycons.member.runtime.portable import portable, remote_class
 from raycons.member.spec import MemberInfo, MemberSpec, TraceEvents
 
 if TYPE_CHECKING:
@@ -110,7 +110,6 @@ class Member:
 
 def member_class(name: str, node: str | None) -> Any:
     """The actor class with its options: its `name` in Ray, and its `node` (None: any)."""
-    import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
     from raycons.member.runtime.naming import NAMESPACE
@@ -128,4 +127,4 @@ def member_class(name: str, node: str | None) -> Any:
     }
     if node is not None:
         options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(node, soft=False)
-    return ray.remote(portable(Member)).options(**options)
+    return remote_class(portable(Member)).options(**options)

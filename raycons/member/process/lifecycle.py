@@ -55,6 +55,7 @@ REOPEN_AFTER_S = 1.0  # the pause before a failed member restarts
 STEADY_S = 60.0  # a member that served for less than this before it failed may soon fail again
 BROKE_AGAIN_S = 10.0  # the pause before such a member restarts
 MAINTENANCE_S = 1.0  # between publications of metrics, and checks for unreachable peers
+FIRST_SEARCH_S = 0.1  # after a restart, because the peers may have moved
 UNREACHABLE_S = 3.0  # after this time without a connection, a peer is looked up through Ray
 
 
@@ -189,7 +190,7 @@ class MemberProcess:
             )
             await self._loop.run_in_executor(None, store.sync)
             try:
-                await self._serve(store)
+                await self._serve(store, search_after_s=MAINTENANCE_S)  # the addresses follow
             except Exception as error:
                 self._set_state(MemberState.FAILED, f"{type(error).__name__}: {error}")
                 await self._undo_open()
@@ -200,7 +201,7 @@ class MemberProcess:
 
     # --- serving ----------------------------------------------------------------------------------
 
-    async def _serve(self, store: Store) -> None:
+    async def _serve(self, store: Store, search_after_s: float = FIRST_SEARCH_S) -> None:
         spec, opening = self.spec, self.local.opening
         self.duty = read_identity(store, GROUP).duty
         greeting = Greeting(
@@ -239,7 +240,7 @@ class MemberProcess:
         # would block the loop for 0.07 to 0.14 s, and find few objects after a normal start.
         gc.freeze()
         gc.set_threshold(50_000, 20, 50)
-        self._spawn(self._maintain(shell))
+        self._spawn(self._maintain(shell, search_after_s))
         database = self.local.database
         if database is not None:
             self._spawn(monitor_disk_space(shell, self.local.root, database))
@@ -251,10 +252,9 @@ class MemberProcess:
     def _may_delete(self, size_bytes: int) -> bool:
         return self.shell is None or self.shell.may_delete(size_bytes)
 
-    async def _maintain(self, shell: EngineRunner) -> None:
-        """Publish metrics and look for unreachable peers, about once a second."""
+    async def _maintain(self, shell: EngineRunner, pause: float) -> None:
+        """Publish metrics and look for unreachable peers, after `pause` and then every second."""
         exporter = MetricsExporter(self.spec.cluster, self.spec.id)
-        pause = 0.1  # look for peers soon after a start
         while self.state is MemberState.SERVING:
             await asyncio.sleep(pause)
             pause = MAINTENANCE_S

@@ -24,3 +24,11 @@ def portable(kind: type[Any]) -> type[Any]:
 
     methods = {name: forwarder(name) for name in vars(kind) if not name.startswith("_")}
     return type(kind.__name__, (kind,), {"__module__": kind.__module__, **methods})
+
+
+@cache
+def remote_class(kind: type[Any]) -> Any:
+    """`ray.remote(kind)`, once per class: Ray disassembles, pickles and uploads each result."""
+    import ray
+
+    return ray.remote(kind)

@@ -168,7 +168,7 @@ async def _client(
 ) -> tuple[AsyncClient, PartitionedClientTransport]:
     """A client, and its connections, which can be cut."""
     found = await find_live_members(cluster_spec)
-    make = await transport_to(cluster_spec, found)
+    make = await transport_to(cluster_spec, addresses(found))
     made: list[PartitionedClientTransport] = []
 
     def transport(handler: ClientHandler) -> PartitionedClientTransport:

@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator
 from raycons.aio import AsyncCluster
 from raycons.cluster.connection import find_live_members, new_client, transport_to
 from raycons.machines.kv.commands import Range
+from raycons.member.runtime.rediscovery import addresses
 from raycons.transport.files import raise_file_limit
 
 MAX_OPENING = 32  # at a time, because members limit the number and duration of handshakes
@@ -27,7 +28,7 @@ async def open_connections(cluster: AsyncCluster, count: int) -> AsyncIterator[l
         if count > 1:
             raise_file_limit()
             found = await find_live_members(spec)
-            transport = await transport_to(spec, found)
+            transport = await transport_to(spec, addresses(found))
             for first in range(1, count, MAX_OPENING):
                 for _ in range(min(MAX_OPENING, count - first)):
                     handle = AsyncCluster(spec, new_client(spec, None, found, transport))

@@ -27,10 +27,9 @@ from raycons.lab.variants.emulator import LinkEmulator
 from raycons.lab.variants.links import Links
 from raycons.lab.variants.runner import MessageCounts, apply_cuts
 from raycons.member.clock import boottime, time_of_day
-from raycons.member.monitoring.trace_recorder import member_label
+from raycons.member.monitoring.trace_recorder import MAX_MESSAGES_PER_POLL, member_label
 from raycons.member.storage.syncer import ThreadSyncer
 from raycons.system import disks
-from raycons.trace.recording import MAX_MESSAGES_PER_POLL
 from raycons.transport.contract import Address, ClientId, Greeting
 from raycons.transport.network_filter import NetworkFilter
 from raycons.transport.tcp import TcpMemberTransport
