@@ -47,7 +47,8 @@ def check(
     KeyboardInterrupt shows the findings so far, and has them in its `result` attribute.
 
     For a `Node`, it tests linearizability, agreement on `decide`, and progress once the faults end.
-    An assertion or exception in a handler is a violation, too. A `Node` takes only these options:
+    An assertion or exception in a handler is a violation, too. A last run has no faults, and
+    yields a remark if elections never end. A `Node` takes only these options:
 
     - `faults`: the fault model, which replaces the class's. See `Faults`.
     - `always`: a function that must return true after every step, or a list of them. It takes a

@@ -265,7 +265,7 @@ def test_a_scenario_rejects_unknown_names():
     "seeds", [12, pytest.param(10_000, marks=[pytest.mark.long, pytest.mark.timeout(3600)])]
 )
 def test_the_examples_are_correct(name, seeds):
-    result = check(example(name), seeds=seeds)
+    result = check(example(name), seeds=seeds, strict=True)
     assert result, result
     assert all(count for what, count in result.exercised.items() if what != "decided slots")
 

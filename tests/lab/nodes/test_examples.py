@@ -41,7 +41,10 @@ def first_violation(protocol, first_seed, **options):
 @pytest.mark.parametrize("seeds", [12, pytest.param(10_000, marks=LONG)])
 def test_an_example_keeps_its_promises(file, seeds):
     names = load(file)
-    assert check(names[CORRECT[file]], seeds=seeds, **names.get("PROMISES", {}))
+    result = check(names[CORRECT[file]], seeds=seeds, **names.get("PROMISES", {}))
+    assert result
+    lesson = "The protocol STOPS while m1" if file == "commit" else ()  # 2PC blocks
+    assert [remark for remark in result.remarks if not remark.startswith(lesson)] == []
 
 
 @pytest.mark.parametrize("file", PUBLISHED)

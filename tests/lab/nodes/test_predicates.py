@@ -150,6 +150,7 @@ def test_eventually_says_when_it_has_run_out_of_timer_calls():
     x = Scenario(LateAndBusy, eventually=lambda nodes: False)
     x.settle()
     assert "limit of 5,000 timer calls" in str(x.check())
+    assert not x.check() and x.check().invariant == "inconclusive"
 
 
 @pytest.mark.parametrize(

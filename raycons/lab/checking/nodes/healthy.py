@@ -43,6 +43,11 @@ class HealthyRun:
                 return {}
             if not (missing := self._missing()) or has_ended:
                 break
+        if missing and cluster.now < patience(cluster) / 2 and has_ended:
+            return {
+                "healthy": f"{setting} timer calls or messages reached their limit after "
+                f"{cluster.now:.3g} s, so progress was not checked."
+            }
         if missing:
             return {
                 "healthy": f"{setting} {missing} in {cluster.now:.3g} s. If members time out "
