@@ -91,6 +91,7 @@ class Cluster:
         self._remarks: dict[str, str] = {}
         self._shared = SharedObjects(spec.protocol)
         self.deciders: set[str] = set()
+        self.acceptors: set[str] = set()  # as announced; they need not learn a decision
         self.leaders: list[tuple[str, Any]] = []  # as announced, with their terms
         self.longest_timer_s = 0.0
         self._disks: dict[str, list[Change]] = {member: [] for member in self.members}
@@ -282,6 +283,8 @@ class Cluster:
         for role, term in effects.announcements:
             if role == "leader":
                 self.leaders.append((member, term))
+            elif role.lower() == "acceptor":
+                self.acceptors.add(member)
         for decision in effects.decisions:
             self.deciders.add(member)
             if conflict := self.agreement.observe(member, decision):

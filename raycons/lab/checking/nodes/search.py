@@ -173,10 +173,11 @@ class NodeSearch:
         has_goal = bool(spec.operations or spec.must_decide or spec.eventually)
         if self._liveness and not has_goal:
             remarks["progress"] = PROGRESS_UNCHECKED
+        learners = [it for it in cluster.members if it not in cluster.acceptors - cluster.deciders]
         return run._replace(
             model=self._model,
             remarks=remarks,
-            deciders={member: member in cluster.deciders for member in cluster.members},
+            deciders={member: member in cluster.deciders for member in learners},
             progress_checked=self._liveness and has_goal,
         )
 
