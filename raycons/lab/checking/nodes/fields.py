@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import inspect
 import re
-import site
-import sys
-import sysconfig
 from collections import deque
 from enum import Enum
 from os.path import commonprefix
@@ -15,13 +12,13 @@ from types import MemberDescriptorType, SimpleNamespace
 from typing import Any
 
 from raycons.formatting import shortened
+from raycons.lab.nodes.inspection import is_users
 from raycons.lab.nodes.node import Node
 from raycons.lab.nodes.values import SCALARS, format_call, format_value
 
 MAX_VALUE_CHARACTERS = 200
 MAX_DEPTH = 12  # of objects within objects
 
-_LIBRARIES = (sysconfig.get_path("stdlib"), site.getusersitepackages(), *site.getsitepackages())
 _TOKEN = re.compile(r"'[^']{0,40}'|[\w.]{1,40}|.", re.DOTALL)
 
 
@@ -125,19 +122,13 @@ def _is_helper(kind: Any, protocol: type[Node]) -> bool:
     """False for the objects of libraries, and for values that describe themselves."""
     if issubclass(kind, SimpleNamespace):
         return True
-    if issubclass(kind, Node | Enum | type) or not is_users(kind.__module__, protocol):
+    is_own = kind.__module__ == protocol.__module__ or is_users(kind.__module__, protocol)
+    if not is_own or issubclass(kind, Node | Enum | type):
         return False
     if options := getattr(kind, "__dataclass_params__", None):
         return not options.frozen
     has_own_repr = inspect.isfunction(kind.__repr__)
     return kind.__repr__ is object.__repr__ or (has_own_repr and kind.__eq__ is object.__eq__)
-
-
-def is_users(module: str, protocol: type[Node]) -> bool:
-    """Whether the module is no library, apart from the protocol's own."""
-    file = getattr(sys.modules.get(module), "__file__", None) or ""
-    is_own = module.partition(".")[0] == protocol.__module__.partition(".")[0]
-    return is_own or not (file.startswith(_LIBRARIES) or module.startswith("raycons."))
 
 
 def _attributes(instance: object) -> dict[str, Any]:
