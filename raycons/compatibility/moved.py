@@ -1065,7 +1065,7 @@ MOVED: dict[str, str] = {
     "etcd.store:new_asker": "etcd.store:new_watch_id",
     "etcd.users:Users": "etcd.users:AuthService",
     "etcd.watch:MOST_WATCHES": "etcd.watch:MAX_WATCHES",
-    "lab.experiments.search": "lab.checking.driver",
+    "lab.experiments.search": "lab.checking.former_search",
     "legible": "formatting",
     "machines.bystander": "machines.null_machine",
     "machines.bystander:Bystander": "machines.null_machine:NullMachine",

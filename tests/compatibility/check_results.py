@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from raycons.lab import CheckResult, Node, Request, check
-from tests.compatibility.results import CommitsAlone, Forgetful
+from tests.compatibility.results import Forgetful
 
 
 class Rivals(Node):
@@ -38,7 +38,7 @@ def contents(result: CheckResult) -> list[Any]:
 
 
 def save(path: Path) -> None:
-    protocols = Rivals, Forgetful, Silent, Unanimous, CommitsAlone
+    protocols = Rivals, Forgetful, Silent, Unanimous
     results = [check(protocol, seeds=1) for protocol in protocols]
     path.write_bytes(pickle.dumps([(result, contents(result)) for result in results]))
 

@@ -10,12 +10,12 @@ import pytest
 from tests import releases
 from tests.compatibility.check_results import contents
 
-FIRST = "7500a4f1"  # the first release that can check a `Node`
+COMMITS = "623ccbae", "7500a4f1", "48d14663"  # 0.4.0, which has no `Node`, to 0.6.0
 
 
 @pytest.mark.usefixtures("processes")
-@pytest.mark.parametrize("commit", [FIRST, "48d14663"])
-def test_the_pickled_results_of_a_release_load_and_display(commit: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("commit", COMMITS[1:])
+def test_the_results_of_nodes_load_and_display(commit: str, tmp_path: Path) -> None:
     release, path = releases.check_out(commit, tmp_path / "release"), tmp_path / "results.pickle"
     releases.run(release, "tests.compatibility.check_results", str(path))
     invariants = []
@@ -26,4 +26,14 @@ def test_the_pickled_results_of_a_release_load_and_display(commit: str, tmp_path
             invariants.append(found.invariant)
             assert found.replay().check().invariant == found.invariant
             assert "import raycons" in result._repr_html_()
-    assert invariants[:3] == ["agreement", "linearizability", "progress"] and len(invariants) == 4
+    assert invariants == ["agreement", "linearizability", "progress"]
+
+
+@pytest.mark.usefixtures("processes")
+@pytest.mark.parametrize("commit", COMMITS)
+def test_the_result_of_a_variant_loads_and_displays(commit: str, tmp_path: Path) -> None:
+    release, path = releases.check_out(commit, tmp_path / "release"), tmp_path / "result.pickle"
+    releases.run(release, "tests.compatibility.variant_result", str(path))
+    result, program = pickle.loads(path.read_bytes())
+    assert not result and program in str(result) and "svg" in result._repr_html_()
+    assert pickle.loads(path.read_bytes())[0] == result

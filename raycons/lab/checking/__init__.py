@@ -10,6 +10,7 @@ variant_search   the search for the built-in protocols and their variants
 scripts          the faults that it tries
 intersection     finds quorums that have no member in common
 program          its steps, as Python code
+former_search    its names in 0.4.0, for pickled results
 
 nodes            the search for a user's own protocol
 """

@@ -35,6 +35,14 @@ class Counterexample:
         """Write the picture of the replay to a .svg, .png, .pdf or .html file."""
         self.replay().save(path)
 
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        if type(self) is Counterexample:  # 0.4.0 checked only variants, and had no subclasses
+            from raycons.lab.checking.variant_search import ExperimentCounterexample
+
+            object.__setattr__(self, "__class__", ExperimentCounterexample)
+            vars(self)["_end_s"] = 0.0
+
     def __repr__(self) -> str:
         return f"{self.explanation}\n\n{self.program}"
 
