@@ -34,7 +34,7 @@ def blocks(language: str) -> list[str]:
 
 def commands() -> list[str]:
     lines = [line for block in blocks("console") for line in block.splitlines()]
-    return [re.sub(r"^\$ (?:[A-Z]+=\S+ )*", "", line) for line in lines]
+    return [re.sub(r"^\$ (?:[A-Z_]+=\S+ )*", "", line) for line in lines]
 
 
 def test_its_commands_exist() -> None:

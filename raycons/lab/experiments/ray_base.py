@@ -34,7 +34,7 @@ from raycons.exit_hooks import before_ray_ends
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.hosts import HostReservation
 from raycons.lab.bench.harness.reaper import Cancel, remove_after_driver
-from raycons.lab.bench.harness.scratch import scratch_root
+from raycons.lab.bench.harness.scratch import store_root
 from raycons.lab.experiments.actor import Observation
 from raycons.lab.experiments.calls import Call, Period
 from raycons.lab.experiments.contract import (
@@ -451,7 +451,7 @@ async def gather_all(calls: Iterable[Awaitable[T]]) -> list[T]:
 
 
 def _make_folder() -> str:
-    return tempfile.mkdtemp(prefix="raycons-experiment-", dir=scratch_root())
+    return tempfile.mkdtemp(prefix="raycons-experiment-", dir=store_root())
 
 
 def _warn_of_others() -> None:

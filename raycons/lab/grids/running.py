@@ -72,7 +72,7 @@ def sweep(
             batches its clients' requests. None gives each client its own, as in an `Experiment`.
         processes: how many Ray actors share the clients, connections and rate. They run on nodes
             without a member if there are any, and each has at least one client and connection.
-            None runs the clients in this process.
+            None runs the clients in this process, or with Ray Client in one actor.
         rate: the operations per second of all clients together. They start on schedule, without
             waiting for earlier ones, and latency counts from the scheduled time. "auto" raises
             the rate until the cluster falls behind, confirms the highest sustained rate in a run of

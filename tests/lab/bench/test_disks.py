@@ -19,6 +19,6 @@ def test_a_bench_warns_of_slow_disks_once_and_names_tmpdir() -> None:
         async with throwaway_cluster(shape):
             pass
 
-    with pytest.warns(UserWarning, match="too long for elections .* set TMPDIR") as told:
+    with pytest.warns(UserWarning, match="too long for elections .* set RAYCONS_HOME") as told:
         uvloop.run(start(Shape(replicas=1, raft=HASTY)))
     assert len(told) == 1

@@ -39,7 +39,11 @@ asyncio.run(main())
 
 def kill_a_driver(sandbox: Sandbox) -> None:
     def data() -> list[Path]:
-        return [*sandbox.root.glob("raycons-*"), *sandbox.root.glob("data/**/bench-*")]
+        return [
+            it
+            for name in ("raycons-*", "data/raycons-*", "data/bench-*")
+            for it in sandbox.root.glob(name)
+        ]
 
     program = f"import tempfile; tempfile.tempdir = {str(sandbox.root)!r}\n"
     program += "from raycons.lab.bench.harness import scratch; scratch.CANDIDATES = ()"

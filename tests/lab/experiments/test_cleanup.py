@@ -31,7 +31,7 @@ def pids(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[int]:
         return info
 
     monkeypatch.setattr(RayMember, "spawn", recording)
-    monkeypatch.setattr(ray_base, "scratch_root", lambda: tmp_path)
+    monkeypatch.setattr(ray_base, "store_root", lambda: tmp_path)
     return started
 
 

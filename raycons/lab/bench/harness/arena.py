@@ -29,6 +29,7 @@ from raycons.lab.bench.harness.disks import warn_of_slow_disks
 from raycons.lab.bench.harness.hosts import HostReservation, despite_dying_nodes, naming_hosts
 from raycons.lab.bench.harness.reaper import remove_after_driver
 from raycons.lab.bench.harness.scratch import scratch_directory
+from raycons.lab.bench.harness.store_folders import store_folder
 from raycons.lab.bench.harness.unsupervised import start_members
 from raycons.lab.chaos.nodes import LocalNodes
 from raycons.lab.chaos.restarts import with_held_restarts
@@ -164,10 +165,9 @@ async def _new_cluster(
     supervised: bool,
 ) -> AsyncIterator[AsyncCluster]:
     name = f"{purpose}-{uuid.uuid4().hex[:8]}"
-    with (
-        scratch_directory(purpose) if hosts is None else contextlib.nullcontext() as root,
-        HostReservation() as reservation,
-    ):
+    async with contextlib.AsyncExitStack() as stack:
+        reservation = stack.enter_context(HostReservation())
+        root = await stack.enter_async_context(store_folder(purpose)) if hosts is None else None
         cancel_removal = await remove_after_driver(str(root or ""), name)
         try:
             with warnings.catch_warnings():

@@ -17,7 +17,7 @@ async def warn_of_slow_disks(cluster: AsyncCluster) -> None:
         timeout_s = settings.raft.election_timeout_s
         warnings.warn(
             f"a disk sync takes {sync_s:.2g} s, too long for elections with a timeout of "
-            f"{timeout_s:g} s: the results mostly reflect the disk; set TMPDIR to measure on "
+            f"{timeout_s:g} s: the results mostly reflect the disk; set RAYCONS_HOME to measure on "
             "another one",
             stacklevel=2,
         )

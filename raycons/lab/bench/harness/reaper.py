@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import shutil
 import subprocess
 import sys
 import threading
@@ -29,6 +28,7 @@ from raycons.cluster.runtime.nodes import ON_HEAD
 from raycons.cluster.runtime.shipping import worker_runtime_env
 from raycons.errors import ClusterError, ClusterNotFound, RayconsError
 from raycons.lab.bench.harness.hosts import despite_dying_nodes, driver_id
+from raycons.lab.bench.harness.scratch import remove_folder
 from raycons.member.runtime.lookup import started_ray_here
 from raycons.member.runtime.naming import NAMESPACE
 
@@ -73,7 +73,7 @@ def _remove_here(folder: str, cluster: str) -> None:
         if cluster:
             destroy_here(cluster, folder or None, "")
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        remove_folder(folder)
 
 
 async def _watch_from_head(folder: str, cluster: str) -> Cancel:
@@ -156,6 +156,6 @@ async def _remove_everywhere(leftovers: set[tuple[str, str]]) -> None:
                     await despite_dying_nodes(stop)
             else:
                 await asyncio.sleep(EXIT_S)
-            await on_every_node(lambda path, node: shutil.rmtree(path, True), (folder,))
+            await on_every_node(lambda path, node: remove_folder(path), (folder,))
         except RayconsError as error:
             log.warning("event=not-removed cluster=%s folder=%s error=%s", cluster, folder, error)

@@ -23,7 +23,7 @@ import msgspec
 import ray
 
 from raycons.lab.bench.harness.placement import on_this_node
-from raycons.lab.bench.harness.scratch import scratch_directory
+from raycons.lab.bench.harness.store_folders import store_folder
 from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop
 from raycons.system.disks import sync_data
 
@@ -195,7 +195,7 @@ async def three_replicas() -> AsyncIterator[int]:
     follower_actor: Any = ray.remote(**on_this_node())(Follower)
     leader_actor: Any = ray.remote(**on_this_node())(Leader)
     actors: list[Any] = []
-    with scratch_directory("bound") as folder:
+    async with store_folder("bound") as folder:
         try:
             followers = [follower_actor.remote() for _ in range(2)]
             actors.extend(followers)

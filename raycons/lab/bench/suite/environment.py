@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 import raycons
-from raycons.lab.bench.harness.scratch import file_system, scratch_directory, scratch_root
+from raycons.lab.bench.harness.scratch import file_system, scratch_directory, store_root
 from raycons.lab.bench.suite.records import Environment, Hardware
 from raycons.system import disks, own
 
@@ -46,7 +46,7 @@ def describe_environment(machines: int = 1) -> Environment:
 
 def describe_hardware() -> Hardware:
     """Describe this host's processor, memory and disk."""
-    place = scratch_root()
+    place = store_root()
     with scratch_directory("sync") as directory:
         sync_ms = measure_sync_ms(directory / "blocks")
     return Hardware(

@@ -18,6 +18,7 @@ from raycons.lab.bench.suite.environment import describe_hardware
 from raycons.lab.bench.suite.probes import Probe, probe
 from raycons.lab.bench.suite.records import NodeUse
 from raycons.lab.chaos.agents import pinned_to
+from raycons.member.runtime.lookup import started_ray_here
 
 T = TypeVar("T")
 
@@ -60,7 +61,8 @@ class NodeSurvey:
         key = node, function, arguments
         if key not in self._known:
             with contextlib.suppress(ray.exceptions.RayError, OSError):
-                if node == ray.get_runtime_context().get_node_id():
+                # Any other driver may have a different RAYCONS_HOME, or be on a different host.
+                if started_ray_here() and node == ray.get_runtime_context().get_node_id():
                     call = asyncio.to_thread(function, *arguments)
                 else:
                     task: Any = ray.remote(function)

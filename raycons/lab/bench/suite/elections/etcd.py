@@ -16,7 +16,7 @@ from raycons.errors import Unavailable
 from raycons.lab.bench.availability.failover import SETTLE_S, RecoveryTimer, Writer, milliseconds
 from raycons.lab.bench.availability.faults import FaultKind
 from raycons.lab.bench.harness.placement import require_single_host
-from raycons.lab.bench.harness.scratch import scratch_directory
+from raycons.lab.bench.harness.store_folders import store_folder
 from raycons.lab.bench.suite.elections.cases import EtcdElectionCase
 from raycons.lab.bench.suite.loads.cases import DEFAULT_VALUE_BYTES
 from raycons.lab.bench.suite.loads.table import RECORDS
@@ -60,15 +60,16 @@ async def measure_trial(
     fault: FaultKind, timeout_ms: int, niceness: int, hosts: LocalHosts | None = None
 ) -> float:
     """The duration of one failover of a new cluster in seconds, on this host or on `hosts`."""
-    with scratch_directory("etcd") as folder, ProcessGroup("etcd", folder, niceness) as processes:
-        members = etcd.start_members(
-            processes,
-            "--pre-vote=true",
-            f"--election-timeout={timeout_ms}",
-            f"--heartbeat-interval={timeout_ms // HEARTBEATS_PER_TIMEOUT}",
-            hosts=hosts,
-        )
-        return await _fail_leader(fault, processes, members)
+    async with store_folder("etcd") as folder:
+        with ProcessGroup("etcd", folder, niceness) as processes:
+            members = etcd.start_members(
+                processes,
+                "--pre-vote=true",
+                f"--election-timeout={timeout_ms}",
+                f"--heartbeat-interval={timeout_ms // HEARTBEATS_PER_TIMEOUT}",
+                hosts=hosts,
+            )
+            return await _fail_leader(fault, processes, members)
 
 
 async def _fail_leader(kind: FaultKind, processes: ProcessGroup, members: list[Address]) -> float:

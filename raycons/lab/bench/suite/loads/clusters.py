@@ -19,6 +19,7 @@ from raycons.cluster.runtime.connecting import join_or_start_ray
 from raycons.config import KIB, WITH_A_LOG
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.arena import Shape
+from raycons.lab.bench.harness.ray_client import ignore_late_replies, uses_ray_client
 from raycons.lab.bench.suite.failures import failure_reason
 from raycons.lab.bench.suite.leaders import current_leader, place_leader
 from raycons.lab.bench.suite.loads.cases import LoadCase
@@ -65,6 +66,8 @@ class LoadRunner:
     async def __aenter__(self) -> Self:
         """Join Ray. Raises ClusterError if Ray does not answer or refuses this process."""
         await asyncio.get_running_loop().run_in_executor(None, join_or_start_ray)
+        if uses_ray_client():
+            ignore_late_replies()
         return self
 
     async def __aexit__(
@@ -96,7 +99,8 @@ class LoadRunner:
                 await table.compact()
             return measured
 
-        async with target.processes.connected(planned, seed=number):  # equal for all cases
+        # The seed is equal for all cases.
+        async with target.processes.connected(_inside_ray(planned), seed=number):
             if planned.searches_rate:
                 measured = await search_rates(measure_at, planned.seconds, planned.max_p99_ms)
             else:
@@ -108,7 +112,7 @@ class LoadRunner:
         """Keep a load running on its cluster, without measuring it."""
         target = await self._target(planned)
         await target.table(planned.value_bytes)
-        async with target.processes.connected(planned, seed=0):
+        async with target.processes.connected(_inside_ray(planned), seed=0):
             await target.processes.run_in_background()
             yield target.processes
 
@@ -151,3 +155,8 @@ class LoadRunner:
             self._failures[setup] = f"its cluster did not start: {failure_reason(error)}"
             raise ClusterError(self._failures[setup]) from error
         return _Target(cluster, until.enter_context(ClientProcessPool(cluster, self.survey)))
+
+
+def _inside_ray(planned: LoadCase) -> LoadCase:
+    """Move the clients to an actor if they would otherwise measure the link to Ray Client."""
+    return replace(planned, processes=planned.processes or 1) if uses_ray_client() else planned

@@ -17,7 +17,7 @@ import ray
 
 from raycons.errors import ClusterError, RayconsError
 from raycons.lab.bench.harness.placement import on_this_node, require_single_host
-from raycons.lab.bench.harness.scratch import scratch_directory
+from raycons.lab.bench.harness.store_folders import store_folder
 from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop
 from raycons.lab.bench.suite.latencies import closed_loop_measurement
 from raycons.lab.bench.suite.loads.cases import SIMPLE_MIXES
@@ -106,12 +106,10 @@ class PeerRunner:
 @contextlib.asynccontextmanager
 async def _start_peer(peer: Peer, clients: int) -> AsyncIterator[RunningPeer]:
     await require_single_host()
-    with (
-        scratch_directory(peer.name) as folder,
-        ProcessGroup(peer.subject, folder, niceness=await worker_niceness()) as processes,
-    ):
-        async with peer.serve(processes, clients) as client:
-            yield RunningPeer(client, processes, set())
+    async with store_folder(peer.name) as folder:
+        with ProcessGroup(peer.subject, folder, niceness=await worker_niceness()) as processes:
+            async with peer.serve(processes, clients) as client:
+                yield RunningPeer(client, processes, set())
 
 
 async def worker_niceness() -> int:
