@@ -25,7 +25,7 @@ from msgspec.structs import astuple
 from raycons import errors
 from raycons.client.claims import acquiring
 from raycons.client.claims.acquiring import REPLY_TIMEOUT_S, OnLost
-from raycons.client.claims.claim_handle import ClaimHandle
+from raycons.client.claims.claim_handle import ClaimHandle, ignore
 from raycons.client.claims.claim_request import ClaimRequest
 from raycons.client.claims.claim_session import ClaimSession
 from raycons.client.claims.leases import RETRY_S, is_transient
@@ -184,6 +184,7 @@ class AsyncLock(LoopBound):
         await self._await_release(
             asyncio.ensure_future(acquiring.release(self._claim_session, holder)), timeout
         )
+        holder.lost = ignore  # breaks a cycle, so that a released lock leaves no garbage
 
     async def _await_release(self, ending: asyncio.Future[Any], timeout: float | None) -> None:
         """Wait for a release, which goes on if the caller does not wait for its end."""

@@ -8,10 +8,14 @@ from functools import partial
 from typing import Any
 
 import pytest
+import uvloop
 
 from raycons.lab.bench.harness import collector
+from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.workload import closed_loop, open_loop
+from raycons.lab.bench.suite.loads.table import RecordTable
+from raycons.lab.bench.suite.loads.ycsb import KINDS, OperationMix
 from tests.lab.calibration.servers import ModelServer, collects_garbage
 from tests.lab.calibration.virtual_time import run
 
@@ -83,3 +87,21 @@ def test_garbage_is_bounded_in_a_long_run(monkeypatch: pytest.MonkeyPatch) -> No
         for _ in range(30_000):
             alive.add(Cycle())
             assert len(alive) < 5100
+
+
+@pytest.mark.usefixtures("ray_session")
+def test_real_operations_leave_nothing_to_collect() -> None:
+    async def main() -> None:
+        async with throwaway_cluster(Shape(replicas=1)) as cluster:
+            await (table := RecordTable(cluster.kv(), value_bytes=8)).fill()
+            for kind in KINDS:
+                shares: Any = {kind: 1.0}
+                [operation] = table.operations(OperationMix(**shares), 0, [cluster])
+                await operation(0)
+                with collector_paused():
+                    gc.collect(0)
+                    for number in range(200):
+                        await operation(number)
+                    assert gc.collect(0) < 200, kind
+
+    uvloop.run(main())
