@@ -151,6 +151,8 @@ UNRECORDED = {
     "lab/bench/test_loads.py::test_a_scan_is_one_question_for_the_records_that_were_drawn": (
         "it reads several keys at once, which no history holds"
     ),
+    "lab/calibration/test_collector.py": "it counts the garbage of the bare handles",
+    "lab/calibration/test_commands.py": "its cluster is a model",
     "safety/test_failed_sync.py": "its process ends, and a recorder's last operations with it",
     "safety/test_memory.py": "its history would be as large as its stores",
     "safety/test_million_keys.py": "its history would be as large as its stores",

@@ -35,7 +35,8 @@ def at_rate(server: ModelServer, rate: float, seconds: float = 2, **options: Any
     load = run(open_loop(server, operations_per_second=rate, seconds=seconds, **options))
     measured, commits = pool_open_loops([load])
     assert commits + load.unanswered == sum(request.ok for request in server.log)
-    return measured.figures
+    # `recovered` is an input of the search, and is calibrated with it.
+    return {name: value for name, value in measured.figures.items() if name != "recovered"}
 
 
 class TestClosedLoop:
