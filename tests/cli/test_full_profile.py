@@ -26,8 +26,6 @@ def head(processes: None) -> Iterator[tuple[Sandbox, str]]:
     """A Ray with one node, and the address of its dashboard."""
     sandbox, port = Sandbox(), free_port()
     sandbox.environment |= {"RAY_AUTH_MODE": "token", "RAY_AUTH_TOKEN": TOKEN}
-    # Without this file, Ray asks the clouds' metadata services where it runs.
-    (sandbox.root / "ray_bootstrap_config.yaml").write_text("{}")
     command = ["ray", "start", "--head", "--block", "--disable-usage-stats"]
     command += [f"--port={free_port()}", f"--dashboard-port={port}"]
     command += [f"--{name}-port={free_port()}" for name in (*PORTS, "ray-client-server")]

@@ -82,6 +82,12 @@ def test_a_load_that_ends_in_a_stall_is_no_overload(rate: float, at_s: float) ->
     assert is_sustained(measured.figures, rate) == (rate < server.sustained_rate)
 
 
+def test_a_recovery_does_not_excuse_a_much_lower_throughput() -> None:
+    server = ModelServer(stall=Stall(at_s=2, seconds=3, every_s=6))
+    figures = virtual_time.run(offer(server, 50, seconds=10)).figures
+    assert figures["recovered"] and not is_sustained(figures, 50)
+
+
 def test_a_collapse_after_a_recovery_is_an_overload() -> None:
     server = ModelServer(capacity=100, stall=Stall(at_s=1, seconds=0.5))
 

@@ -15,9 +15,7 @@ from raycons.lab.bench.suite.loads import clusters
 with socket.create_server(("127.0.0.1", 0)) as free:
     port = free.getsockname()[1]
 disk = home / "node"
-os.environ |= {"HOME": str(home), "RAYCONS_HOME": str(disk)}
-# Without this file, Ray asks the clouds' metadata services where it runs.
-(home / "ray_bootstrap_config.yaml").write_text("{}")
+os.environ["RAYCONS_HOME"] = str(disk)
 head = {"num_cpus": 1, "object_store_memory": 80 << 20, "include_dashboard": False}
 Cluster(initialize_head=True, head_node_args={**head, "ray_client_server_port": port})
 os.environ |= {"RAYCONS_HOME": str(home / "laptop"), "RAY_ADDRESS": f"ray://127.0.0.1:{port}"}

@@ -17,6 +17,7 @@ POOLED_FAMILIES: tuple[Family, ...] = ("election", "simulated-election")
 PERCENTS = {"min_ms": 0, "p90_ms": 90, "p99_ms": 99, "max_ms": 100}
 MIN_SAMPLES = {"p90_ms": 10, "p99_ms": 100, "p999_ms": 1000}
 SUSTAINED_SHARE = 0.95  # of the offered rate
+RECOVERED_SHARE = 0.85  # the same for a load that may have ended in a stall; see `has_recovered`
 MAX_BACKLOG_GROWTH_PERCENT = 1.0
 
 
@@ -68,9 +69,9 @@ def is_sustained(figures: Mapping[str, float], rate: float) -> bool:
     """Whether the cluster kept up with an open loop at this rate."""
     if any(figures.get(name) for name in ("failed", "unanswered", "dropped")):
         return False
-    if figures.get("recovered") == 1:
-        return True
-    if figures.get("backlog_growth_percent", 0) > MAX_BACKLOG_GROWTH_PERCENT:
+    recovered = figures.get("recovered") == 1
+    if not recovered and figures.get("backlog_growth_percent", 0) > MAX_BACKLOG_GROWTH_PERCENT:
         return False
+    share = RECOVERED_SHARE if recovered else SUSTAINED_SHARE
     slack = 2 / figures.get("offered", np.inf)  # an answer can just miss either end of the period
-    return figures["operations_per_second"] >= (SUSTAINED_SHARE - slack) * rate
+    return figures["operations_per_second"] >= (share - slack) * rate

@@ -5,7 +5,8 @@ Short runs bracket the limit: the rate doubles until a run fails, and bisection 
 the search steps down, with long runs only.
 
 A busy moment of the host must not cap the result. So the upper end of the bracket must fail twice,
-and once more after the confirmation. If it passes then, the long runs step up instead.
+and once more after the confirmation. If it passes then, or if the long run had stalls that explain
+the failures, the long runs step up instead.
 
 All rates come from one geometric series, so that rounds and protocols have rates in common.
 """
@@ -23,13 +24,13 @@ from raycons.lab.bench.harness.workload import MAX_OPERATIONS_PER_SECOND
 from raycons.lab.bench.measures import latency_measures
 from raycons.lab.bench.suite.records import CONFIRMATION_FACTOR, RateStep
 from raycons.lab.bench.suite.runner import Measurement
-from raycons.lab.bench.suite.statistics import MIN_SAMPLES, is_sustained, supported
+from raycons.lab.bench.suite.statistics import MIN_SAMPLES, SUSTAINED_SHARE, is_sustained, supported
 
 FIRST_RATE = 250
 MIN_RATE = 2
 STEPS_PER_DOUBLING = 8
 ATTEMPTS = 2  # short runs that must fail at the upper end of the bracket
-USUAL_SHORT_RUNS = 13
+USUAL_SHORT_RUNS = 12
 USUAL_LONG_RUNS = 2
 COUNTS = ("offered", "completed", "failed", "unanswered", "dropped")
 
@@ -93,7 +94,7 @@ class _Search:
             if low == self._lowest:
                 return None
             low, high = max(low - max(1, start - low), self._lowest), low
-        if low == start < self._highest and await self._passes(high, self._short_s):
+        if low == start < self._highest and await self._may_be_too_low(start):
             while high <= self._highest and await self._confirms(high):
                 low, high = high, min(2 * high - start, self._highest + 1)
         while high - low > 1:
@@ -144,6 +145,14 @@ class _Search:
         """Earlier runs at this rate count too, because the reported figures include them."""
         passed = await self._passes(position, self._long_s)
         return passed and self._is_acceptable(_pool(self._runs[position]), position)
+
+    async def _may_be_too_low(self, confirmed: int) -> bool:
+        """Whether the short runs at the next rate may have failed by chance."""
+        figures = self._runs[confirmed][-1].measured.figures
+        stall_s = (figures["max_ms"] - figures["p50_ms"]) / 1e3
+        if stall_s > (1 - SUSTAINED_SHARE) * self._short_s:  # enough to fail a short run
+            return True
+        return await self._passes(confirmed + 1, self._short_s)
 
     def _is_acceptable(self, measured: Measurement, position: int) -> bool:
         p99_ms = measured.figures.get("p99_ms", math.inf)
