@@ -61,7 +61,7 @@ def member_spec(root: Path, id: int, **fields: Any) -> MemberSpec:
 def leave_ray_out(patch: pytest.MonkeyPatch) -> None:
     """Let members run without a Ray."""
 
-    async def no_upkeep(self: MemberProcess, shell: Any) -> None:
+    async def no_upkeep(self: MemberProcess, shell: Any, pause: float) -> None:
         """Metrics and the search for peers go through Ray."""
 
     patch.setattr(lifecycle, "_node_id", lambda: "node")
