@@ -83,6 +83,12 @@ def test_stores_are_on_the_disk_of_a_real_cluster(
     assert not list((disks / disk).iterdir())
 
 
+@pytest.mark.usefixtures("disks")
+def test_virtual_hosts_share_no_folder() -> None:
+    with scratch.scratch_directory("hosts") as root, isolated(root / "host-1"):
+        assert scratch.store_root() == root / "host-1"
+
+
 def test_a_home_on_the_network_is_avoided(disks: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(filesystem, "mount_of", lambda path, proc: Mount(path, "nfs4"))
     assert scratch.store_root() == disks / "tmp"

@@ -49,9 +49,8 @@ def store_root() -> Path:
     try:
         root = default_root()
         # A command hides the user's data root behind a temporary one, whose name changes.
-        for folder in reversed([root, *root.parents]):
-            if folder.match(f"{PREFIX}*{SUFFIX}"):
-                return folder.parent
+        if root.match(f"{PREFIX}*{SUFFIX}"):
+            return root.parent
         if not os.environ.get("RAYCONS_HOME") and (
             os.environ.get("TMPDIR") or mount_of(root) == mount_of(temporary)
         ):
