@@ -12,7 +12,7 @@ from typing import Any
 
 
 @cache
-def portable(kind: type[Any]) -> type[Any]:
+def portable(kind: type[Any]) -> type:
     """The class for `ray.remote`. All public methods of `kind` must be `async def`."""
 
     def forwarder(name: str) -> Any:
