@@ -88,6 +88,13 @@ def test_a_recovery_does_not_excuse_a_much_lower_throughput() -> None:
     assert figures["recovered"] and not is_sustained(figures, 50)
 
 
+@pytest.mark.parametrize("rate", [95, 105])
+def test_a_few_slow_answers_are_no_backlog_to_recover_from(rate: float) -> None:
+    server = ModelServer(capacity=100, latencies_s=[0.002] * 199 + [3])
+    measured = virtual_time.run(offer(server, rate, seconds=10))
+    assert is_sustained(measured.figures, rate) == (rate < server.sustained_rate)
+
+
 def test_a_collapse_after_a_recovery_is_an_overload() -> None:
     server = ModelServer(capacity=100, stall=Stall(at_s=1, seconds=0.5))
 

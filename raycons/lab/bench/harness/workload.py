@@ -105,7 +105,8 @@ class OpenLoopResult(msgspec.Struct, frozen=True):
         count = min(BACKLOG_PERIODS, len(self.latencies_s) // MIN_TREND_SAMPLES)
         if not count:
             return False
-        levels_s = np.array([part.max() for part in np.array_split(self.latencies_s, count)])
+        # A backlog delays all operations, so a few slow ones do not count.
+        levels_s = np.array([np.median(part) for part in np.array_split(self.latencies_s, count)])
         levels_s -= levels_s.min()
         peaks_s = np.maximum.accumulate(levels_s)
         is_clear = levels_s < BACKLOG_TOLERANCE * peaks_s
