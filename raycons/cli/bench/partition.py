@@ -104,7 +104,7 @@ def _render_report(report: CapReport) -> RenderableType:
         table.add_row(
             "" if one.side == side else one.side,
             one.level,
-            f"{one.answered_percent:g} %",
+            "no requests" if one.answered_percent is None else f"{one.answered_percent:g} %",
             *("" if figure is None else f"{figure:,.1f} ms" for figure in figures),
         )
         side = one.side

@@ -6,7 +6,9 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from rich.console import Console
 
+from raycons.cli.bench.partition import _render_report
 from raycons.lab.bench.availability.partition import (
     SIDES,
     WRITES,
@@ -39,14 +41,32 @@ def requests(side: str) -> list[Line]:
     return lines
 
 
-@pytest.mark.usefixtures("processes")
-def test_what_was_measured_is_drawn_by_a_report(tmp_path: Path) -> None:
-    cut = Cut(1.0, 5.0, [line for side in SIDES for line in requests(side)])
+def partition(began_s: float, healed_s: float) -> tuple[CapReport, Cut]:
+    cut = Cut(began_s, healed_s, [line for side in SIDES for line in requests(side)])
     report = CapReport(
         served=tuple(summarize_side(line, cut.began_s, cut.healed_s) for line in cut.lines),
         cut_off=1, cut_off_led=True, seconds=4.0, requests_per_second=20.0, timeout_ms=500.0,
         replicas=3, protocol="raft",
     )  # fmt: skip
+    return report, cut
+
+
+@pytest.mark.usefixtures("processes")
+def test_a_partition_between_two_requests_is_no_outage(tmp_path: Path) -> None:
+    report, cut = partition(1.01, 1.04)
+    assert {one.answered_percent for one in report.served} == {None}
+    console = Console(record=True)
+    console.print(_render_report(report))
+    assert console.export_text().count("no requests") == len(report.served)
+    records = begin_records(str(tmp_path / "cap"), seconds=4.0, rate=20.0, max_lag_s=1.0)
+    save_results(records, report, cut)
+    assert not any(result.values("unanswered_percent") for result in records.results())
+    assert not write(records.path, None, tmp_path / "report.html").problems
+
+
+@pytest.mark.usefixtures("processes")
+def test_what_was_measured_is_drawn_by_a_report(tmp_path: Path) -> None:
+    report, cut = partition(1.0, 5.0)
     for _ in range(2):  # a second partition replaces the first
         records = begin_records(str(tmp_path / "cap"), seconds=4.0, rate=20.0, max_lag_s=1.0)
         save_results(records, report, cut)

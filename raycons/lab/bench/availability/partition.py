@@ -67,7 +67,7 @@ class Served(msgspec.Struct, frozen=True, kw_only=True):
 
     side: str
     level: str
-    answered_percent: float
+    answered_percent: float | None  # None: no request was due during the partition
     p50_ms: float | None  # None: there was no answer
     p99_ms: float | None
     oldest_ms: float | None  # None for writes, too
@@ -266,7 +266,7 @@ def summarize_side(line: Line, began_s: float, healed_s: float) -> Served:
     return Served(
         side=line.side,
         level=line.level,
-        answered_percent=round(100 * len(answered) / max(1, len(during)), 1),
+        answered_percent=round(100 * len(answered) / len(during), 1) if len(during) else None,
         p50_ms=round(1e3 * float(p50), 2) if some else None,
         p99_ms=round(1e3 * float(p99), 2) if some else None,
         oldest_ms=round(1e3 * float(answered[:, 2].max()), 1)

@@ -51,8 +51,9 @@ def save_results(records: ResultStore, report: CapReport, cut: Cut) -> None:
     assert suite is not None
     at_s = (utc_now() - datetime.datetime.fromisoformat(suite.started)).total_seconds()
     for line, served in zip(cut.lines, report.served, strict=True):
+        answered = served.answered_percent
         figures = {
-            "unanswered_percent": round(100 - served.answered_percent, 1),
+            "unanswered_percent": None if answered is None else round(100 - answered, 1),
             "p50_ms": served.p50_ms,
             "p99_ms": served.p99_ms,
             "oldest_ms": served.oldest_ms,
