@@ -11,6 +11,7 @@ from raycons.charts.plot import Point, bars
 from raycons.formatting import format_short
 from raycons.lab.bench.suite.records import Result
 from raycons.lab.report.formatting import MORE_IS_BETTER, format_parameters, split_unit, title_text
+from raycons.lab.report.lower_bounds import is_lower_bound
 from raycons.lab.report.noise import Spread, spread
 from raycons.lab.report.parts import Picture
 
@@ -59,6 +60,8 @@ def _ratios(pairs: Iterable[tuple[Result, Result]], figure: str) -> list[Ratio]:
     for ours, other in pairs:
         if not _are_interleaved(ours, other):
             continue
+        if is_lower_bound(ours, figure) or is_lower_bound(other, figure):
+            continue  # the ratio would favor the system that lost operations
         # Rounds with the same number ran in the same minute.
         better, worse = (ours, other) if MORE_IS_BETTER[split_unit(figure)[1]] else (other, ours)
         rounds = zip(better.values(figure), worse.values(figure), strict=False)

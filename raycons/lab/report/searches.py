@@ -7,7 +7,7 @@ faster system can look worse. So only throughput is compared there, and the rest
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from statistics import median
+from statistics import median_low
 
 from msgspec.structs import replace
 
@@ -71,11 +71,16 @@ def _common_rate(searches: Sequence[Result]) -> float:
             sharing.setdefault(rate, []).append(result)
 
     def rank(rate: float) -> tuple[int, float]:
-        peaks = (median(map(highest_rate, result.rounds)) for result in sharing[rate])
+        peaks = map(_median_rate, sharing[rate])
         is_moderate = all(rate <= MAX_SHARE_OF_PEAK * peak for peak in peaks if peak)
         return len(sharing[rate]), rate if is_moderate else -rate
 
     return max(sharing, key=rank, default=0.0)
+
+
+def _median_rate(result: Result) -> float:
+    """Of two middle rounds, the lower one counts: no round has confirmed their mean."""
+    return median_low(map(highest_rate, result.rounds))
 
 
 def _rates(result: Result) -> set[float]:
@@ -95,4 +100,8 @@ def _at_rate(result: Result, rate: float) -> Result:
             {**step, **peak, COMMON_RATE: rate} for step, peak in zip(steps, rounds, strict=True)
         ]
     pairs = zip(result.rounds, rounds, strict=True)
-    return replace(result, rounds=tuple(replace(one, figures=figures) for one, figures in pairs))
+    return replace(
+        result,
+        rounds=tuple(replace(one, figures=figures) for one, figures in pairs),
+        pooled={THROUGHPUT: _median_rate(result)},
+    )

@@ -10,12 +10,13 @@ from rich.console import Console
 
 from raycons.cli.bench.suite_output import render_summary
 from raycons.lab import load
-from raycons.lab.bench.suite.records import ResultStore
+from raycons.lab.bench.suite.records import Case, Result, ResultStore, Round
 from raycons.lab.bench.suite.summary import summarize_suite
 from raycons.lab.grids.planning import plan_grid
 from raycons.lab.report.differences import differences
 from raycons.lab.report.loading import read
 from raycons.lab.report.overview import overview
+from raycons.lab.report.peers import ratios
 from raycons.lab.report.regressions import changes
 from raycons.lab.report.rows import round_rows
 from raycons.lab.report.sections import sections
@@ -75,6 +76,13 @@ def test_all_tables_and_charts_of_a_grid_use_the_common_rate(tmp_path: Path) -> 
     assert "p50 ms at 2,000/s" in terminal(tmp_path) and "16 │ 8,000" in terminal(tmp_path)
 
 
+def test_the_card_and_the_tables_agree_on_an_even_number_of_rounds(tmp_path: Path) -> None:
+    for rounds, model in enumerate([SLOW, FAST], start=1):
+        sweep(tmp_path, model, rate="auto", rounds=rounds)
+    for text in *written(tmp_path), terminal(tmp_path):
+        assert "4,000" in text and "6,000" not in text
+
+
 def test_the_latency_of_a_search_is_not_compared_with_that_of_a_closed_loop(tmp_path: Path) -> None:
     ((_, effects),) = differences(read(sweep(tmp_path, SLOW, rate=[None, "auto"])))
     assert "throughput" in effects[0] and "latency" not in " ".join(effects)
@@ -96,6 +104,18 @@ def test_dropping_operations_does_not_improve_latency(
     before = sweep(tmp_path / "before", SLOW, rate=2000)
     after = sweep(tmp_path / "after", Model(1000, ms_per_thousand), rate=2000)
     assert judgements(before, after).get("p99, ms") == judgement
+
+
+@pytest.mark.parametrize("failed", [0, 1])
+def test_a_lower_bound_is_no_speedup_over_a_peer(failed: int) -> None:
+    def result(subject: str, **figures: float) -> Result:
+        case = Case(name=subject, family="peer", subject=subject, parameters={}, durable="")
+        taken = Round(at_s=0, figures={"operations_per_second": 100, **figures})
+        return Result(case=case, settings={}, rounds=(taken,))
+
+    results = result("raycons", p50_ms=1, failed=failed), result("etcd", p50_ms=2)
+    assert [it.spread.median for it in ratios(results, "p50_ms")] == ([] if failed else [2])
+    assert ratios(results, "operations_per_second")
 
 
 def test_the_csv_has_the_figures_that_tables_omit(tmp_path: Path) -> None:

@@ -182,7 +182,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     rounds: tuple[Round, ...] = ()
     problem: str = ""  # why there are no more rounds, and what to do about it
     absent: bool = False  # the measured system is not on this host, which is no failure
-    pooled: Mapping[str, float] = {}  # figures over all rounds' samples, set by `with_statistics`
+    pooled: Mapping[str, float] = {}  # figures over all rounds, such as those of `with_statistics`
 
     def value(self, figure: str) -> float:
         """The value that reports show for a measured figure."""
