@@ -47,9 +47,9 @@ class UnsyncedWrite:
 
     __slots__ = ("hard_state", "last", "number", "position")
 
-    def __init__(self, number: int, last: Index, hard_state: HardState | None) -> None:
+    def __init__(self, number: int, last: EntryId, hard_state: HardState | None) -> None:
         self.number = number  # the replica's number of the write
-        self.last = last  # the log's last index after it; later writes may lower it
+        self.last = last  # the log's last entry after it; later writes may lower it
         self.hard_state = hard_state
         self.position = 0  # how many batches the disk had written with this one; 0: none yet
 
@@ -64,7 +64,8 @@ class RaftDiskMirror:
         self.configurations: list[tuple[Index, Configuration]] = [(0, configuration)]
         self.hard_state = HardState()  # as written
         self.durable_hard_state = HardState()
-        self.durable_last: Index = 0  # the last index whose current entry survives a crash
+        # The last entry that survives a crash. Until a snapshot is synced, it is in the old log.
+        self.reported_durable = EntryId(0, 0)
         self._writes: deque[UnsyncedWrite] = deque()
 
     @property
@@ -102,9 +103,9 @@ class RaftDiskMirror:
         return index < self.base.index or self.term(index) == term
 
     @property
-    def reported_durable(self) -> EntryId:
-        """The last entry that the disk has reported as durable."""
-        return EntryId(self.durable_last, self.term(self.durable_last) or 0)
+    def durable_last(self) -> Index:
+        """The index of the last entry that the disk has reported as durable."""
+        return self.reported_durable.index
 
     def holds(self, vouched: EntryId) -> bool:
         """Whether this entry, and so all before it, survives a crash here."""
@@ -119,7 +120,7 @@ class RaftDiskMirror:
         for entry in write.entries:
             self.append(entry)
         self._update_hard_state(write.hard_state)
-        self._writes.append(UnsyncedWrite(write.number, self.last_index, write.hard_state))
+        self._writes.append(UnsyncedWrite(write.number, EntryId(*self.last), write.hard_state))
 
     def _update_hard_state(self, new: HardState | None) -> None:
         """Check that a written vote does not change within its term."""
@@ -150,10 +151,15 @@ class RaftDiskMirror:
         del self.terms[first - self.base.index - 1 :]
         while len(self.configurations) > 1 and self.configurations[-1][0] >= first:
             self.configurations.pop()
-        # What earlier writes put there is no longer in the log.
-        self.durable_last = min(self.durable_last, first - 1)
+        self._vouch_only_through(EntryId(*self.last))
+
+    def _vouch_only_through(self, last: EntryId) -> None:
+        """What earlier writes put after this entry is no longer in the log."""
+        if self.durable_last > last.index:
+            self.reported_durable = last
         for earlier in self._writes:
-            earlier.last = min(earlier.last, first - 1)
+            if earlier.last.index > last.index:
+                earlier.last = last
 
     def install(self, write: InstallSnapshot) -> None:
         """Follow an `InstallSnapshot` effect: the log has a new base, and no entries."""
@@ -163,11 +169,9 @@ class RaftDiskMirror:
         self.base = base
         self.terms = []
         self.configurations = [(write.meta.configuration_index, write.meta.configuration)]
-        self.durable_last = min(self.durable_last, self.base.index)
-        for earlier in self._writes:
-            earlier.last = min(earlier.last, self.base.index)
+        self._vouch_only_through(base)
         self._update_hard_state(write.hard_state)
-        self._writes.append(UnsyncedWrite(write.number, self.base.index, write.hard_state))
+        self._writes.append(UnsyncedWrite(write.number, base, write.hard_state))
 
     def on_compacted(self, base: EntryId) -> None:
         """The log was compacted up to `base`."""
@@ -188,7 +192,7 @@ class RaftDiskMirror:
         """The disk has synced its first `batches` batches."""
         while self._writes and 0 < self._writes[0].position <= batches:
             write = self._writes.popleft()
-            self.durable_last = max(self.durable_last, write.last)
+            self.reported_durable = max(self.reported_durable, write.last)
             if write.hard_state is not None:
                 self.durable_hard_state = write.hard_state
 
@@ -197,7 +201,7 @@ class RaftDiskMirror:
 
         The replica's next start shows what is left.
         """
-        self.durable_last = 0
+        self.reported_durable = EntryId(0, 0)
         self._writes.clear()
 
     # --- crashes ----------------------------------------------------------------------------------
@@ -209,10 +213,21 @@ class RaftDiskMirror:
         configurations: list[tuple[Index, Configuration]],
         hard_state: HardState,
     ) -> None:
-        """The process has restarted, and read this from its disk: all of it is durable now."""
+        """The process has restarted, and read this from its disk: all of it is durable now.
+
+        Its log must hold the last durable entry, unless a snapshot includes that index.
+        """
+        held, recovered = self.reported_durable, [base.term, *terms]
+        offset = held.index - base.index
+        if offset >= 0 and recovered[offset : offset + 1] != [held.term]:
+            raise Violation(
+                "recovery",
+                f"replica {self.id} had entry {held.index} of term {held.term} durable, but its "
+                f"log {base.index}..{base.index + len(terms)} lacks it after the restart",
+            )
         self.base, self.terms, self.configurations = base, terms, configurations
         self.hard_state = self.durable_hard_state = hard_state
-        self.durable_last = self.last_index
+        self.reported_durable = EntryId(*self.last)
         self._writes.clear()
 
 

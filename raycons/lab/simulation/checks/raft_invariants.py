@@ -100,18 +100,6 @@ class RaftInvariants(ReplicaAgreement):
         for entry in entries:
             self._check_log_matching(replica.id, previous, entry)
             previous = entry.term
-        recovered = [log.base.term, *(entry.term for entry in entries)]
-        held = mirror.durable_last
-        # If a crash undid the installation of a snapshot, the old log is back, but the mirror has
-        # dropped its terms.
-        if max(log.base.index, mirror.base.index) <= held:
-            kept = held - log.base.index < len(recovered)
-            if not kept or recovered[held - log.base.index] != (mirror.term(held) or 0):
-                raise Violation(
-                    "recovery",
-                    f"replica {replica.id} had {held} durable, but its log is "
-                    f"{log.base.index}..{log.last_index} after the restart",
-                )
         durable = mirror.durable_hard_state
         if replica.term < durable.term or (
             replica.term == durable.term and durable.vote and replica.vote != durable.vote
@@ -123,7 +111,7 @@ class RaftInvariants(ReplicaAgreement):
             )
         configurations = list(replica.configurations)
         hard_state = type(durable)(replica.term, replica.vote)
-        mirror.on_recovered(log.base, recovered[1:], configurations, hard_state)
+        mirror.on_recovered(log.base, [entry.term for entry in entries], configurations, hard_state)
         self._terms[replica.id] = replica.term
         self._commit[replica.id] = 0  # the commit index is not on disk
         self._applied[replica.id] = replica.applied
