@@ -171,11 +171,15 @@ class InstallSnapshot(msgspec.Struct, frozen=True, gc=False):
 
 
 class StreamSnapshot(msgspec.Struct, frozen=True, gc=False):
-    """Send piece `sequence` of `snapshot` to a replica; if `snapshot` is 0, start a new one."""
+    """A replica needs `snapshot` from piece `sequence` on; if `snapshot` is 0, it needs a new one.
+
+    The driver may send later pieces ahead. The same effect again means that a piece may be lost.
+    """
 
     to: ReplicaId
     snapshot: int
     sequence: int
+    window_bytes: int = 0  # the limit for the pieces in flight; 0: one at a time
 
 
 class RoleChanged(msgspec.Struct, frozen=True, gc=False):
@@ -274,6 +278,8 @@ class Replica(Protocol):
     disk_lags: bool  # as the leader: its followers have faster disks, and commit without its own
     uncommitted_bytes: int  # of the entries that it has proposed as the leader
     incoming: int  # the snapshot that is being received; 0: none
+    # Set by the driver: whether to stage this SnapshotChunk now. If not, the snapshot is abandoned.
+    admit_chunk: Callable[[Any, float], bool]
     retired: bool
     round_trips: PeerRoundTrips
 
@@ -343,6 +349,9 @@ class Replica(Protocol):
 
         If not, the driver closes the view of the state that it opened for this peer.
         """
+
+    def position_of(self, peer: ReplicaId) -> Index:
+        """The index up to which `peer` is known to have the log; 0: unknown."""
 
     def read(self, context: ReadContext, now: float) -> None:
         """Start a linearizable read; ReadReady or ReadFailed answers it."""

@@ -44,6 +44,7 @@ class SnapshotChunk(Message, frozen=True):
     sequence: int  # counts pieces from 0
     data: bytes
     final: bool
+    size_bytes: int = 0  # about how much disk space the whole snapshot takes; 0: unknown
 
 
 class SnapshotReply(Message, frozen=True):
@@ -53,6 +54,7 @@ class SnapshotReply(Message, frozen=True):
     snapshot: int
     next: int
     installed: bool
+    window_bytes: int = 0  # send later pieces, too, up to this size; 0: one piece at a time
 
 
 class TimeoutNow(Message, frozen=True):

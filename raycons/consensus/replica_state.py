@@ -8,7 +8,7 @@ this file share reads and membership changes in the same way.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from random import Random
 from typing import Any, Literal
 
@@ -27,13 +27,17 @@ from raycons.consensus.contract import (
 )
 from raycons.consensus.deferral import DeferredFollowers
 from raycons.consensus.health import SyncTimes
-from raycons.consensus.messages import Retire
+from raycons.consensus.messages import Retire, SnapshotChunk
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.round_trips import PeerRoundTrips
 
 RoleName = Literal["follower", "pre-candidate", "candidate", "leader"]
 FIRST_FOLLOWER_TIMEOUTS = (1.05, 1.15)
 UNMEASURED_SHARE = 0.3  # of the election timeout: the wait for an answer over an unknown distance
+
+
+def _admit_any(chunk: SnapshotChunk, now: float) -> bool:
+    return True
 
 
 class ReplicaState:
@@ -48,6 +52,7 @@ class ReplicaState:
         "_effects",
         "_persist_at",
         "_sends",
+        "admit_chunk",
         "beat_due",
         "beat_round",
         "deferral",
@@ -115,6 +120,7 @@ class ReplicaState:
         self.hard_state_dirty = False
         self.writes: deque[Any] = deque()  # not durable yet; each has a `number` and a time `at`
         self.syncs = SyncTimes()
+        self.admit_chunk: Callable[[SnapshotChunk, float], bool] = _admit_any  # see the contract
 
         # Followers and candidates.
         self.leader_heard_at = -NEVER

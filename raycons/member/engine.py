@@ -67,7 +67,7 @@ from raycons.member.monitoring.report import (
 from raycons.member.ports import EnginePorts
 from raycons.member.protocol import StatusReply, Submit
 from raycons.member.protocols import ANSWERS, PROTOCOLS, MakeReplica
-from raycons.member.serving.applier import MACHINE, Applier, OutdatedRelease
+from raycons.member.serving.applier import BACKLOG_BYTES, MACHINE, Applier, OutdatedRelease
 from raycons.member.serving.gathering import MAX_COMMANDS, SMALL_BYTES
 from raycons.member.serving.linger import Linger
 from raycons.member.serving.requests import PendingRequests
@@ -75,6 +75,8 @@ from raycons.member.serving.separate_roles import PeersAsClients, ProposerServic
 from raycons.member.serving.service import ClientService
 from raycons.member.serving.streams import StateStreams
 from raycons.member.storage.layout import bootstrap, read_identity
+from raycons.member.storage.log_size import NeededLog
+from raycons.member.storage.snapshot_room import SnapshotRoom
 from raycons.store.contract import Store
 from raycons.transport.contract import ClientId
 
@@ -85,6 +87,7 @@ WARN_AGAIN_S = 600.0  # about an election timeout that is too short
 CHUNKS_BEFORE_VIEW = 2  # written in one turn, so that a view can open under constant writes
 # Sync a received snapshot in parts: one large sync would delay all others on that disk.
 UNSYNCED_BYTES = MIB // 2
+WHOLE_LOG = NeededLog()
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -155,8 +158,16 @@ class Engine:
         self.snapshots_installed = 0
         self.messages_ignored = 0  # known messages that this sender should not send
         self._streams = StateStreams(
-            self.replica, self.state, self._machine, ports, random, member.snapshot_chunk_bytes
+            self.replica,
+            self.state,
+            self._machine,
+            ports,
+            random,
+            member.snapshot_chunk_bytes,
+            self._storage.state_bytes,
         )
+        self._room = SnapshotRoom()
+        self.replica.admit_chunk = self._room.admit
         self._service = make_service(
             self.replica,
             self._machine,
@@ -236,8 +247,8 @@ class Engine:
             send = held.popleft()
             self._ports.send(send.to, send.message)
         storage = self._storage
-        needed_after = self._streams.needed_after(now) if storage.log_is_long else 0
-        cut = storage.durable(number, needed_after)
+        needed = self._streams.retention.needed(now) if storage.log_is_long else WHOLE_LOG
+        cut = storage.durable(number, needed)
         if cut is not None:
             fields = {"through": cut, "log_bytes": self._storage.log_bytes}
             self._ports.event("log-compacted", fields)
@@ -329,6 +340,8 @@ class Engine:
             applier.apply(now)
             if self._due_at < NEVER and self._machine.has_urgent_work:
                 self._due_at = min(self._due_at, now + self.settings.due_pause_s)
+        if applier.waiting_bytes > BACKLOG_BYTES and self.replica.role != "leader":
+            applier.shorten_backlog(self.replica.settings.max_inflight_bytes, now)
         if self._watches.in_use:
             self._watches.serve(now)
         if self._bounded.in_use:
@@ -343,7 +356,7 @@ class Engine:
         if self._streams.in_use:
             if self._streams.has_work:
                 self._work_on_views(now)
-            self._streams.drop_unwanted()
+            self._streams.send_pieces(now)
             self._streams.read_ahead(now)
 
     def set_load(self, load: float) -> None:
@@ -354,6 +367,10 @@ class Engine:
     def set_disk_pressure(self, *, scarce: bool) -> None:
         """See GroupEngine: keep a shorter log."""
         self._storage.set_disk_pressure(scarce=scarce)
+
+    def set_free_space(self, free_bytes: int, spare_bytes: int) -> None:
+        """See GroupEngine: decline snapshots that do not fit."""
+        self._room.measured(free_bytes, spare_bytes)
 
     def shutdown(self) -> None:
         """See GroupEngine: write the state, so that a restart replays almost nothing."""
@@ -377,6 +394,7 @@ class Engine:
 
     def _apply(self, effect: Apply, now: float) -> None:
         self._applier.add(effect.entries, now)
+        self._room.declined_bytes = 0  # the log has reached this member after all
 
     def _read_ready(self, effect: ReadReady, now: float) -> None:
         if effect.context < 0:  # a question of `bounded`
@@ -439,7 +457,7 @@ class Engine:
         self._ports.event("snapshot-installed", {"index": index, "term": term})
 
     def _stream_snapshot(self, effect: StreamSnapshot, now: float) -> None:
-        self._streams.request(effect)
+        self._streams.request(effect, now)
 
     # --- snapshots and digests --------------------------------------------------------------------
 
@@ -450,7 +468,7 @@ class Engine:
                 if self.state.pending_chunks():
                     self._applier.flush_chunk(now)
             if not self.state.pending_chunks():
-                self._streams.open_views(self._storage.snapshot_meta())
+                self._streams.open_views(self._storage.snapshot_meta(), now)
         task = self._streams.continue_digest()
         if task is not None:
             status = self.status(now)

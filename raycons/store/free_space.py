@@ -45,6 +45,8 @@ class FreeSpace(NamedTuple):
     room: SpaceLevel
     deletable_bytes: int  # the size of the values that may be deleted now
     freeing: bool  # whether the space of earlier deletions is still being freed
+    free_bytes: int
+    spare_bytes: int  # of these, how many should stay free
 
 
 class SpaceReserve:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from raycons.config import MIB
 from raycons.consensus.messages import SnapshotChunk, SnapshotReply
 from raycons.consensus.raft.messages import Append
 from raycons.consensus.raft.progress import Mode
+from raycons.member import engine as engine_module
+from raycons.member.serving import applier
 from raycons.member.storage.state_view import STAGED_PER_BATCH
 from raycons.store.contract import Space
 
@@ -94,18 +98,20 @@ def test_a_snapshot_gets_to_disk_while_it_arrives() -> None:
         world.run(0.01)
     world.run(1.0)
     node = world.open(follower, store)
-    unsynced: list[int] = []
+    ends, sync = [len(store.batches)], node.sync
 
-    def weigh(message: Any) -> bool:
-        if type(message) is SnapshotChunk:
-            waiting = store.batches[node.batches_synced :]
-            unsynced.append(sum(len(value) for batch in waiting for *_, value in batch.operations))
-        return False
+    def note_sync(number: int) -> None:
+        ends.append(len(store.batches))
+        sync(number)
 
-    world.loses = weigh
+    node.sync = note_sync  # type: ignore[method-assign]
     world.run(2.0)
     assert has_all(world, follower)
-    assert len(unsynced) > 30
+    unsynced = [
+        sum(len(value) for batch in store.batches[start:end] for *_, value in batch.operations)
+        for start, end in pairwise(ends)
+    ]
+    assert sum(unsynced) > 4 * MIB
     # One sync of all five megabytes would make every process on the disk wait.
     assert max(unsynced) < MIB
 
@@ -126,7 +132,7 @@ def test_a_follower_yields_the_processor_between_the_batches_of_a_snapshot() -> 
     assert max(len(store.batches[at].operations) for at in staged) <= STAGED_PER_BATCH
 
 
-@pytest.mark.parametrize(("delay_s", "pieces"), [(0.0005, 10), (0.02, 3)])
+@pytest.mark.parametrize(("delay_s", "pieces"), [(0.0005, 10), (0.02, 6)])
 def test_a_distant_follower_gets_a_snapshot_in_larger_pieces(delay_s: float, pieces: int) -> None:
     world, leader, follower = led(log_limit_bytes=20_000, write_behind_s=0.05)
     store = world.crash(follower)
@@ -148,6 +154,93 @@ def test_a_distant_follower_gets_a_snapshot_in_larger_pieces(delay_s: float, pie
     world.run(2.0)
     assert has_all(world, follower)
     assert len(sent) == pieces
+
+
+def far_behind(state_mib: int, log_limit_bytes: int = MIB) -> tuple[World, int, RecordingStore]:
+    """A world whose crashed follower has missed so many writes, that follower, and its store."""
+    world, leader, follower = led(log_limit_bytes=log_limit_bytes)
+    store = world.crash(follower)
+    for _ in range(state_mib * MIB // 60_000):
+        world.submit(leader, bytes(60_000))
+        world.run(0.002)
+    world.run(1.0)
+    return world, follower, store
+
+
+def test_a_snapshot_moves_30_mib_per_second_over_a_round_trip_of_40_ms() -> None:
+    world, follower, store = far_behind(30)
+    world.delay_s = 0.02
+    world.open(follower, store)
+    world.run(1.0)
+    assert has_all(world, follower)
+
+
+def test_heartbeats_do_not_queue_behind_a_snapshot_on_a_slow_link() -> None:
+    world, follower, store = far_behind(16)
+    leader, queued_s, free_at = world.nodes[world.leader()], [], 0.0
+
+    def send(to: int, message: Any) -> None:
+        nonlocal free_at
+        delay_s = world.delay_s
+        if to == follower:
+            free_at = max(free_at, world.now) + len(getattr(message, "data", b"")) / (10 * MIB)
+            queued_s.append(free_at - world.now)
+            delay_s += queued_s[-1]
+        world.after(delay_s, lambda: world.deliver(leader.id, to, message))
+
+    leader.send = send  # type: ignore[method-assign]
+    world.open(follower, store)
+    world.run(2.0)
+    assert has_all(world, follower)
+    assert max(queued_s) < world.raft.election_timeout_s
+
+
+def test_a_follower_that_offers_no_window_gets_one_piece_at_a_time() -> None:
+    world, follower, store = far_behind(8)
+    node, order = world.open(follower, store), []
+    send = node.send
+
+    def send_as_0_6_0(to: int, message: Any) -> None:
+        send(to, replace(message, window_bytes=0) if type(message) is SnapshotReply else message)
+
+    def note(message: Any) -> bool:
+        if type(message) in (SnapshotChunk, SnapshotReply):
+            order.append(type(message))
+        return False
+
+    node.send, world.loses = send_as_0_6_0, note  # type: ignore[method-assign]
+    world.run(1.0)
+    assert has_all(world, follower)
+    assert len(order) > 40 and all(one != other for one, other in pairwise(order))
+
+
+def test_a_restart_with_a_full_window_in_flight_costs_one_more_snapshot() -> None:
+    world, follower, store = far_behind(8)
+    world.delay_s = 0.02
+    node = world.open(follower, store)
+    while node.engine.status(world.now)["snapshot_bytes_moved"] < MIB:
+        world.run(0.01)
+    world.open(follower, world.crash(follower))
+    world.run(1.0)
+    assert has_all(world, follower)
+    assert world.nodes[world.leader()].engine.status(world.now)["snapshots_sent"] == 2
+
+
+def test_a_follower_does_not_collect_the_log_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (applier, engine_module):
+        monkeypatch.setattr(module, "BACKLOG_BYTES", MIB)
+    world, follower, store = far_behind(10, log_limit_bytes=64 * MIB)
+    waiting, backlogs = world.open(follower, store).engine._applier.waiting, []
+
+    def weigh(message: Any) -> bool:
+        backlogs.append(sum(len(entry.data) for entry in waiting))
+        return False
+
+    world.loses = weigh
+    world.nodes[follower].engine.next_deadline = lambda: world.now + 1  # type: ignore[method-assign]
+    world.run(0.5)  # messages keep the follower's loop busy, so it gets no turns in between
+    assert has_all(world, follower)
+    assert MIB // 2 < max(backlogs) <= 2 * MIB
 
 
 def test_a_late_answer_about_an_earlier_snapshot_does_not_hold_up_the_next() -> None:

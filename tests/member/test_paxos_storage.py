@@ -20,6 +20,7 @@ from raycons.consensus.contract import (
 from raycons.machines.contract import Table
 from raycons.member.protocols import PROTOCOLS
 from raycons.member.storage.layout import GroupKeys, bootstrap, read_identity
+from raycons.member.storage.log_size import NeededLog
 from raycons.member.storage.paxos_storage import MultiPaxosStorage
 from raycons.store.contract import Batch, Space
 from raycons.store.memory import MemoryStore
@@ -101,7 +102,7 @@ def test_the_log_is_cut_below_what_the_state_holds() -> None:
         book.flush_chunk()
     book.persist(PersistAccepted(21, [accepted(30, 40)], None))
     assert book.log_is_long
-    cut = book.durable(21, 20)
+    cut = book.durable(21, NeededLog(20))
     assert cut is not None
     again = storage(store, limit_bytes=400)
     assert again.log.base.index == cut

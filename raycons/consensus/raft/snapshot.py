@@ -1,8 +1,9 @@
 """Snapshots: the state in pieces, for a follower whose missing entries are compacted away.
 
-The follower requests each next piece by its number. All pieces belong to one consistent view; the
-follower rejects a piece of another view, or one out of order. After a lost connection the stream
-continues where it stopped. Raft paper, section 7.
+The follower acknowledges each piece by requesting the next one, and the driver sends a window of
+pieces ahead. All pieces belong to one consistent view; the follower rejects a piece of another
+view, or one out of order. After a lost connection the stream continues where it stopped. Raft
+paper, section 7.
 """
 
 from __future__ import annotations
@@ -38,13 +39,15 @@ class Snapshots(Reads):
             self._send_piece(peer, progress, now)
 
     def continue_snapshot(self, peer: ReplicaId, progress: Progress, now: float) -> None:
-        """If no piece arrived for a while, send the last one again."""
+        """If no piece arrived for a while, send the missing one again."""
         if now - progress.snapshot_sent_at > 4 * self.settings.heartbeat_interval_s:
             self._send_piece(peer, progress, now)
 
-    def _send_piece(self, peer: ReplicaId, progress: Progress, now: float) -> None:
+    def _send_piece(
+        self, peer: ReplicaId, progress: Progress, now: float, window_bytes: int = 0
+    ) -> None:
         progress.snapshot_sent_at, progress.sent_round = now, self.round
-        self.emit(StreamSnapshot(peer, progress.snapshot, progress.snapshot_next))
+        self.emit(StreamSnapshot(peer, progress.snapshot, progress.snapshot_next, window_bytes))
 
     def receive_snapshot_reply(self, sender: ReplicaId, message: SnapshotReply, now: float) -> None:
         """The follower requests its next piece."""
@@ -62,10 +65,8 @@ class Snapshots(Reads):
         again = message.snapshot == progress.snapshot and message.next <= progress.snapshot_next
         if again and message.next:
             return  # a repeated request must not start a second stream
-        # A request for the first piece starts a new stream. The driver assigns its id later.
-        progress.snapshot = message.snapshot if message.next else 0
-        progress.snapshot_next = message.next
-        self._send_piece(sender, progress, now)
+        progress.snapshot, progress.snapshot_next = message.snapshot, message.next
+        self._send_piece(sender, progress, now, message.window_bytes)
 
     def stop_leading(self, now: float) -> None:
         """Discard pieces that were not sent yet: they would leave in another leader's term."""
@@ -78,6 +79,11 @@ class Snapshots(Reads):
         """See the contract."""
         progress = self.progress.get(peer)
         return progress is not None and progress.mode is Mode.SNAPSHOT
+
+    def position_of(self, peer: ReplicaId) -> Index:
+        """See the contract."""
+        progress = self.progress.get(peer)
+        return 0 if progress is None else progress.match
 
     # --- the follower's side ----------------------------------------------------------------------
 
@@ -107,12 +113,16 @@ class Snapshots(Reads):
                 return
             self.incoming, self.incoming_next = message.snapshot, 0
         if message.sequence == self.incoming_next:
+            if not self.admit_chunk(message, now):
+                self.incoming = 0
+                return
             self.emit(StageChunk(message.snapshot, message.sequence, message.data))
             self.incoming_next += 1
             if message.final:
                 self.install(sender, message, now)
                 return
-        reply = SnapshotReply(self.term, self.incoming, self.incoming_next, False)
+        window_bytes = self.settings.max_inflight_bytes
+        reply = SnapshotReply(self.term, self.incoming, self.incoming_next, False, window_bytes)
         self.reply(sender, reply)
 
     def install(self, sender: ReplicaId, message: SnapshotChunk, now: float) -> None:

@@ -1,8 +1,8 @@
 """The phases of one seed, under any protocol: faults, then a healed quorum, then everything healed.
 
 First, faults are injected. Then a quorum is healed, and every client must complete a new write.
-Then everything is healed, and every client must complete another. Each of the two recoveries has a
-limit in virtual time.
+Then everything is healed, and every client must complete another, and every member must catch up
+while the clients keep writing. Each of the two recoveries has a limit in virtual time.
 """
 
 from __future__ import annotations
@@ -126,6 +126,7 @@ class PhasedRun:
         """End all faults: the group must make progress."""
         self.nemesis.stop_faults()
         self._await_new_writes()
+        self._await_catch_up()
         for caller in self.callers:
             caller.stopping = True
         self._await(
@@ -150,6 +151,9 @@ class PhasedRun:
             raise self.world.timestamp(Violation(invariant, late))
 
     # --- what each protocol's subclass provides ---------------------------------------------------
+
+    def _await_catch_up(self) -> None:
+        """Wait until all members have what they missed; without a log, they need nothing."""
 
     def _configurations(self) -> list[Configuration]:
         """All configurations that may be in force."""

@@ -201,6 +201,19 @@ class LogRun(PhasedRun):
             ),
         ]
 
+    def _await_catch_up(self) -> None:
+        missed = self.invariants.committed_index
+
+        def behind() -> int:
+            return missed - min(self._commit_indexes().values(), default=0)
+
+        self._await(
+            "convergence",
+            lambda: behind() <= 0,
+            lambda: f"not all members reach entry {missed} while clients write",
+            RECOVERY_S + behind() * ENTRY_S,
+        )
+
     def _recover(self) -> None:
         """As in PhasedRun; all states must become equal, and clients connect to all members,
         too.

@@ -35,7 +35,8 @@ async def monitor_disk_space(shell: EngineRunner, root: Path, store: RocksStore)
             log.warning("event=no-reserve path=%s error=%s", store.path, error)
             room = SpaceLevel.SCARCE
         freeing = room is not SpaceLevel.ENOUGH and (reclaiming is not None or store.has_garbage())
-        left = FreeSpace(room, reserve.deletable_bytes(freeing=freeing), freeing)
+        deletable_bytes = reserve.deletable_bytes(freeing=freeing)
+        left = FreeSpace(room, deletable_bytes, freeing, reserve.free_bytes, reserve.spare_bytes)
         if reclaiming is not None:
             return left, None
         if room is SpaceLevel.ENOUGH:

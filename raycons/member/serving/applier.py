@@ -10,7 +10,7 @@ and commits need not wait.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import msgspec
@@ -28,6 +28,7 @@ from raycons.member.storage.replica_storage import ReplicaStorage
 DEFER_S = 0.02  # a follower defers applying until its disk is idle, but not longer than this
 SLICE_ENTRIES = 500  # the most entries to apply in one turn; there is also a limit in bytes
 SLICE_BYTES = 64 * 1024
+BACKLOG_BYTES = 16 * 1024 * 1024  # of waiting entries; a follower with more applies several slices
 LONG_BYTES = 2048  # a command of this size, about 30 small puts, is answered before it is applied
 PREPARED_BYTES = 1024 * 1024  # a command of this size has turns of its own before that
 MACHINE = 0  # the number of the only state machine in a group
@@ -84,6 +85,7 @@ class Applier:
         self._version = version
         self._configured = configured
         self.waiting: deque[Entry] = deque()  # committed entries that are not applied yet
+        self.waiting_bytes = 0
         self._coming = self._find_pending_configurations()
 
     def _find_pending_configurations(self) -> deque[tuple[Index, Index, Configuration]]:
@@ -93,11 +95,13 @@ class Applier:
             for index, configuration in self._storage.pending_configurations
         )
 
-    def add(self, entries: Iterable[Entry], now: float) -> None:
+    def add(self, entries: Sequence[Entry], now: float) -> None:
         """Add the next committed entries."""
         if not self.waiting:
             self.apply_at = now + DEFER_S
         self.waiting += entries
+        for entry in entries:
+            self.waiting_bytes += len(entry.data)
 
     @buggify("late-apply")
     def apply(self, now: float) -> None:
@@ -122,6 +126,7 @@ class Applier:
             self._apply_entry(entry)
             entries += 1
             size_bytes += len(entry.data)
+        self.waiting_bytes -= size_bytes
         self._storage.entries_applied(entry.time_us)
         while self._coming and self._coming[0][0] <= entry.index:
             self._activate_configuration(*self._coming.popleft()[1:])
@@ -130,6 +135,18 @@ class Applier:
             self.write_out_at = now
         elif self.write_out_at == NEVER:
             self.write_out_at = now + self._write_behind_s
+
+    def shorten_backlog(self, max_bytes: int, now: float) -> None:
+        """Apply up to `max_bytes` of the entries that exceed the backlog's limit.
+
+        A member that catches up receives more than a slice per turn, and would otherwise collect
+        the leader's whole log in memory.
+        """
+        target_bytes = max(BACKLOG_BYTES, self.waiting_bytes - max_bytes)
+        while self.waiting_bytes > target_bytes:
+            self.apply(now)
+            while self._state.full_chunks:
+                self.flush_chunk(now)
 
     def _spent_turn_preparing(self, entry: Entry) -> bool:
         """Whether this turn was used to prepare a very long command."""
@@ -155,6 +172,7 @@ class Applier:
     def snapshot_installed(self) -> None:
         """Reset after a snapshot, which includes all entries committed before."""
         self.waiting.clear()
+        self.waiting_bytes = 0
         self._coming = self._find_pending_configurations()
         self._requests.commands_skipped(self._state.applied[0])
         self._machine.load()

@@ -6,7 +6,7 @@ the loop does about a millisecond of this work.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from random import Random
 from typing import NamedTuple
@@ -15,12 +15,14 @@ import msgspec
 
 from raycons.consensus.contract import NEVER, Replica, SnapshotMeta, StreamSnapshot
 from raycons.consensus.messages import SnapshotChunk
-from raycons.consensus.quorum import Index, ReplicaId
+from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import Machine, Table
 from raycons.member.ports import EnginePorts
 from raycons.member.protocol import BackupChunk, GetStatus, Read, StatusReply
+from raycons.member.serving.send_window import MIN_PIECES, EncodedChunk, SendWindow
+from raycons.member.storage.log_retention import LogRetention
 from raycons.member.storage.state import WriteBehindState
-from raycons.member.storage.state_view import SnapshotEncoder, StateDigest, StateView
+from raycons.member.storage.state_view import SLICE_RECORDS, SnapshotEncoder, StateDigest, StateView
 from raycons.transport.contract import ClientId
 
 READ_PAUSE_S = 0.01  # between slices that are read ahead, because commits have priority
@@ -30,16 +32,8 @@ WITH_HISTORY = b"history"  # the payload of the read that begins such a copy
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class EncodedChunk(NamedTuple):
-    """One piece of a snapshot."""
-
-    sequence: int
-    data: bytes
-    final: bool
-
-
 class SnapshotStream:
-    """A state for one receiver, which requests the pieces one by one."""
+    """A state for one receiver, read piece by piece."""
 
     def __init__(
         self,
@@ -55,11 +49,6 @@ class SnapshotStream:
         self.pieces = SnapshotEncoder(view.records(tables), max_bytes)
         self._last: EncodedChunk | None = None
         self.size_bytes = 0  # of the pieces so far, without repetitions
-
-    @property
-    def sequence(self) -> int:
-        """The number of the last piece sent; 0 if there is none."""
-        return 0 if self._last is None else self._last.sequence
 
     def chunk(self, sequence: int) -> EncodedChunk | None:
         """Piece `sequence`, which must be the next one or the last one again; otherwise None."""
@@ -79,6 +68,14 @@ class SnapshotStream:
     def close(self) -> None:
         """Close the view."""
         self._view.close()
+
+
+class Transfer(NamedTuple):
+    """A snapshot on its way to a peer."""
+
+    stream: SnapshotStream
+    window: SendWindow
+    stored_bytes: int  # the size of the state on this member's disk
 
 
 @dataclass(slots=True)
@@ -113,6 +110,7 @@ class StateStreams:
         ports: EnginePorts,
         random: Random,
         chunk_bytes: int,
+        state_bytes: Callable[[], int],
     ) -> None:
         self._replica = replica
         self._state = state
@@ -120,9 +118,11 @@ class StateStreams:
         self._ports = ports
         self._random = random
         self._chunk_bytes = chunk_bytes
+        self._state_bytes = state_bytes
+        self.retention = LogRetention(replica)
         self._followers_wanted: set[ReplicaId] = set()
         self._digests_wanted: list[tuple[ClientId, int]] = []
-        self._open: dict[ReplicaId, SnapshotStream] = {}
+        self._open: dict[ReplicaId, Transfer] = {}
         self._copies: dict[ClientId, BackupStream] = {}
         self._read_at = 0.0
         self._digests: list[DigestTask] = []
@@ -140,7 +140,8 @@ class StateStreams:
     @property
     def has_work(self) -> bool:
         """Whether there is work for the next turn of the loop."""
-        return self.needs_view or bool(self._digests)
+        may_send = any(transfer.window.is_open for transfer in self._open.values())
+        return may_send or self.needs_view or bool(self._digests)
 
     @property
     def read_at(self) -> float:
@@ -150,34 +151,42 @@ class StateStreams:
 
     # --- snapshots ------------------------------------------------------------------------------
 
-    def request(self, asked: StreamSnapshot) -> None:
-        """Send the requested piece; if the stream no longer has it, start a new stream."""
-        stream = self._open.get(asked.to)
-        if stream is not None and asked.snapshot:
-            if asked.snapshot != stream.id:
-                # The replica requests a piece of an old stream, because it received a late answer.
-                # Send the last piece of the current stream again: the answer to it will have the
-                # right id.
-                self._send(asked.to, stream, stream.sequence)
-                return
-            if self._send(asked.to, stream, asked.sequence):
-                return
-        self._drop(asked.to)
-        self._followers_wanted.add(asked.to)
-        self.in_use = True
+    def request(self, asked: StreamSnapshot, now: float) -> None:
+        """Continue from the requested piece; if the stream no longer has it, start a new stream."""
+        transfer = self._open.get(asked.to)
+        if transfer is None or not self._continue(transfer, asked, now):
+            self._drop(asked.to)
+            self._followers_wanted.add(asked.to)
+            self.in_use = True
 
-    def open_views(self, meta: SnapshotMeta) -> None:
+    def _continue(self, transfer: Transfer, asked: StreamSnapshot, now: float) -> bool:
+        stream, window, _ = transfer
+        last = stream.meta.last[0]
+        if asked.snapshot == stream.id and window.acknowledged < asked.sequence <= window.end:
+            window.acknowledge(asked.sequence, asked.window_bytes, now)
+            self.retention.snapshot_advanced(asked.to, last, window.acknowledged_bytes, now)
+            return True
+        if not window.acknowledged and last < self._replica.log.base.index:
+            return False  # the receiver would need a second snapshot after this one
+        # A late answer names an earlier stream. The answer to a repeated piece will correct it.
+        if asked.snapshot not in (0, stream.id) or asked.sequence == window.acknowledged:
+            window.rewind(now)
+            return True
+        return False
+
+    def open_views(self, meta: SnapshotMeta, now: float) -> None:
         """Open the requested views. The store must have the whole state, which `meta` describes."""
         for peer in sorted(self._followers_wanted):
             if self._replica.streams_to(peer):
                 stream = SnapshotStream(
                     self._random.getrandbits(62) + 1, meta, self._state.view(), self._chunk_bytes
                 )
-                self._open[peer] = stream
+                window = SendWindow(self._replica.settings, self._chunk_bytes, now)
+                self._open[peer] = Transfer(stream, window, self._state_bytes())
+                self.retention.snapshot_advanced(peer, meta.last[0], 0, now)
                 self.snapshots_sent += 1
                 fields = {"to": peer, "index": meta.last[0], "term": meta.last[1]}
                 self._ports.event("snapshot-started", fields)
-                self._send(peer, stream, 0)
         self._followers_wanted.clear()
         for client, request in self._digests_wanted:
             view = self._state.view()
@@ -202,25 +211,21 @@ class StateStreams:
                 if now - copy.asked_at > COPY_IDLE_S:
                     self.client_disconnected(client)
 
-    def needed_after(self, now: float) -> Index:
-        """The entry after which a connected follower needs the log; the last one if none does."""
-        replica = self._replica
-        since = now - replica.settings.election_timeout_s
-        needed = replica.log.last_index
-        for peer, progress in replica.progress.items():
-            if progress.heard_at >= since:
-                stream = self._open.get(peer)
-                needed = min(needed, progress.match if stream is None else stream.meta.last[0])
-        for peer, stream in self._open.items():
-            if peer not in replica.progress:
-                needed = min(needed, stream.meta.last[0])
-        return needed
-
-    def drop_unwanted(self) -> None:
-        """Close the views of followers that no longer need a snapshot."""
-        for peer in [peer for peer in self._open if not self._replica.streams_to(peer)]:
-            self._drop(peer)
+    def send_pieces(self, now: float) -> None:
+        """Continue each transfer, or close its view if the receiver is done or has stalled."""
+        for peer, transfer in list(self._open.items()):
+            if self._replica.streams_to(peer) and not self._is_stale(transfer, now):
+                self._send_slice(peer, transfer, now)
+            else:
+                self._drop(peer)
         self.in_use = self.has_work or bool(self._open or self._copies)
+
+    def _is_stale(self, transfer: Transfer, now: float) -> bool:
+        """Whether the transfer has stalled, and resuming it would be no better than a new one."""
+        stream, window, _ = transfer
+        return now > window.advanced_at + self.retention.stall_s and (
+            not window.acknowledged or stream.meta.last[0] < self._replica.log.base.index
+        )
 
     def close(self) -> None:
         """Close all views."""
@@ -234,22 +239,30 @@ class StateStreams:
 
     def _drop(self, peer: ReplicaId) -> None:
         self._followers_wanted.discard(peer)
-        stream = self._open.pop(peer, None)
-        if stream is not None:
-            stream.close()
+        transfer = self._open.pop(peer, None)
+        if transfer is not None:
+            transfer.stream.close()
 
-    def _send(self, to: ReplicaId, stream: SnapshotStream, sequence: int) -> bool:
-        piece = stream.chunk(sequence)
-        if piece is None:
-            return False
-        chunk = SnapshotChunk(
-            self._replica.term, stream.id, stream.meta, piece.sequence, piece.data, piece.final
-        )
-        self._ports.send(to, chunk)
-        self.bytes_moved += len(piece.data)
-        if piece.final:
-            self.last_snapshot_bytes = stream.size_bytes
-        return True
+    def _send_slice(self, to: ReplicaId, transfer: Transfer, now: float) -> None:
+        """Send as many pieces as the window and one turn of the loop allow."""
+        stream, window, stored_bytes = transfer
+        max_records = stream.pieces.records_taken + SLICE_RECORDS
+        max_bytes = self.bytes_moved + MIN_PIECES * self._chunk_bytes
+        while (
+            window.is_open
+            and stream.pieces.records_taken < max_records
+            and self.bytes_moved < max_bytes
+        ):
+            piece = window.take_lost(now)
+            if piece is None:
+                piece = stream.chunk(window.end)
+                assert piece is not None
+                window.add(piece, now)
+            chunk = SnapshotChunk(self._replica.term, stream.id, stream.meta, *piece, stored_bytes)
+            self._ports.send(to, chunk)
+            self.bytes_moved += len(piece.data)
+            if piece.final:
+                self.last_snapshot_bytes = stream.size_bytes
 
     def received(self, sequence: int, size_bytes: int) -> None:
         """This replica stored a piece of a snapshot."""
@@ -262,7 +275,7 @@ class StateStreams:
 
     def _streams(self) -> list[SnapshotStream]:
         copies = [copy.stream for copy in self._copies.values() if copy.stream is not None]
-        return [*self._open.values(), *copies]
+        return [*(transfer.stream for transfer in self._open.values()), *copies]
 
     # --- copies ---------------------------------------------------------------------------------
 

@@ -25,6 +25,13 @@ class LogTruncation(NamedTuple):
     size_bytes: int
 
 
+class NeededLog(NamedTuple):
+    """Peers need the entries after `after`, for which the log may grow by `extra_bytes` more."""
+
+    after: Index = 0
+    extra_bytes: int = 0
+
+
 class LogSize:
     """The log's size in bytes, as the sum of its encoded entries."""
 
@@ -48,19 +55,19 @@ class LogSize:
         return self.bytes > self._limit
 
     @buggify("early-compaction")
-    def truncation_point(self, durable_state: Index, needed_after: Index) -> LogTruncation | None:
+    def truncation_point(self, durable_state: Index, needed: NeededLog) -> LogTruncation | None:
         """Where to cut the log; None if this is unnecessary or impossible.
 
         About half of the limit remains, so that a follower that was away for a moment needs no
-        snapshot. Only entries in the durable state are removed. Entries after `needed_after` also
-        remain, up to four times the limit: a follower needs the entries after its snapshot, or it
-        would need one snapshot after another.
+        snapshot. Only entries in the durable state are removed. The `needed` entries also
+        remain, up to four times the limit, plus their extra bytes unless the disk is nearly full.
         """
         if not self.exceeds_limit:
             return None
         through = durable_state
-        if self.bytes <= FAR_TOO_LONG * self._limit:
-            through = min(through, needed_after)
+        extra_bytes = needed.extra_bytes if self._limit == self._usual_limit else 0
+        if self.bytes <= FAR_TOO_LONG * self._limit + extra_bytes:
+            through = min(through, needed.after)
         best: LogTruncation | None = None
         while self._marks and self._marks[0].through <= through:
             if best is not None and self.bytes - self._marks[0].size_bytes < self._limit // 2:

@@ -26,8 +26,8 @@ from raycons.consensus.contract import (
 )
 from raycons.consensus.quorum import Index
 from raycons.member.storage.layout import GroupKeys, LogBase, ReplicaIdentity, StateHeader
-from raycons.member.storage.log_size import LogSize
-from raycons.member.storage.regions import delete_other_generations
+from raycons.member.storage.log_size import LogSize, NeededLog
+from raycons.member.storage.regions import SPACES, delete_other_generations
 from raycons.member.storage.state import CHUNK_BYTES, CHUNK_OPERATIONS, WriteBehindState
 from raycons.member.storage.state_view import SnapshotInstaller
 from raycons.store.contract import Batch, DeletionHint, Space, Store
@@ -114,6 +114,10 @@ class ReplicaStorage:
         """The approximate size of the log."""
         return self._size.bytes
 
+    def state_bytes(self) -> int:
+        """The approximate size of the state in the store."""
+        return self._store.size_bytes(SPACES)
+
     def set_disk_pressure(self, *, scarce: bool) -> None:
         """Keep a shorter log while the disk is nearly full."""
         self._size.set_disk_pressure(scarce=scarce)
@@ -130,10 +134,10 @@ class ReplicaStorage:
             # The state written before this write becomes durable with it.
             self._state_awaited = number, self._state_written
 
-    def durable(self, number: WriteNumber, needed_after: Index) -> Index | None:
+    def durable(self, number: WriteNumber, needed: NeededLog) -> Index | None:
         """All writes up to `number` are on disk; returns the new start of the log if it was cut.
 
-        Keeps the entries after `needed_after`, unless the log far exceeds its limit.
+        Keeps the `needed` entries, unless the log far exceeds its limit.
         """
         if self._sweep_after and number >= self._sweep_after:
             if self.staging is None:
@@ -143,13 +147,13 @@ class ReplicaStorage:
             return None
         self._state_durable = max(self._state_durable, self._state_awaited[1])
         self._state_awaited = None
-        return self._truncate_log(needed_after)
+        return self._truncate_log(needed)
 
-    def _truncate_log(self, needed_after: Index) -> Index | None:
+    def _truncate_log(self, needed: NeededLog) -> Index | None:
         """Remove the start of a log that is too long, as far as the state is durable."""
         if self.log.base.index > self._state_durable:
             return None  # this turn replaced the log, and `install` will follow
-        cut = self._size.truncation_point(self._state_durable, needed_after)
+        cut = self._size.truncation_point(self._state_durable, needed)
         if cut is None:
             return None
         keys = self._keys

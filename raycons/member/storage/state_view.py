@@ -62,6 +62,7 @@ class SnapshotEncoder:
         self._upcoming = next(self._records, None)
         self._piece: list[Record] = []
         self._size_bytes = 0
+        self.records_taken = 0
 
     @property
     def needs_more(self) -> bool:
@@ -89,6 +90,7 @@ class SnapshotEncoder:
         if not self._piece:
             self.read()
         piece, self._piece, self._size_bytes = self._piece, [], 0
+        self.records_taken += len(piece)
         return encode_chunk(piece)
 
     def _has_room(self, record: Record) -> bool:

@@ -210,6 +210,8 @@ class Deciding(Leadership):
         settings = self.settings
         if not progress.may_send(settings.max_inflight_messages, settings.max_inflight_bytes):
             return False
+        if progress.known < self.log.base.index and self._awaits_snapshot(peer, progress):
+            return False
         if progress.next <= self.log.base.index:
             progress.next = self.log.base.index + 1  # the peer must request the compacted slots
             return True
@@ -220,6 +222,13 @@ class Deciding(Leadership):
             progress.sent_round = self.round
         progress.sent(entries[-1].index, size)
         return True
+
+    def _awaits_snapshot(self, peer: ReplicaId, progress: Progress) -> bool:
+        """Whether Accepts would only compete with the snapshot that a peer needs first."""
+        if self.duty is not Duty.ALL:
+            return False  # a proposer's log is short, and others may still have the slots
+        too_far = progress.next > progress.known + OPEN_WINDOWS * self.window
+        return progress.accepted < self.log.base.index or (too_far and self.streams_to(peer))
 
     def receive_accepted(self, sender: ReplicaId, message: Accepted, now: float) -> None:
         """Phase 2b: a peer accepted some slots."""
@@ -473,6 +482,10 @@ class Deciding(Leadership):
 
     def round_confirmed(self, progress: Progress, message: HeartbeatReply, now: float) -> None:
         """Provided by `reads`."""
+        raise NotImplementedError
+
+    def streams_to(self, peer: ReplicaId) -> bool:
+        """Provided by `snapshot`."""
         raise NotImplementedError
 
     def mind_gap(self, leader: ReplicaId, message: Heartbeat, now: float) -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from random import Random
+from typing import NamedTuple
 
 from raycons.buggify import buggify
 from raycons.config import RaftSettings
@@ -22,8 +23,18 @@ from raycons.consensus.paxos.multipaxos.messages import CatchUp, Chosen, Heartbe
 from raycons.consensus.quorum import Index, ReplicaId
 
 
+class Donor(NamedTuple):
+    """The sender of the last snapshot. It keeps the later slots, which others may discard."""
+
+    id: ReplicaId
+    advanced_at: float  # when it last sent slots
+    patience_s: float  # ask no other replica for this long after that
+
+
 class Learning(Delegating):
     """Learns the chosen values."""
+
+    __slots__ = ("donor", "fetched")  # see `Core`
 
     incoming = 0  # the snapshot that is being received; 0: none
 
@@ -36,6 +47,8 @@ class Learning(Delegating):
         self.asked_at = -NEVER  # when it was asked
         # the commit index at the last heartbeat that found this replica behind
         self.stuck_at: Index = -1
+        self.donor: Donor | None = None
+        self.fetched: dict[ReplicaId, Index] = {}  # what each peer had when it last asked this one
 
     # --- asking -----------------------------------------------------------------------------------
 
@@ -81,6 +94,8 @@ class Learning(Delegating):
             others = [id for id in self._who_may_know() if id != self.source]
             if others:
                 peer = self.random.choice(others)
+        if self.donor is not None and now < self.donor.advanced_at + self.donor.patience_s:
+            peer = self.donor.id
         self._ask(peer, now)
 
     def _ask(self, peer: ReplicaId, now: float) -> None:
@@ -100,6 +115,9 @@ class Learning(Delegating):
             if entry.index > self.commit and entry.index not in self.chosen:
                 self.learn(entry)
         self.advance(now)
+        if self.donor is not None and sender == self.donor.id:
+            has_more = self.commit < message.decided
+            self.donor = self.donor._replace(advanced_at=now) if has_more else None
         if self.commit > before:
             self.asked_at = -NEVER
             if self.role == "candidate":
@@ -135,11 +153,17 @@ class Learning(Delegating):
         asker = message.asker or sender
         if message.first > self.commit:
             return
+        self.fetched[asker] = message.first - 1
         self.note_fetched(asker, message.first, now)
         if message.first <= self.log.base.index and not self.shares_state(asker):
             self._pass_on(CatchUp(message.first, asker))
         else:
             self.tell_chosen(asker, message.first, now)
+
+    def position_of(self, peer: ReplicaId) -> Index:
+        """See the contract."""
+        progress = self.progress.get(peer)
+        return max(self.fetched.get(peer, 0), 0 if progress is None else progress.known)
 
     def _pass_on(self, question: CatchUp) -> None:
         """Forward the request to a replica that has the values, or a state that may replace

@@ -100,6 +100,7 @@ class MultiPaxosReplica(ReplicaEvents, Reconfiguration):
 
     def connection_lost(self, peer: ReplicaId, now: float) -> None:
         """The last live connection to `peer` closed: messages in flight may be lost."""
+        self.source_lost(peer)
         if self.role == "leader":
             self.ask_all_followers(now)
             progress = self.progress.get(peer)

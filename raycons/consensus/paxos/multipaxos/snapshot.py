@@ -1,8 +1,9 @@
 """Snapshots: the state in pieces, for a replica whose missing slots are compacted away everywhere.
 
-The receiver requests each next piece by its number, from any replica. All pieces belong to one
-consistent view; the receiver rejects a piece of another view, or one out of order. What an acceptor
-accepted above the snapshot stays, because it may be chosen.
+Any replica can send one. The receiver acknowledges each piece by requesting the next one, and the
+driver sends a window of pieces ahead. All pieces belong to one consistent view; the receiver
+rejects a piece of another view, or one out of order. What an acceptor accepted above the snapshot
+stays, because it may be chosen.
 """
 
 from __future__ import annotations
@@ -21,25 +22,29 @@ from raycons.consensus.contract import (
 )
 from raycons.consensus.messages import SnapshotChunk, SnapshotReply
 from raycons.consensus.paxos.multipaxos.core import Start, Write
+from raycons.consensus.paxos.multipaxos.learning import Donor
 from raycons.consensus.paxos.multipaxos.reads import Reads
 from raycons.consensus.quorum import ReplicaId
 
 PATIENCE = 4  # election timeouts of silence after which a stream ends
+MAX_PATIENCE = 15  # the same for a stream that has run for long
 
 
 class Outgoing:
     """A state that is being sent to another replica."""
 
-    __slots__ = ("heard_at", "next", "sent_at", "snapshot")
+    __slots__ = ("began_at", "heard_at", "next", "sent_at", "snapshot")
 
     def __init__(self, now: float) -> None:
         self.snapshot = 0  # the id of the stream; 0: the driver has not assigned it yet
         self.next = 0
-        self.sent_at = self.heard_at = now
+        self.began_at = self.sent_at = self.heard_at = now
 
 
 class Snapshots(Reads):
     """Replaces slots that no log has any more."""
+
+    __slots__ = ("incoming_began_at",)  # see `Core`
 
     def __init__(
         self, id: ReplicaId, start: Start, settings: RaftSettings, random: Random, now: float
@@ -50,6 +55,12 @@ class Snapshots(Reads):
         self.incoming_next = 0  # the next piece that this replica needs
         self.incoming_at = -NEVER  # when the last one arrived
         self.incoming_asked_at = -NEVER
+        self.incoming_began_at = -NEVER
+
+    def _patience_s(self, elapsed_s: float) -> float:
+        """How long the other side may be silent: about as long as starting over would take."""
+        timeout_s = self.settings.election_timeout_s
+        return min(PATIENCE * timeout_s + elapsed_s, MAX_PATIENCE * timeout_s)
 
     # --- giving -----------------------------------------------------------------------------------
 
@@ -79,16 +90,14 @@ class Snapshots(Reads):
         again = message.snapshot == stream.snapshot and message.next <= stream.next
         if again and message.next and now < stream.sent_at + self.reply_timeout_s(now):
             return  # a repeated request must not start a second stream
-        # A request for the first piece starts a new stream. The driver assigns its id later.
-        stream.snapshot = message.snapshot if message.next else 0
-        stream.next, stream.sent_at = message.next, now
-        self.emit(StreamSnapshot(sender, stream.snapshot, message.next))
+        stream.snapshot, stream.next, stream.sent_at = message.snapshot, message.next, now
+        self.emit(StreamSnapshot(sender, stream.snapshot, stream.next, message.window_bytes))
 
     def give_up_old_streams(self, now: float) -> None:
         """End the streams to silent receivers, so that the driver closes their views."""
-        since = now - PATIENCE * self.settings.election_timeout_s
-        for peer in [peer for peer, one in self.outgoing.items() if one.heard_at < since]:
-            del self.outgoing[peer]
+        for peer, stream in list(self.outgoing.items()):
+            if now > stream.heard_at + self._patience_s(stream.heard_at - stream.began_at):
+                del self.outgoing[peer]
 
     def streams_to(self, peer: ReplicaId) -> bool:
         """See the contract."""
@@ -98,14 +107,22 @@ class Snapshots(Reads):
 
     def check_incoming(self, now: float) -> None:
         """If no piece arrived for a while, request it again, and finally give up."""
-        if now > self.incoming_at + PATIENCE * self.settings.election_timeout_s:
+        if now > self.incoming_at + self._patience_s(self.incoming_at - self.incoming_began_at):
             self.incoming = 0
         elif now > self.incoming_asked_at + 2 * self.reply_timeout_s(now):
             self._want(now)
 
+    def source_lost(self, peer: ReplicaId) -> None:
+        """The connection to `peer` closed. It may be dead, so do not wait long for its data."""
+        if peer == self.incoming_from:
+            self.incoming_began_at = self.incoming_at
+        if self.donor is not None and peer == self.donor.id:
+            self.donor = None
+
     def _want(self, now: float) -> None:
         self.incoming_asked_at = now
-        reply = SnapshotReply(self.term, self.incoming, self.incoming_next, False)
+        window_bytes = self.settings.max_inflight_bytes
+        reply = SnapshotReply(self.term, self.incoming, self.incoming_next, False, window_bytes)
         self.reply(self.incoming_from, reply)
 
     def receive_snapshot_chunk(self, sender: ReplicaId, message: SnapshotChunk, now: float) -> None:
@@ -127,8 +144,11 @@ class Snapshots(Reads):
                 reply = SnapshotReply(self.term, message.snapshot, 0, False)
                 self.reply(sender, reply)
                 return
-            self.incoming, self.incoming_next = message.snapshot, 0
+            self.incoming, self.incoming_next, self.incoming_began_at = message.snapshot, 0, now
         self.incoming_from, self.incoming_at = sender, now
+        if message.sequence == self.incoming_next and not self.admit_chunk(message, now):
+            self.incoming = 0
+            return
         if self.role == "candidate":
             self.reset_election_timer(now)
         if message.sequence == self.incoming_next:
@@ -164,6 +184,7 @@ class Snapshots(Reads):
         self._answer_installed(sender, message)
         self.advance(now)
         # What was chosen meanwhile may be missing, too. At the next heartbeat it would be more.
+        self.donor = Donor(sender, now, self._patience_s(now - self.incoming_began_at))
         self._ask(sender, now)
         if self.role == "candidate":
             self.conclude(now)

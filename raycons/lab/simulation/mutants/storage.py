@@ -66,9 +66,9 @@ def log_cut_above_the_durable_state(patch: Patch) -> None:
     """Log entries are deleted before their effects are in the durable state."""
     patch.edit(
         ReplicaStorage._truncate_log,
-        "cut = self._size.truncation_point(self._state_durable, needed_after)",
+        "cut = self._size.truncation_point(self._state_durable, needed)",
         "self._size.note_flushed(self.state.applied[0])\n"
-        "    cut = self._size.truncation_point(self.state.applied[0], needed_after)",
+        "    cut = self._size.truncation_point(self.state.applied[0], needed)",
     )
 
 

@@ -23,7 +23,7 @@ from raycons.consensus.shapes import Majorities
 from raycons.machines.contract import Command
 from raycons.member.engine import Engine
 from raycons.member.serving.applier import Applier
-from raycons.member.storage.log_size import LogSize, LogTruncation
+from raycons.member.storage.log_size import LogSize, LogTruncation, NeededLog
 from raycons.member.storage.state import WriteBehindState
 
 # The points, with the highest probability of a bend at each call.
@@ -93,14 +93,14 @@ class Buggifier:
         size: LogSize,
         cut: Callable[..., LogTruncation | None],
         durable_state: int,
-        needed_after: int,
+        needed: NeededLog,
     ) -> LogTruncation | None:
         """Cut all entries that the state holds, even if a follower needs them."""
         if not self.should_fire("early-compaction"):
-            return cut(durable_state, needed_after)
+            return cut(durable_state, needed)
         limit, size._limit = size._limit, 0
         try:
-            return cut(durable_state, needed_after)
+            return cut(durable_state, needed)
         finally:
             size._limit = limit
 

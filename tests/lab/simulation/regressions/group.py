@@ -30,7 +30,8 @@ PATIENCE_S = 5.0  # virtual seconds that everything in a script may take
 class Group:
     """Members that all run, and one client."""
 
-    def __init__(self, voters: int = 3, log_limit_bytes: int = 64_000_000) -> None:
+    def __init__(self, voters: int = 3, log_limit_bytes: int = 64_000_000, **changes: Any) -> None:
+        """`changes`: other values for fields of the scenario."""
         drawn = draw(World(SEED).random("scenario"))
         scenario = replace(
             drawn,
@@ -48,7 +49,7 @@ class Group:
             rates={},
             bends={},
         )
-        self._run = LogRun(SEED, scenario)
+        self._run = LogRun(SEED, replace(scenario, **changes))
         self.members = self._run.members
         self.client = self._run.callers[0]
         for member in self.members.values():
@@ -72,7 +73,7 @@ class Group:
             (member.engine.replica.term, member.id)
             for member in self.members.values()
             if member.engine is not None
-            and member.engine.replica.role == "leader"
+            and member.is_leader
             and member.engine.replica.commit >= member.engine.replica.term_start
         ]
         return [self.members[id] for _, id in sorted(found)]
@@ -107,6 +108,16 @@ class Group:
     def silence(self, member: VirtualMember) -> None:
         """What a member tells the client is lost, while it hears everything."""
         self._run.network.block(shapes.one_way([member.id], [self.client.id]), BlockMode.CUT)
+
+    def delay(self, member: VirtualMember, rtt_s: float) -> None:
+        """Move a member away from the other members."""
+        self._run.network.add_delay(shapes.isolate(member.id, self.members), rtt_s / 2)
+
+    def transfer_leadership(self, to: VirtualMember) -> None:
+        """Have the leader begin to hand over."""
+        leader = self.await_leader()
+        assert leader.replica is not None
+        assert leader.replica.transfer(to.id, leader.now) is None
 
     def heal(self) -> None:
         """Everybody reaches everybody."""
