@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from raycons.cluster.troubles import CATCHING_UP, find_troubles, trouble_notes
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration, Duty
-from raycons.member.monitoring.report import ElectionWon, RoleChange
+from raycons.member.monitoring.report import ElectionWon, RoleChange, brief_s
 from raycons.transport.contract import PeerId
 
 if TYPE_CHECKING:
@@ -63,6 +64,8 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     role_changes: tuple[RoleChange, ...] = ()  # the latest since its process started
     elections: tuple[ElectionWon, ...] = ()  # the latest that this process has won
     isolated: bool = False  # by `cluster.fault`
+    # Why it serves, but does not count toward `tolerates`: cut off | catching up | no room
+    trouble: str = ""
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Plain values, of which earlier releases ignore the fields that they lack.
@@ -150,12 +153,19 @@ def summarize(
     newest = leader if leader is not None else _newest(answers)
     configuration = configuration_of(newest) if newest is not None else known
     commit = int(newest.get("commit", 0)) if newest is not None else 0  # a proxy leader has none
-    serving = frozenset(id for id, said in answers.items() if said["state"] == "serving")
+    serving = {id: said for id, said in answers.items() if said["state"] == "serving"}
+    troubles = find_troubles(configuration, serving, leader, brief_s(cluster_spec.settings.raft))
+    healthy = frozenset(serving.keys() - troubles.keys())
+    # A member that catches up is no spare, but a quorum that needs it is not lost.
+    recovering = healthy | {id for id, trouble in troubles.items() if trouble == CATCHING_UP}
+    at_least = min(0, tolerated_in(configuration, recovering))
     # A removed replica may still have an actor. One that is about to be added has a higher id.
     new = {id for id in answers if id >= configuration.next_id}
     ids = sorted(configuration.ids | new)
     warnings = [said["timeout_warning"] for said in answers.values() if said.get("timeout_warning")]
-    replicas = tuple(_replica(id, configuration, answers.get(id), commit) for id in ids)
+    replicas = tuple(
+        _replica(id, configuration, answers.get(id), commit, troubles.get(id, "")) for id in ids
+    )
     return ClusterStatus(
         name=cluster_spec.name,
         uuid=cluster_spec.cluster_uuid,
@@ -165,16 +175,21 @@ def summarize(
         commit=commit,
         configuration_index=int(newest["configuration_index"]) if newest is not None else 0,
         voters=tuple(sorted(configuration.voters)),
-        tolerates=tolerated_in(configuration, serving),
+        tolerates=max(at_least, tolerated_in(configuration, healthy)),
         machines=machine_count(configuration),
-        tolerates_machines=tolerated_machines(configuration, serving),
+        tolerates_machines=max(at_least, tolerated_machines(configuration, healthy)),
         storage=cluster_spec.settings.storage,
         protocol=cluster_spec.settings.protocol,
         quorums=str(configuration.shape),
         transport=cluster_spec.settings.transport,
         reads=cluster_spec.settings.reads,
         replicas=replicas,
-        notes=(*notes, *warnings[:1], *_slow_disk_notes(replicas)),
+        notes=(
+            *notes,
+            *warnings[:1],
+            *trouble_notes(serving, troubles),
+            *_slow_disk_notes(replicas),
+        ),
         asked=asked,
         etcd=gateway_urls({id: answers[id] for id in configuration.ids if id in answers}),
         fault_injection=cluster_spec.settings.fault_injection,
@@ -223,7 +238,11 @@ def _newest(answers: Mapping[PeerId, Mapping[str, Any]]) -> Mapping[str, Any] | 
 
 
 def _replica(
-    id: PeerId, configuration: Configuration, said: Mapping[str, Any] | None, commit: int
+    id: PeerId,
+    configuration: Configuration,
+    said: Mapping[str, Any] | None,
+    commit: int,
+    trouble: str,
 ) -> ReplicaStatus:
     peer = configuration.peer(id)
     listed = "" if peer is None else peer.role.name.lower()
@@ -244,7 +263,7 @@ def _replica(
     }
     if peer is not None:
         known["duty"] = duty.name.lower()  # a member without a store does not know it
-    status = msgspec.convert({**known, "listed": listed}, ReplicaStatus)
+    status = msgspec.convert({**known, "listed": listed, "trouble": trouble}, ReplicaStatus)
     if said["state"] != "serving":
         return status
     if "log_last" not in said:  # a proxy leader

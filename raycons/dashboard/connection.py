@@ -10,6 +10,7 @@ import time
 from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.cluster.status import ClusterStatus
+from raycons.cluster.troubles import CUT_OFF
 from raycons.config import WITH_A_LOG
 from raycons.dashboard.documents import Health, State
 from raycons.errors import ClusterNotFound, RayconsError, Unavailable
@@ -76,7 +77,7 @@ class Connection:
         state: State = "serving" if has_leader else "electing"
         if status.tolerates >= 0 and now - (self._leaderless_since or now) < ELECTION_S:
             return Health(name=self.name, state=state)
-        usable = sum(each.state == "serving" and not each.isolated for each in status.members)
+        usable = sum(each.state == "serving" and each.trouble != CUT_OFF for each in status.members)
         reason = (
             f"There is no leader, and {usable} of its {len(status.members)} members can vote. "
             "Writes wait until enough members are back. This page shows the last known state."

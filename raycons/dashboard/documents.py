@@ -398,6 +398,7 @@ class Member(Document, frozen=True, kw_only=True):
     hostname: str = ""
     pid: int = 0
     isolated: bool = False
+    trouble: str = ""
 
 
 class Election(Document, frozen=True, kw_only=True):

@@ -206,13 +206,12 @@ class Views:
             for each in member.elections
         )
         now = time.monotonic()
-        tolerates = status.tolerates - sum(each.isolated for each in status.members)
         return doc.Consensus(
             protocol=status.protocol,
             leader=status.leader,
             term=status.term,
-            tolerates=tolerates,
-            tolerates_hosts=min(status.tolerates_machines, tolerates),
+            tolerates=status.tolerates,
+            tolerates_hosts=status.tolerates_machines,
             fault_injection=status.fault_injection,
             members=converted(status.replicas, doc.Member),
             notes=[*status.notes],

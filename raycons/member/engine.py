@@ -59,6 +59,7 @@ from raycons.machines.contract import VERSION, Machine, State
 from raycons.machines.null_machine import NullMachine
 from raycons.member.contract import Addresses
 from raycons.member.monitoring.report import (
+    CommitHistory,
     RoleChange,
     RoleHistory,
     replica_status,
@@ -155,6 +156,8 @@ class Engine:
         self._check_timeout_at = now  # with the first tick after this time
 
         self._roles = RoleHistory()
+        self._commits = CommitHistory(raft, now)
+        self._opened_at = now
         self.snapshots_installed = 0
         self.messages_ignored = 0  # known messages that this sender should not send
         self._streams = StateStreams(
@@ -358,6 +361,8 @@ class Engine:
                 self._work_on_views(now)
             self._streams.send_pieces(now)
             self._streams.read_ahead(now)
+        if now >= self._commits.due_at:
+            self._commits.add(self.replica.commit, now)
 
     def set_load(self, load: float) -> None:
         """See GroupEngine: a busy leader waits for fuller entries."""
@@ -559,7 +564,21 @@ class Engine:
             "last_snapshot_bytes": self._streams.last_snapshot_bytes,
             "messages_ignored": self.messages_ignored,
             "lag_s": self._service.lag_s(now) if self.replica.leader else None,
+            "leaderless_s": min(self._service.lag_s(now), now - self._opened_at),
+            "earlier_commit": self._commits.earlier,
+            **self._snapshot_status(),
             **self._roles.describe(now),
+        }
+
+    def _snapshot_status(self) -> dict[str, Any]:
+        """Whether a snapshot is arriving, and the room that the next one lacks."""
+        room, missing_bytes = self._room, 0
+        if room.is_limited and self.identity.duty.applies and len(self.configuration.peers) != 1:
+            missing_bytes = room.missing_bytes(room.declined_bytes or self._storage.state_bytes())
+        return {
+            "receives_snapshot": bool(self.replica.incoming),
+            "declines_snapshot": bool(room.declined_bytes and missing_bytes),
+            "snapshot_missing_bytes": missing_bytes,
         }
 
 

@@ -30,6 +30,7 @@ from raycons.member.contract import GroupEngine
 from raycons.member.disk_space import GroupDiskSpace
 from raycons.member.load import LoadMeter
 from raycons.member.monitoring.metrics import MetricCounters, MetricsExporter
+from raycons.member.monitoring.report import brief_s
 from raycons.member.monitoring.trace_recorder import TraceRecorder
 from raycons.member.opening import open_engine
 from raycons.member.protocol import GROUP, Answer, DiskFull, GetStatus, Refused, StatusReply, Submit
@@ -106,6 +107,8 @@ class EngineRunner:
         self._known_configuration: object = None
         self._stopped = False
         self._heartbeat_s = raft.heartbeat_interval_s
+        self._brief_s = brief_s(raft)
+        self._opened_at = boottime()
         self._asked_sync = 0  # the newest write with a requested sync
         # the command whose latency is measured: its client, its request, and when it arrived
         self._probe: tuple[ClientId, int, float] | None = None
@@ -476,6 +479,7 @@ class EngineRunner:
         """The engine's status, with the fields of the shell and the process."""
         status = {**self._process_status(), **self._replica_status()}
         status["connections"] = self.connections
+        status["cut_off_from"] = self._cut_off_from()
         self.meter.synced(self._syncer.take_durations())
         status["sync_s"] = self.meter.usual_sync_s
         status["messages_sent"] = self._messages_sent
@@ -483,6 +487,19 @@ class EngineRunner:
         if self._transport is not None:
             status["transport_counters"] = dict(self._transport.counters)
         return status
+
+    def _cut_off_from(self) -> list[PeerId]:
+        """The peers that this member has been unable to reach for more than a moment."""
+        since = boottime() - self._brief_s
+        return [
+            peer
+            for peer in sorted(self.engine.configuration.ids - {self._greeting.id})
+            if self.gate.separates(peer)
+            or (
+                peer not in self._connected
+                and max(self._opened_at, self._last_contact.get(peer, 0.0)) < since
+            )
+        ]
 
     def _replica_status(self) -> dict[str, Any]:
         now = boottime()

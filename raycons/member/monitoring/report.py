@@ -7,12 +7,15 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from raycons.config import RaftSettings
 from raycons.consensus.configuration import Configuration, Duty, Peer
 from raycons.consensus.contract import NEVER, Replica
 
 MAX_ROLE_CHANGES = 32  # in the status, enough for several elections
 MAX_ELECTIONS = 8
 ADVISED_ROUND_TRIPS = 5  # in an election timeout
+BRIEF_S = 3.0  # more than the time between the answers of two members to one `status`
+COMMIT_SAMPLES = 6  # in that time
 
 
 class RoleChange(NamedTuple):
@@ -65,6 +68,31 @@ class RoleHistory:
                 for won, gap_s in self._wins
             ],
         }
+
+
+def brief_s(settings: RaftSettings) -> float:
+    """How long a healthy member may lag or be silent, during an election or in an idle group."""
+    idle_interval_s = settings.heartbeat_interval_s * settings.idle_pace
+    return max(BRIEF_S, 5 * settings.election_timeout_s, 5 * idle_interval_s)
+
+
+class CommitHistory:
+    """A replica's commit index of a few seconds ago, which every healthy member has reached."""
+
+    def __init__(self, settings: RaftSettings, now: float) -> None:
+        self.due_at = now  # call `add` with the first event after this time
+        self._interval_s = brief_s(settings) / COMMIT_SAMPLES
+        self._samples = deque([0] * (COMMIT_SAMPLES + 1), maxlen=COMMIT_SAMPLES + 1)
+
+    @property
+    def earlier(self) -> int:
+        """The index, at least `brief_s` ago."""
+        return self._samples[0]
+
+    def add(self, commit: int, now: float) -> None:
+        """Record the present index."""
+        self._samples.append(commit)
+        self.due_at = now + self._interval_s
 
 
 def replica_status(replica: Replica, now: float) -> dict[str, Any]:
