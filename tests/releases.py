@@ -13,8 +13,8 @@ import pytest
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 
 ROOT = Path(__file__).parent.parent
-# Commits, with formats 2, 4, 5, 6, 6 and 6 of commands: two of 0.1.0, then 0.2.0 to 0.5.0.
-RELEASES = ("514b2f56", "c3eabead", "2cf2629a", "359aaf1f", "623ccbae", "7500a4f1")
+# Commits, with formats 2, 4, 5, 6, 6, 6 and 6 of commands: two of 0.1.0, then 0.2.0 to 0.6.0.
+RELEASES = ("514b2f56", "c3eabead", "2cf2629a", "359aaf1f", "623ccbae", "7500a4f1", "48d14663")
 
 
 def check_out(commit: str, folder: Path, part: str = "raycons") -> Path:

@@ -58,14 +58,14 @@ def member_spec(root: Path, id: int, **fields: Any) -> MemberSpec:
     return msgspec.structs.replace(plain, **fields)
 
 
-def leave_ray_out(patch: pytest.MonkeyPatch) -> None:
+def leave_ray_out(patch: pytest.MonkeyPatch, host: str = "127.0.0.1") -> None:
     """Let members run without a Ray."""
 
     async def no_upkeep(self: MemberProcess, shell: Any, pause: float) -> None:
         """Metrics and the search for peers go through Ray."""
 
     patch.setattr(lifecycle, "_node_id", lambda: "node")
-    patch.setattr(ray.util, "get_node_ip_address", lambda: "127.0.0.1")
+    patch.setattr(ray.util, "get_node_ip_address", lambda: host)
     patch.setattr(MemberProcess, "_maintain", no_upkeep)
 
 

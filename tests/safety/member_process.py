@@ -1,6 +1,6 @@
 """A member in its own process, without Ray, which is controlled by lines of JSON.
 
-    python member_process.py ROOT ID [SETTING=VALUE ...]     member settings
+    python member_process.py ROOT ID PROTOCOL HOST [SETTING=VALUE ...]     member settings
 
 Each line on stdin is [method, arguments]; each is answered by a line on stdout.
 """
@@ -47,7 +47,7 @@ class ControlledMember:
         self._began, self._began_cpu = began, time.process_time()
         self._read_before = read_bytes()
         self._longest_turn_s = 0.0
-        self._ticking = asyncio.create_task(self._tick())
+        self._ticking: asyncio.Task[None] | None = None
         self._took = asyncio.create_task(self._open())
 
     async def _tick(self) -> None:
@@ -59,6 +59,7 @@ class ControlledMember:
 
     async def delays(self) -> dict[str, float]:
         """For how long the loop stood still at most, and a sync took, since the last call."""
+        self._ticking = self._ticking or asyncio.create_task(self._tick())
         longest_turn_s, self._longest_turn_s = self._longest_turn_s, 0.0
         assert self.member.shell is not None
         syncs = self.member.shell._syncer.take_durations()
@@ -104,6 +105,10 @@ class ControlledMember:
         faults = self.member.faults
         faults.isolate(clients=True) if isolate else faults.heal()
 
+    async def package(self) -> str | None:
+        """Where its raycons comes from."""
+        return sys.modules["raycons"].__file__
+
     async def status(self) -> dict[str, Any]:
         """What it says of itself."""
         return self.member.status()
@@ -111,7 +116,7 @@ class ControlledMember:
 
 async def main() -> None:
     """Serve until stdin ends."""
-    settings = MemberSettings(**{n: int(v) for n, v in (a.split("=") for a in sys.argv[3:])})
+    settings = MemberSettings(**{n: int(v) for n, v in (a.split("=") for a in sys.argv[5:])})
     loop = asyncio.get_running_loop()
     lines: asyncio.Queue[str] = asyncio.Queue()
 
@@ -122,7 +127,9 @@ async def main() -> None:
 
     threading.Thread(target=read, daemon=True).start()
     began = time.monotonic()
-    spec = local_cluster.member_spec(Path(sys.argv[1]), int(sys.argv[2]), member=settings)
+    spec = local_cluster.member_spec(
+        Path(sys.argv[1]), int(sys.argv[2]), protocol=sys.argv[3], member=settings
+    )
     obedient = ControlledMember(MemberProcess(spec), began)
     while line := await lines.get():
         method, arguments = msgspec.json.decode(line)
@@ -131,6 +138,6 @@ async def main() -> None:
 
 
 if __name__ == "__main__":
-    local_cluster.leave_ray_out(pytest.MonkeyPatch())
+    local_cluster.leave_ray_out(pytest.MonkeyPatch(), sys.argv[4])
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(main())

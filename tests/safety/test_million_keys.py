@@ -13,27 +13,19 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import random
-import sys
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import numpy as np
 import pytest
 
-from raycons.client.settings import ClientSettings
-from raycons.client.shell import AsyncClient
 from raycons.config import MIB, MemberSettings
 from raycons.kv.handle import AsyncKv
 from raycons.lab.bench.harness.scratch import scratch_directory
-from raycons.member.codec import MemberCodec
-from raycons.transport.contract import Address
-from raycons.transport.tcp_client import TcpClientTransport
 
-from .local_cluster import SECRET, client_greeting
+from .process_cluster import Process, connect, found, introduce, until
 
 KEYS = 1_000_000
 LOADERS = 2000
@@ -42,73 +34,6 @@ VALUE = b"v" * 64
 OPENINGS = 4
 READ_SHARE = 0.5  # of its data: a member reads its log and indexes before it serves
 PIECES = KEYS * len(VALUE) // MemberSettings().snapshot_chunk_bytes  # of the snapshot, at least
-
-
-class Process:
-    """A member in a process of its own."""
-
-    def __init__(self, root: Path, id: int, **settings: int) -> None:
-        self.root, self.id = root, id
-        self._settings = [f"{name}={value}" for name, value in settings.items()]
-        self._process: asyncio.subprocess.Process | None = None
-
-    async def start(self) -> dict[str, Any]:
-        self._process = await asyncio.create_subprocess_exec(
-            sys.executable,
-            str(Path(__file__).with_name("member_process.py")),
-            str(self.root),
-            str(self.id),
-            *self._settings,
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            limit=1 << 20,
-        )
-        opened: dict[str, Any] = await self.ask("opened")
-        return opened
-
-    async def ask(self, method: str, *arguments: Any) -> Any:
-        assert self._process is not None
-        assert self._process.stdin is not None
-        assert self._process.stdout is not None
-        self._process.stdin.write(msgspec.json.encode([method, arguments]) + b"\n")
-        line = await self._process.stdout.readline()
-        assert line, f"member {self.id} ended"
-        return msgspec.json.decode(line)
-
-    async def kill(self) -> None:
-        assert self._process is not None
-        if self._process.returncode is None:
-            self._process.kill()
-        await self._process.wait()
-
-
-async def introduce(members: list[Process]) -> dict[int, Address]:
-    """Tell everybody where everybody listens."""
-    at = {str(member.id): await member.ask("address") for member in members}
-    for member in members:
-        await member.ask("locate", at)
-    return {int(id): Address(*address) for id, address in at.items()}
-
-
-async def found(members: list[Process]) -> dict[int, Address]:
-    """Make the cluster; where its members listen."""
-    peers = []
-    for member in members:
-        await member.start()
-        made = await member.ask("make")
-        peers.append([member.id, made["nonce"], 2, False, 0, made["host"]])
-    for member in members:
-        await member.ask("begin", [peers, len(peers) + 1])
-    return await introduce(members)
-
-
-def connect(addresses: dict[int, Address]) -> AsyncClient:
-    def transport(handler: Any) -> TcpClientTransport:
-        return TcpClientTransport(
-            client_greeting(), SECRET, handler, MemberCodec(), random=random.Random(1), group=0
-        )
-
-    return AsyncClient(transport, addresses, None, ClientSettings(timeout_s=30.0))
 
 
 def value_of(number: int) -> bytes:
@@ -166,13 +91,6 @@ async def quickest_start(member: Process) -> dict[str, Any]:
         await member.kill()
         starts.append(await member.start())
     return min(starts, key=lambda each: float(each["seconds"]))
-
-
-async def until(condition: Callable[[], Awaitable[object]], seconds: float) -> None:
-    deadline = time.monotonic() + seconds
-    while not await condition():
-        assert time.monotonic() < deadline
-        await asyncio.sleep(0.05)
 
 
 @pytest.mark.long

@@ -146,3 +146,15 @@ def test_the_log_for_a_receiver_is_bounded_by_what_it_has_received(group: Comeba
     for _ in range(KEYS):
         group.write()
         assert status(sender)["log_bytes"] < (FAR_TOO_LONG + 2) * LOG_LIMIT_BYTES + extra_bytes
+
+
+def test_a_member_without_room_waits_with_its_old_state(group: Comeback) -> None:
+    group.write_until(lambda: group.away.engine is not None)
+    engine = group.away.engine
+    assert engine is not None
+    engine.set_free_space(STATE_BYTES // 2, 1000)
+    group.write_for(2.0, every_s=0.1)
+    assert status(group.away)["declines_snapshot"]
+    assert not status(group.away)["snapshot_bytes_moved"]
+    engine.set_free_space(10 * STATE_BYTES, 1000)
+    group.assert_one_snapshot_suffices()
