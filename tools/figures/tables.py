@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tools.figures import comparisons, features
+from tools.figures import comparisons, features, recovery
 from tools.figures.cells import Bench, Rows
 
 TABLES: dict[str, Callable[[Bench], Rows]] = {
@@ -13,6 +13,7 @@ TABLES: dict[str, Callable[[Bench], Rows]] = {
         *(comparisons.processes, comparisons.gateway),
         *(comparisons.protocols, comparisons.cpu, comparisons.etcd, comparisons.elections),
         *(comparisons.experiments, comparisons.agreement),
+        *(recovery.catch_up, recovery.catch_up_targets),
         *(features.partition, features.queues, features.actors, features.transactions),
         *(features.files, features.maps, features.footprint),
     )

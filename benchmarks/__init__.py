@@ -1,0 +1,1 @@
+"""Benchmarks for contributors; see the README in this folder."""
