@@ -29,6 +29,7 @@ META = SnapshotMeta(last=(9, 2), time_us=7, configuration=CONFIGURATION, configu
 SAMPLES: dict[Any, Any] = {
     int: 2**40,
     float: 0.25,
+    int | None: 3,
     float | None: 0.5,
     bool: True,
     str: "näme",

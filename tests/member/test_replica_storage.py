@@ -7,11 +7,12 @@ from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.contract import Entry, EntryId, Persist
 from raycons.machines.contract import Table
 from raycons.member.storage.layout import bootstrap, restore
+from raycons.member.storage.log_size import NeededLog
 from raycons.member.storage.raft_storage import RaftStorage
 
 from .harness import GROUP, RecordingStore
 
-ALL = 10**9  # no follower needs anything
+ALL = NeededLog(10**9)  # no follower needs anything
 
 
 def storage(limit_bytes: int, id: int = 1) -> RaftStorage:

@@ -17,7 +17,7 @@ from raycons.config import MemberSettings, RaftSettings, RegisterSettings, Roles
 from raycons.lab.simulation.checks.quorums import KINDS, Kind
 from raycons.lab.simulation.coordination.scenario import LockScenario, draw_lock_scenario
 from raycons.lab.simulation.environment.network import NetworkConditions
-from raycons.lab.simulation.nemesis.buggify import MULTIPAXOS_POINTS, draw_rates
+from raycons.lab.simulation.nemesis.buggify import MULTIPAXOS_BENDS, MULTIPAXOS_POINTS, draw_rates
 from raycons.lab.simulation.processes.read_levels import ReadLevelShares, draw_levels
 from raycons.lab.simulation.world import World
 from raycons.machines.kv.settings import KeyValueSettings
@@ -202,7 +202,7 @@ def draw(random: Random, protocol: str = "raft") -> Scenario:
     """Draw a scenario. Equal generators give equal ones, except for what one protocol adds."""
     scenario = _draw(random)
     if protocol == "multipaxos":
-        bends = {**scenario.bends, **draw_rates(random, MULTIPAXOS_POINTS)}
+        bends = {**scenario.bends, **draw_rates(random, MULTIPAXOS_POINTS), **MULTIPAXOS_BENDS}
         window = random.choice([1, 2, 5, 20, 128])
         quorums = random.choice(KINDS)
         scenario = replace(scenario, protocol=protocol, window=window, bends=bends, quorums=quorums)

@@ -9,6 +9,7 @@ from click.testing import CliRunner
 from raycons.buggify import buggify_points
 from raycons.cli.tools.simulate import command
 from raycons.lab.simulation.nemesis.buggify import (
+    MULTIPAXOS_BENDS,
     MULTIPAXOS_POINTS,
     POINTS,
     WRAPPERS,
@@ -39,7 +40,7 @@ def test_every_point_is_marked_once_and_has_a_bend() -> None:
         point for part in instrumented_parts(engine) for point, _ in buggify_points(type(part))
     ]
     assert sorted([*found, "late-sync"]) == sorted(POINTS)
-    of_raft = [point for point in WRAPPERS if point not in MULTIPAXOS_POINTS]
+    of_raft = [point for point in WRAPPERS if point not in MULTIPAXOS_POINTS | MULTIPAXOS_BENDS]
     assert sorted(found) == sorted(of_raft)
 
 
@@ -58,7 +59,7 @@ def test_multipaxos_has_points_of_its_own() -> None:
         outcome = bent_run(seed, bends, "multipaxos").execute(5.0)
         assert outcome.violation is None, (seed, outcome.violation)
         reached |= {name for name in outcome.coverage if name.startswith("bend ")}
-    assert reached == {f"bend {point}" for point in [*found, "late-sync"]}
+    assert reached == {f"bend {point}" for point in [*found - {*MULTIPAXOS_BENDS}, "late-sync"]}
 
 
 def test_only_the_points_that_a_seed_drew_are_bent() -> None:

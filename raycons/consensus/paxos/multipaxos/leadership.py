@@ -6,7 +6,8 @@
 "Paxos Made Simple", section 3. Asking first, and rejecting candidates while a leader is alive, are
 Raft's pre-vote and leader stickiness (dissertation, sections 9.6 and 4.2.3). Paxos needs them as
 much. If several replicas ask at once, the others yield to the one with the lowest id, because a
-second candidate could depose the first just after it has won.
+second candidate could depose the first just after it has won. A replica that could lead refuses
+one that is far behind it.
 
 A candidate asks about all slots after its known chosen prefix. Promises report what the acceptors
 accepted there, in pieces that the candidate requests one by one. If an acceptor has compacted some
@@ -28,6 +29,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
+from raycons.buggify import buggify
 from raycons.config import RaftSettings
 from raycons.consensus.contract import NEVER, Entry, Proposal, Send
 from raycons.consensus.messages import TimeoutNow
@@ -125,7 +127,7 @@ class Leadership(Core):
             return
         # With separate roles, the other proposers have no vote, but they may have to yield.
         for peer in sorted({*self.electors(), *self.proposers()} - {self.id}):
-            self.send(peer, Ask(self.asked_ballot, now))
+            self.send(peer, Ask(self.asked_ballot, now, self.commit))
 
     def campaign(self, now: float, release: bool) -> None:
         """Phase 1a; this replica's own promise counts once it is on disk.
@@ -202,10 +204,21 @@ class Leadership(Core):
             self.promised_not_to_vote(now) or self.hears_leader(now) or self.hears_candidate(now)
         )
         granted = message.ballot > self.term and not disturbs and not self.is_storing_vote()
+        granted = granted and not self.is_far_ahead_of(message, now)
         if granted:
             self.begin_head_start(now, outranked=sender < self.id)
         answer = AskReply(message.ballot, granted, self.term, self.commit, message.sent_at)
         self.reply(sender, answer)
+
+    @buggify("lagging-candidate")
+    def is_far_ahead_of(self, ask: Ask, now: float) -> bool:
+        """Whether this replica should lead instead: writes would wait while the other catches up.
+
+        The refusal still makes the other catch up, so it can lead later if this one never does.
+        """
+        if ask.decided is None or not self.duty.accepts:
+            return False
+        return not self.log.is_recent(ask.decided + 1) and self.may_campaign(now)
 
     def hears_candidate(self, now: float) -> bool:
         """Whether a candidate is active in the promised ballot; it may be this replica.

@@ -34,7 +34,7 @@ class Donor(NamedTuple):
 class Learning(Delegating):
     """Learns the chosen values."""
 
-    __slots__ = ("donor", "fetched")  # see `Core`
+    __slots__ = ("asked_at", "asked_first", "donor", "fetched", "source", "stuck_at")  # see `Core`
 
     incoming = 0  # the snapshot that is being received; 0: none
 

@@ -35,6 +35,7 @@ class Ask(Message, frozen=True):
 
     ballot: Ballot
     sent_at: float | None = None  # on the sender's clock; echoed, to measure the round trip
+    decided: Index | None = None  # the end of the sender's chosen prefix; None from older releases
 
 
 class AskReply(Message, frozen=True):

@@ -65,6 +65,10 @@ class Slots:
             entries.append(entry)
         return entries
 
+    def is_recent(self, slot: Index) -> bool:
+        """Whether all chosen entries from this slot on are still in memory."""
+        return slot >= self._tail_first
+
     def open_from(self, first: Index) -> Iterator[Proposal]:
         """The open slots from `first` on, in order."""
         for slot in sorted(self.open):

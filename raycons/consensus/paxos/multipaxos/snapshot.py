@@ -44,8 +44,6 @@ class Outgoing:
 class Snapshots(Reads):
     """Replaces slots that no log has any more."""
 
-    __slots__ = ("incoming_began_at",)  # see `Core`
-
     def __init__(
         self, id: ReplicaId, start: Start, settings: RaftSettings, random: Random, now: float
     ) -> None:

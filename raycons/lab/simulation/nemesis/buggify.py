@@ -15,6 +15,7 @@ from typing import Any
 
 from raycons.buggify import buggify_points
 from raycons.consensus.contract import Replica
+from raycons.consensus.paxos.multipaxos.messages import Ask
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import ReplicaId, majority
 from raycons.consensus.raft.progress import Mode, Progress
@@ -39,6 +40,8 @@ POINTS: dict[str, float] = {
     "early-answer": 0.5,
 }
 MULTIPAXOS_POINTS: dict[str, float] = {"needless-snapshot": 0.1}  # of MultiPaxos alone
+# In every seed of MultiPaxos, or candidates would rarely have to catch up.
+MULTIPAXOS_BENDS: dict[str, float] = {"lagging-candidate": 0.7}
 SHARE_OF_POINTS = 0.25  # the probability that a seed bends a given point, as in FoundationDB
 LATE_SYNC_S = 0.05
 # Before the first strike of "minimal-quorum": when it ends, and the followers that it favours.
@@ -151,6 +154,16 @@ class Buggifier:
         else:
             tell(to, first, now)
 
+    def lagging_candidate(
+        self,
+        replica: MultiPaxosReplica,
+        is_far_ahead: Callable[[Ask, float], bool],
+        ask: Ask,
+        now: float,
+    ) -> bool:
+        """Let a replica campaign though it is far behind, as earlier releases do."""
+        return is_far_ahead(ask, now) and not self.should_fire("lagging-candidate")
+
     def _smallest_quorum(self, replica: Replica) -> frozenset[ReplicaId]:
         configuration = replica.configuration
         if configuration.shape != Majorities():
@@ -224,4 +237,5 @@ WRAPPERS: dict[str, Callable[..., Any]] = {
     "smallest-chunk": Buggifier.smallest_chunk,
     "early-answer": Buggifier.early_answer,
     "needless-snapshot": Buggifier.needless_snapshot,
+    "lagging-candidate": Buggifier.lagging_candidate,
 }

@@ -181,6 +181,7 @@ def test_a_candidate_behind_the_compacted_log_installs_a_snapshot_before_it_lead
     group.now += 10
     seen: list[object] = []
     group.lost = lambda source, to, message: bool(seen.append(message))
+    group[3].is_far_ahead_of = lambda ask, now: False  # as in earlier releases
     group.elect(1)
     assert any(isinstance(message, SnapshotChunk) for message in seen)
     accepted = [e.index for m in seen if isinstance(m, Accept) for e in m.entries]

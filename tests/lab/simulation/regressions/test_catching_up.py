@@ -38,7 +38,7 @@ class Comeback(Group):
         super().__init__(member=member, keep_revisions=50, **SETUPS[setup])
         self._numbers = itertools.count()
         leader = self.await_leader()
-        self.away = [it for it in self.replicas() if it.duty.applies and it is not leader][-1]
+        self.away = next(it for it in self.replicas() if it.duty.applies and it is not leader)
         self.away.crash()
         for _ in range(KEYS):
             self.write()
@@ -117,6 +117,18 @@ def test_one_snapshot_suffices_though_its_sender_crashes_midway(group: Comeback)
     group.wait(0.1)
     sender.restart()
     group.assert_one_snapshot_suffices()
+
+
+@pytest.mark.parametrize("setup", ["raft", "multipaxos"])
+def test_a_member_that_needs_a_snapshot_leaves_the_election_to_the_others(setup: str) -> None:
+    group = Comeback(setup)
+    group.write_until(group.is_midway)
+    group.delay(group.away, 0.0)
+    group.wait(0.03)
+    campaigns = group.events["became-candidate"]
+    group.await_leader().crash()
+    assert group.await_leader() is not group.away
+    assert group.events["became-candidate"] == campaigns + 1
 
 
 def test_one_snapshot_suffices_though_its_receiver_pauses_after_it(group: Comeback) -> None:
