@@ -12,6 +12,7 @@ settings         the settings of a cluster
 naming           its name, and the actors under it
 status           its status, from the members' answers
 member_statuses  asks the members for them
+troubles         the members that serve, but are no spares
 listing          the clusters that run, or have data
 hosts            the hosts of Ray, and the stores on them
 eligibility      which hosts may hold replicas

@@ -135,7 +135,7 @@ def test_without_a_leader_the_connections_decide(
 FORMS: dict[str, dict[str, Any]] = {
     "actor calls": {"transport": "actor"},
     "caspaxos": {"protocol": "caspaxos"},
-    "separate roles": {"protocol": "multipaxos", "roles": raycons.Roles(proxies=1, replicas=2)},
+    "separate roles": {"protocol": "multipaxos", "roles": raycons.Roles(proxies=1)},
 }
 
 
@@ -158,7 +158,8 @@ def test_a_real_member_counts_again_when_it_is_back(
 
     wait_for((1, {}))
     cluster.fault(away, isolate=True, clients=False)
-    wait_for((0, {away: "cut off"}))
+    spares = 1 if form == "separate roles" else 0  # which need only one of the three replicas
+    wait_for((spares, {away: "cut off"}))
     for number in range(50):
         kv.put(f"k{number}", bytes(100_000))
     cluster.fault(away, isolate=False)

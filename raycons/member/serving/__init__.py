@@ -8,6 +8,7 @@ applier          applies committed entries
 bounded_reads    reads that any member answers
 pending_polls    questions that wait for news
 streams          whole states, for followers, backups and digests
+send_window      the pieces of a snapshot in flight
 archiving        whom a cluster with an archive serves, and who waits for that
 management       changes of the members
 separate_roles   requests in MultiPaxos with separate roles
