@@ -56,7 +56,7 @@ def test_a_counterexample_has_one_step_per_timeout(seed):
 def test_a_schedule_can_stop_between_two_ticks():
     class Window(Alarm, Server):
         def decide(self, slot, value):
-            super().decide(slot, 0)
+            super().decide(value, 0)
 
         def on_request(self, request):
             assert not 10 <= self.count % 30 < 20
@@ -83,6 +83,37 @@ def test_a_timer_without_any_effect_is_not_repeated_in_most_runs():
         on_tick = Alarm.on_start
 
     assert check(Idles, seeds=6).exercised["calls of on_tick"] < 6 * 70
+
+
+def test_a_tick_may_repeat_a_decision_and_postpone_a_timer():
+    class Repeats(Alarm):
+        def on_tick(self):
+            self.decide("first", 1)
+            self.set_timer("watchdog", 0.2)
+            super().on_tick()
+
+        def on_watchdog(self):
+            pass
+
+    x = Scenario(Repeats)
+    for count in 1, 30:
+        x.tick("m1", "tick")
+        assert x.nodes["m1"].count == count
+
+
+def test_a_backoff_does_not_cost_the_clock_its_precision():
+    class BacksOff(Server):
+        replicas = 1
+        delay = 0.05
+
+        def on_start(self):
+            assert self.now + 0.001 > self.now
+            self.delay *= 1.2
+            self.set_timer("retry", self.delay)
+
+        on_retry = on_start
+
+    assert check(BacksOff, seeds=28)
 
 
 @pytest.mark.slow

@@ -4,8 +4,9 @@ A lost message is one that no step delivers, and a duplicate is delivered by two
 cut off while no step involves it. A timer never fires early: the clock jumps to its
 deadline, which makes everything else late. So leases stay valid.
 
-A tick is idle if it sets its timer again, and does nothing else outside the node's fields. One step
-can repeat a timer through its idle ticks, so a timeout is one step even if the node polls for it.
+A tick is idle if it sets its timer again, and at most changes the node's fields, postpones other
+timers and repeats decisions. One step can repeat a timer through its idle ticks, so a timeout is
+one step even if the node polls for it. A backoff ends the step, or the clock would run away.
 
 The cluster skips any step that the fault model rules out. That holds schedules, shrinking and
 scenarios to the model alike.
@@ -33,6 +34,7 @@ from raycons.lab.nodes.sharing import SharedObjects
 
 STEP_S = 1e-5  # so that no two handlers read the same time
 MAX_TIMER_CALLS = 5000  # in one step, and per member while waiting for progress
+MIN_BACKOFF_S = 0.5  # a shorter delay may grow within a step, as it does with jitter
 
 Action = Literal["deliver", "fire", "request", "restart", "kill", "lose"]
 
@@ -96,6 +98,8 @@ class Cluster:
         self.longest_timer_s = 0.0
         self._disks: dict[str, list[Change]] = {member: [] for member in self.members}
         self._randoms = {member: Random(f"{seed}/{member}") for member in self.members}
+        self._decided: set[tuple[Host, Any]] = set()  # slots
+        self._tick_delays_s: dict[tuple[Host, str], float] = {}  # the longest, by handler
         self._next_id = 0
         for member in self.members:
             self.do("restart", member)
@@ -197,8 +201,7 @@ class Cluster:
         if step.id >= self._next_id:
             self._next_id = step.id + 1
         self.steps.append(step)
-        effects = self._call(step, at_s)
-        return self._repeat(step, effects) if action == "fire" else effects
+        return self._fire(step, at_s) if action == "fire" else self._call(step, at_s)
 
     def fail(self, error: NodeError) -> None:
         """End the run with an error in the user's code."""
@@ -221,17 +224,30 @@ class Cluster:
             self._check_always()
         return effects
 
-    def _repeat(self, step: Step, effects: Effects) -> Effects:
-        """Continue a timer's step after its first call, and return the effects of its last."""
+    def _fire(self, step: Step, at_s: float) -> Effects:
+        """Call a timer's handler while its ticks are idle, and return the last call's effects."""
         timers, calls = self.hosts[step.member].timers, 1
-        while not self.violation and (timer := _next_tick(step.detail, effects)):
-            if calls == step.max_calls:
+        while True:
+            before, decided = dict(timers), len(self._decided)
+            effects = self._call(step, at_s)
+            timer = _next_tick(step.detail, effects, before)
+            if not timer or self.violation or len(self._decided) > decided:
+                return effects
+            at_s = timers[timer] / self.rates[step.member]
+            if self._backs_off(step, at_s - self.now) or calls == step.max_calls:
                 self.idle.add(step.id)
-                break
+                return effects
             self.repeats[step.id], calls = calls, calls + 1
             step = replace(step, detail=timer)
-            effects = self._call(step, timers[timer] / self.rates[step.member])
-        return effects
+
+    def _backs_off(self, step: Step, delay_s: float) -> bool:
+        """Note the delay after an idle tick, and return whether it exceeds all earlier ones."""
+        if delay_s < MIN_BACKOFF_S:
+            return False
+        key = self.hosts[step.member], step.handler
+        longest_s = self._tick_delays_s.get(key, delay_s)
+        self._tick_delays_s[key] = max(longest_s, delay_s)
+        return delay_s > 1.01 * longest_s  # despite rounding
 
     def _check_always(self) -> None:
         if not self.violation and (objection := self.objection(self.spec.always)):
@@ -281,25 +297,28 @@ class Cluster:
                 delay_s = (deadline or 0) / self.rates[member] - self.now
                 self.longest_timer_s = max(self.longest_timer_s, delay_s)
         for role, term in effects.announcements:
-            if role == "leader":
+            if role.lower() == "leader":
                 self.leaders.append((member, term))
             elif role.lower() == "acceptor":
                 self.acceptors.add(member)
         for decision in effects.decisions:
             self.deciders.add(member)
+            self._decided.add((self.hosts[member], decision[0]))
             if conflict := self.agreement.observe(member, decision):
                 self.violation = self.violation or Violation("agreement", conflict)
 
 
-def _next_tick(timer: str, effects: Effects) -> str | None:
-    """If this call of a timer was idle, the timer's new key. Its fields may count the ticks."""
-    if effects.sends or effects.replies or effects.decisions or effects.announcements:
+def _next_tick(timer: str, effects: Effects, before: dict[str, float]) -> str | None:
+    """The timer's new key, unless the call had another effect. Its fields may count the ticks."""
+    if effects.sends or effects.replies or effects.announcements:
         return None
-    if len(effects.timers) != 1:
-        return None
-    ((key, deadline),) = effects.timers.items()
-    is_same = key == timer or timer_name(key) == timer_name(timer)
-    return key if is_same and deadline is not None else None
+    started = []
+    for key, deadline in effects.timers.items():
+        if deadline is None:
+            return None
+        if key == timer or deadline < before.get(key, math.inf):
+            started.append(key)
+    return started[0] if len(started) == 1 and timer_name(started[0]) == timer_name(timer) else None
 
 
 def _clock_rates(members: list[str], drift: float, seed: int) -> dict[str, float]:

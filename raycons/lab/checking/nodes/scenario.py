@@ -94,7 +94,8 @@ class Scenario:
     def tick(self, member: str, timer: str, limit: int = MAX_TIMER_CALLS) -> None:
         """Fire a timer until it has an effect, but at most `limit` times, as one step.
 
-        A call has no effect if it only changes the node's fields and sets the same timer again.
+        A call has no effect if it sets the same timer again, and at most changes the node's fields,
+        postpones other timers and repeats decisions. A timer that backs off also ends the step.
         To choose a timer by its fields, write it as in "retry(slot=3)".
         """
         self._check_names(member, handler=timer_name(str(timer)))
