@@ -9,6 +9,7 @@ from __future__ import annotations
 import io
 import itertools
 import pickle
+from contextlib import suppress
 from enum import EnumType
 from functools import cached_property
 from types import FunctionType
@@ -17,11 +18,12 @@ from weakref import WeakKeyDictionary
 
 from raycons.lab.nodes.inspection import assigns, class_attributes
 from raycons.lab.nodes.journal import PersistentField
+from raycons.lab.nodes.mistakes import NodeError
 from raycons.lab.nodes.node import Node
-from raycons.lab.nodes.values import SCALARS
+from raycons.lab.nodes.values import SCALARS, are_frozen
 
 # An object that keeps the first value that it gets changes only in the first run of a process.
-_changed: WeakKeyDictionary[type[Node], set[str]] = WeakKeyDictionary()
+_changed: WeakKeyDictionary[type[Node], dict[str, int]] = WeakKeyDictionary()  # ids by name
 
 
 class SharedObjects:
@@ -29,33 +31,58 @@ class SharedObjects:
 
     def __init__(self, protocol: type[Node]) -> None:
         self._protocol = protocol
-        self._changed = _changed.setdefault(protocol, set())
-        self._before = {
-            name: (value, _fingerprint(value))
-            for name, value in class_attributes(protocol).items()
-            if name not in self._changed and not isinstance(value, PersistentField)
-        }
+        self._changed = _changed.setdefault(protocol, {})
+        self._names: set[str] = set()  # to remark on
+        self._before: dict[str, tuple[Any, bytes | None]] | None = None
+        self.resume()
+
+    def resume(self) -> None:
+        """Watch for changes from now on."""
+        if self._before is not None:
+            return
+        self._before = {}
+        for name, value in class_attributes(self._protocol).items():
+            if self._changed.get(name) == id(value):
+                self._names.add(name)
+            elif not isinstance(value, PersistentField):
+                self._before[name] = value, _fingerprint(value)
+
+    def pause(self) -> None:
+        """Ignore any further changes until `resume`."""
+        self._compare()
+        self._before = None
 
     def remarks(self) -> dict[str, str]:
         """A remark on each object that this run or an earlier one has changed, by topic."""
+        self._compare()
         protocol = self._protocol
-        now = class_attributes(protocol) if self._before else {}
-        for name, (value, fingerprint) in self._before.items():
-            is_replaced = now.get(name) is not value and assigns(protocol, name)
-            if is_replaced or _fingerprint(value) != fingerprint:
-                self._changed.add(name)
         return {
             f"shared {name}": f"{protocol.__name__}.{name} changed during a run. All simulated "
             "members share it, even across crashes, but on Ray each has its own. Create it in "
             f"on_start, as self.{name}."
-            for name in sorted(self._changed)
+            for name in sorted(self._names)
         }
+
+    def _compare(self) -> None:
+        if not self._before:
+            return
+        now = class_attributes(self._protocol)
+        for name, (value, fingerprint) in self._before.items():
+            is_replaced = now.get(name) is not value and (
+                name in self._changed or assigns(self._protocol, name)
+            )
+            if is_replaced or _fingerprint(value) != fingerprint:
+                self._names.add(name)
+                self._changed[name] = id(now.get(name))
 
 
 def _fingerprint(value: Any) -> bytes | None:
     """Bytes that change with the value's state. They are never unpickled."""
     if type(value) in SCALARS or isinstance(value, EnumType):
         return None
+    with suppress(NodeError, RecursionError):  # a large table would slow every run down
+        if type(value) in (tuple, frozenset) and are_frozen((value,)):
+            return None
     if isinstance(value, type):
         value = class_attributes(value)
     try:

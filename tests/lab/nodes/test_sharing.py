@@ -93,3 +93,18 @@ def test_the_user_may_change_a_setting_between_the_steps_of_an_experiment():
     settings.value = 2
     x.run(0.1)
     assert not x.check().remarks
+
+
+def test_only_the_steps_of_a_scenario_count():
+    x = Scenario(sharing(pending := ([],), lambda node: node.it[0].clear()))
+    pending[0].append(1)
+    assert not x.check().remarks
+    x.restart("m1")
+    assert "Mine.it changed" in str(x.check())
+
+
+def test_the_remark_ends_when_the_object_is_removed():
+    protocol = sharing(Acceptor(), lambda node: node.it and setattr(node.it, "value", 1))
+    assert Scenario(protocol).check().remarks
+    protocol.it = None
+    assert not Scenario(protocol).check().remarks

@@ -37,12 +37,14 @@ class RecordingCluster(Cluster):
 
     def execute(self, step: Step) -> Effects | None:
         """See Cluster."""
+        self._shared.resume()
         if (effects := super().execute(step)) is not None:
             self._observe(self.steps[-1], effects)
         return effects
 
     def end_frame(self, title: str, member: str = "") -> Frame:
         """Add a frame with the changes since the last one, and with the messages in the outbox."""
+        self._shared.pause()  # between two steps, the user may change a setting in the class
         number = len(self.frames)
         for it in self.outbox:
             self._flights[it] = Flight(it.sender, it.to, self.format_message(it), number)
