@@ -45,6 +45,12 @@ class Event(msgspec.Struct, frozen=True, array_like=True):
     index: int = 0  # for COMMITTED: the last committed entry; for LOG: the last entry
 
     @property
+    def role(self) -> str:
+        """For ROLE: the text, in lower case if it names a leader, a candidate or a follower."""
+        role = self.text.lower()
+        return role if role in ("leader", "candidate", "follower") else self.text
+
+    @property
     def words(self) -> str:
         """The text next to the event.
 

@@ -32,10 +32,10 @@ def elections(events: Iterable[Event]) -> list[Election]:
     """
     found: dict[str, Election] = {}
     for event in events:
-        if event.kind is not Kind.ROLE or event.text not in ("candidate", "leader"):
+        if event.kind is not Kind.ROLE or event.role not in ("candidate", "leader"):
             continue
         known = found.get(event.term)
-        if event.text == "candidate":
+        if event.role == "candidate":
             known = known or Election(event.term, (), "", event.at_s, 0.0)
             candidates = tuple(dict.fromkeys([*known.candidates, event.actor]))
             found[event.term] = known._replace(candidates=candidates)

@@ -52,7 +52,7 @@ def _spans(events: Sequence[Event], end_s: float) -> list[RoleSpan]:
         elif event.kind is Kind.RESTARTED:
             new = RoleSpan(event.actor, event.at_s, end_s, RUNNING, "", "restarted")
         elif event.kind is Kind.ROLE:
-            new = RoleSpan(event.actor, event.at_s, end_s, event.text, event.term, event.reason)
+            new = RoleSpan(event.actor, event.at_s, end_s, event.role, event.term, event.reason)
         else:
             continue
         if found and (found[-1].role, found[-1].term) == (new.role, new.term):

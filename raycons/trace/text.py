@@ -33,7 +33,7 @@ def event_log(trace: Trace) -> list[str]:
         f"{event.at_s:.3f} s  {describe_event(event)}"
         for event in trace.events
         if event.kind in DESCRIBED_KINDS
-        or (event.kind is Kind.ROLE and event.text in ("candidate", "leader"))
+        or (event.kind is Kind.ROLE and event.role in ("candidate", "leader"))
     ]
 
 

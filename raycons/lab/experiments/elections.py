@@ -61,7 +61,7 @@ def election_rows(
         if call.end_s and call.ok and call.level is ReadLevel.LINEARIZABLE
     )
     leaders = {one.began_s + one.took_s: one.leader for one in held if one.leader}
-    first_leader = next((event.actor for event in roles if event.text == "leader"), "")
+    first_leader = next((event.actor for event in roles if event.role == "leader"), "")
     rows = []
     for one in held:
         row = ElectionRow(term_value(one.term), one.began_s, one.candidates, one.leader or None)
@@ -96,7 +96,7 @@ def _stepped_down_s(leader: str, roles: Sequence[Event], until_s: float) -> floa
     """When a member last gave up its leadership; `until_s` if it has not by then."""
     for event in reversed(roles):
         if event.actor == leader and event.at_s <= until_s:
-            if event.text == "leader":
+            if event.role == "leader":
                 break
             until_s = event.at_s
     return until_s
@@ -108,8 +108,8 @@ def _campaigns_s(won: Election, roles: Sequence[Event], cause: InjectedFault | N
         event
         for event in roles
         if event.actor == won.leader and event.at_s <= won.began_s + won.took_s
-        if event.text in CAMPAIGNING
+        if event.role in CAMPAIGNING
     ] or [Event(won.began_s, won.leader, Kind.ROLE)]
     if cause is None:
-        own = [next((event for event in own[-2:] if event.text == "pre-candidate"), own[-1])]
+        own = [next((event for event in own[-2:] if event.role == "pre-candidate"), own[-1])]
     return [event.at_s for event in own]

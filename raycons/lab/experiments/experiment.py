@@ -205,7 +205,7 @@ class Experiment(ObservedCluster):
         return super()._node_remarks()
 
     def _roles(self) -> set[str]:
-        return {it.text for it in self._backend.events(messages=False) if it.kind is Kind.ROLE}
+        return {it.role for it in self._backend.events(messages=False) if it.kind is Kind.ROLE}
 
     def _record_from_start(self) -> None:
         if self._backend.placement():  # on Ray, members run before the back end is ready
@@ -218,10 +218,8 @@ class Experiment(ObservedCluster):
         if node and (workload.clients or not mentions(node, "leader")):
             needs_leader = False
         # Announcements that inspection has missed suggest an election, but do not promise one.
-        expects_leader = False
         if node and not workload.clients and not refers_to(node, "announce"):
-            expects_leader = bool(roles := self._roles()) and roles <= ELECTING
-            needs_leader = expects_leader
+            needs_leader = bool(roles := self._roles()) and roles <= ELECTING
 
         def serves() -> bool:
             is_ready = len(workload.served) == workload.clients
@@ -234,7 +232,8 @@ class Experiment(ObservedCluster):
             return
         if node and not workload.clients:
             roles = self._roles()
-            if expects_leader or (roles and roles.isdisjoint(ELECTING)):  # it holds no elections
+            is_promised = refers_to(node, "announce", helpers=False)
+            if not is_promised or (roles and roles.isdisjoint(ELECTING)):  # it holds no elections
                 return
         self._record_from_start()
         error = Unavailable.timed_out(

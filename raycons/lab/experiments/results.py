@@ -279,7 +279,7 @@ class ObservedCluster(ScriptedCluster):
         if (remarks := self._node_remarks()) is None:
             return verdict
         roles = (it for it in self._backend.events(messages=False) if it.kind is Kind.ROLE)
-        rivals = rival_leader_remarks((it.actor, it.term) for it in roles if it.text == "leader")
+        rivals = rival_leader_remarks((it.actor, it.term) for it in roles if it.role == "leader")
         return dataclasses.replace(verdict, remarks=(*rivals, *remarks))
 
     def _node_remarks(self) -> list[str] | None:

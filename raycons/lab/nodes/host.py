@@ -31,7 +31,6 @@ from raycons.numeric import real_number
 
 MAX_SENDS = 10_000  # by one call of a handler
 SAMPLED_SENDS = 61  # one in so many notes its line of code, for the report of a storm
-ROLES = ("leader", "candidate", "follower")  # which a node may announce in any case
 
 _RECEIVER = attrgetter("to")
 
@@ -308,8 +307,6 @@ class Host:
         """See `Node.announce`."""
         if not isinstance(role, str):
             raise NodeError(f'a role must be a string such as "leader", not {role!r}')
-        if role.lower() in ROLES:
-            role = role.lower()
         if (role, term) != self._announced:
             self._announced = role, copy_value(term)
             self._effects.announcements.append(self._announced)

@@ -63,18 +63,19 @@ def is_users(module: object, protocol: type[Node]) -> bool:
     return not file.startswith(_LIBRARIES) or package in packages
 
 
-def refers_to(protocol: type[Node], method: str) -> bool:
+def refers_to(protocol: type[Node], method: str, *, helpers: bool = True) -> bool:
     """Whether the code refers to this method of `Node`."""
-    program = _Program(protocol)
+    program = _Program(protocol, helpers=helpers)
     codes = [code for code, _ in program.code]
-    if namesakes := [code for code in codes if code.co_name == method]:  # helpers may mean these
+    namesakes = [code for code in codes if code.co_name == method]
+    if namesakes or method in dict(program.attributes):  # helpers may mean these
         codes = namesakes + [code for code, _ in _Program(protocol, helpers=False).code]
     return any(method in code.co_names for code in codes)
 
 
 def announces(protocol: type[Node]) -> bool:
     """Whether the class announces roles, or has a helper that announces a leader."""
-    if any("announce" in code.co_names for code, _ in _Program(protocol, helpers=False).code):
+    if refers_to(protocol, "announce", helpers=False):
         return True
     return refers_to(protocol, "announce") and mentions(protocol, "leader")
 
@@ -198,7 +199,8 @@ def _is_generated(kind: type, name: str) -> bool:
 def _variables(code: CodeType, function: FunctionType) -> dict[str, Any]:
     """The globals and the variables of enclosing functions that the code may use."""
     known = function.__globals__
-    found = {name: known[name] for name in code.co_names if name in known}
+    loads = (it for it in dis.get_instructions(code) if it.opname in ("LOAD_GLOBAL", "LOAD_NAME"))
+    found = {it.argval: known[it.argval] for it in loads if it.argval in known}
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
         with suppress(ValueError):  # not assigned yet
             found[name] = cell.cell_contents

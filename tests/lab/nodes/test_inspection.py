@@ -3,6 +3,7 @@
 import logging
 import time
 from dataclasses import dataclass, field
+from enum import Enum
 from functools import partial
 from types import ModuleType
 from typing import NamedTuple
@@ -102,3 +103,49 @@ def test_a_helper_with_other_roles_promises_no_leader():
 
     x = Experiment(starting(lambda self: [Backup(self)]))
     assert x.now < 1 and x.leader == "m1"
+
+
+def test_a_kind_of_message_is_no_call():
+    kinds = Enum("Kind", "propose decide")
+
+    class Sender:
+        def __init__(self):
+            self.kind = kinds.decide
+
+    assert check(starting(lambda self: [Sender()]), seeds=2, always=lambda nodes: True)
+
+
+def elapsed():
+    return time.perf_counter()
+
+
+def test_a_field_does_not_refer_to_the_global_with_its_name():
+    assert real_clock_remarks(starting(lambda self: elapsed()))
+    assert not real_clock_remarks(starting(lambda self: self.elapsed))
+
+
+def test_an_experiment_starts_although_a_helper_has_yet_to_lead():
+    class Standby:
+        def __init__(self, node):
+            node.announce("leader" if node.now else "follower")
+
+    x = Experiment(starting(lambda self: [Standby(self)]))
+    assert x.leader is None
+
+
+def test_roles_count_in_any_case_and_keep_their_spelling():
+    class Shouts(Node):
+        def on_start(self):
+            self.announce("Candidate", 1)
+            self.set_timer("win", self.members.index(self.name))
+
+        def on_win(self):
+            self.announce("LEADER", 1)
+
+    x = Experiment(Shouts)
+    assert x.leader == "m1"
+    x.run(1.5)
+    assert {"Candidate", "LEADER"} <= {event.text for event in x.trace().events}
+    assert x.elections()["leader"].iloc[0] == "m1"
+    for result in x.check(), check(Shouts, seeds=1, liveness=False):
+        assert "they are the leader of term 1" in str(result.remarks)

@@ -189,3 +189,18 @@ def test_the_requests_that_conflict(requests, conflict):
             result = outcome if op == "get" and outcome else None
             history.end(Reply(number, result, outcome == "refused"), step)
     assert history.conflict() == conflict
+
+
+def test_showing_a_helper_does_not_call_its_getattr():
+    class Settings:
+        __slots__ = ("unset", "values")
+
+        def __getattr__(self, name):
+            return self.values[name]
+
+    class Configured(Node):
+        def on_start(self):
+            self.settings = Settings()
+            self.settings.values = {}
+
+    assert "settings.values" in Scenario(Configured)._repr_html_()

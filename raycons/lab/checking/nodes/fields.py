@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import re
 from collections import deque
+from contextlib import suppress
 from enum import Enum
 from os.path import commonprefix
 from random import Random
@@ -138,8 +139,9 @@ def _attributes(instance: object) -> dict[str, Any]:
         for name, value in vars(kind).items():
             if name.startswith("__"):
                 continue
-            if isinstance(value, MemberDescriptorType) and hasattr(instance, name):  # a slot
-                found[name] = getattr(instance, name)
+            if isinstance(value, MemberDescriptorType):  # a slot, which may be empty
+                with suppress(AttributeError):
+                    found[name] = value.__get__(instance)
             elif name[0].islower() and (type(value) in SCALARS or isinstance(value, tuple | Enum)):
                 found[name] = value
-    return found | getattr(instance, "__dict__", {})
+    return found | (vars(instance) if type(instance).__dictoffset__ else {})

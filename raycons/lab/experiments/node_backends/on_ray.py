@@ -109,7 +109,7 @@ class RayNodes(RayBase, NodeBackend):
 
     def _observed(self, member: RayMember, seen: Observation) -> None:
         self._remarks.update(seen.remarks)
-        if any(event.kind is Kind.ROLE and event.text == "leader" for event in seen.events):
+        if any(event.kind is Kind.ROLE and event.role == "leader" for event in seen.events):
             self._spec = self._spec._replace(has_leader=True)
         for decision in seen.decisions:
             try:

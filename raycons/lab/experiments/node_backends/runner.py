@@ -197,7 +197,7 @@ class NodeRunner:
         text = ".".join(map(str, term)) if isinstance(term, tuple) else str(term or "")
         self._ports.recorder.note(Kind.ROLE, role, term=text)
         self.led_term = 0
-        if role == "leader":
+        if role.lower() == "leader":
             self.has_led = True
             # If terms are not numbers, the latest announcement counts as the highest.
             number = whole_number(term)
