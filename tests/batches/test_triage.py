@@ -207,9 +207,29 @@ def test_scattered_bad_units_cost_only_their_attempts(shape: Any, error: Any) ->
 @pytest.mark.parametrize("poison", [{0}, {25}, {98}, {25, 26}, {10, 30, 50, 70}], ids=str)
 def test_a_unit_that_breaks_its_worker_fails_alone(shape: Any, poison: set[int]) -> None:
     job = Job(poisoned_by(poison), 100, **shape)
-    assert not job.run() and job.failed >= poison
-    # With few attempts, several such units can use up those of a good one.
-    assert len(job.failed - poison) <= (5 if len(poison) > 1 and shape.get("attempts") == 3 else 0)
+    assert (job.run(), job.failed) == ("", poison)
+
+
+@pytest.mark.parametrize(
+    "shape", [{}, {"slots": 4}, {"call_s": 5.0}, {"delays_s": (60.0,)}, {"max_deaths": 1}], ids=str
+)
+@pytest.mark.parametrize(
+    "poison", [{20, 23, 26}, {25, 26, 27}, {55, 57}, {*range(3, 60, 4)}], ids=str
+)
+def test_a_last_attempt_waits_for_a_healthy_worker(shape: Any, poison: set[int]) -> None:
+    job = Job(poisoned_by(poison), 60, attempts=2, **shape)
+    assert (job.run(), job.failed, max(job.calls.values())) == ("", poison, 2)
+
+
+@pytest.mark.parametrize("call_s", [0.01, 5.0])
+def test_after_a_broken_worker_not_every_bad_unit_costs_another(call_s: float) -> None:
+    def function(*arguments: Any) -> None:
+        poisoned_by({20})(*arguments)
+        raising(bad)(*arguments)
+
+    bad = {*range(40, 240, 4)}
+    job = Job(function, 240, call_s=call_s, attempts=2, delays_s=(600.0,))
+    assert (job.run(), job.failed) == ("", bad | {20}) and job.replaced <= 12
 
 
 @pytest.mark.parametrize("shape", [{}, {"slots": 4}, {"concurrency": 20}], ids=str)
@@ -226,7 +246,7 @@ def test_each_broken_worker_costs_one_attempt_of_a_few_units(attempts: int, lost
     assert (job.run(), job.failed) == ("", {unit + n for unit in poison for n in range(lost)})
 
 
-@pytest.mark.parametrize(("attempts", "delay_s", "most"), [(1, 0, 100), (3, 0, 25), (2, 60, 100)])
+@pytest.mark.parametrize(("attempts", "delay_s", "most"), [(1, 0, 100), (3, 0, 20), (2, 60, 20)])
 def test_later_broken_workers_cost_no_more_units(attempts: int, delay_s: float, most: int) -> None:
     function = poisoned_by({*range(7, 1000, 50)})
     job = Job(function, 1000, call_s=0.01, attempts=attempts, delays_s=(delay_s,))

@@ -162,6 +162,18 @@ def test_a_row_that_breaks_its_worker_is_retried_after_the_others() -> None:
     finish(job(60, function=Function("a", poisons=rows([27])), batch_size=1, attempts=2))
 
 
+@pytest.mark.slow
+@SHARD_ROWS
+@pytest.mark.parametrize("workers", [1, 2])
+@pytest.mark.parametrize("poison", [[20, 23, 26], [25, 26, 27], [55, 57]], ids=str)
+def test_a_last_attempt_waits_for_a_healthy_worker(
+    shard_rows: int, workers: int, poison: list[int]
+) -> None:
+    function = Function("a", poisons=rows(poison))
+    finish(model := job(shard_rows, function=function, batch_size=1, attempts=2), workers)
+    assert max(Counter(model.called).values()) == 2
+
+
 @pytest.mark.parametrize("attempts", [2, 3, 6])
 @pytest.mark.parametrize("raises", [[], [40, 50], range(35, 55)], ids=str)
 def test_a_row_that_breaks_its_worker_fails_alone_after_its_batch_got_a_500(
@@ -230,6 +242,7 @@ def test_an_exhausted_quota_does_not_split_every_batch() -> None:
 
 _sick = partial(test_a_sick_worker_is_replaced, 20)
 _poison = partial(test_a_row_that_breaks_its_worker_fails_alone, 60, {"batch_size": 60})
+_last_attempt = partial(test_a_last_attempt_waits_for_a_healthy_worker, 60, 1, [55, 57])
 _neighbours = partial(test_neighbouring_bad_rows_cost_few_workers, 60)
 _outage = partial(test_an_outage_of_the_api_fails_no_row_and_gets_few_calls, 60)
 _storage = test_an_outage_of_the_storage_at_any_step_repeats_no_call
@@ -242,6 +255,18 @@ BUGS: dict[str, tuple[Any, str, str, Callable[[], None]]] = {
         "if queue.held:",
         "if False:",
         partial(test_scattered_bad_rows_get_one_call_each, 20),
+    ),
+    "a broken worker gets a last attempt": (
+        ShardAttempt._call_all,
+        "self._queue.decline_next()",
+        "False",
+        _last_attempt,
+    ),
+    "a shard ends without its declined rows": (
+        ShardAttempt._compute,
+        "if queue.declined:",
+        "if False:",
+        _last_attempt,
     ),
     "a blamed failure costs another call": (
         CallQueue.resume,

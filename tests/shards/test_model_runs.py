@@ -128,6 +128,13 @@ def test_bad_rows_at_the_end_of_their_shards_cost_no_time() -> None:
     assert model.finish() < 6 and len(model.called) == 40
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
+def test_a_last_attempt_waits_if_another_shard_broke_the_worker(seed: int) -> None:
+    function = Function("a", poisons=row(2, 1) | row(3, 0) | row(3, 3) | row(5, 2))
+    job(6, function=function, attempts=2, seed=seed, parallel=1 + seed % 2).finish()
+
+
 def run_story(seed: int) -> None:
     """Bad rows of several kinds, an outage and a preemption; raises AssertionError."""
     random = Random(seed)
@@ -149,8 +156,8 @@ def run_story(seed: int) -> None:
         attempts=random.choice([0, 2]),
         call_s=lambda _: random.uniform(0.5, 1.5),
     )
-    if trouble == "poison" and model.batch_size == 1:
-        model.attempts = 0  # a broken worker could use up the explicit attempts of good rows
+    if trouble == "poison" and model.batch_size == 1 and model.concurrency > 1:
+        model.attempts = 0  # a worker could break during the last attempt of a good row
     calls = random.randrange(4, 14)
     model.finish(until=lambda: len(model.called) >= calls)
     model.services.fail(trouble, 30.0)

@@ -9,6 +9,9 @@ Rules of this file
   broken it, so that row is blamed if it begins a streak again.
 - With a strict `RetryPolicy`, a requeued row loses an attempt, too. The first row is then blamed at
   once, so that it runs after the others, and cannot use up their attempts.
+- After a replacement, a worker whose previous call has failed declines last retries. Their units
+  are parked until it succeeds, and it is replaced unless that happens soon. So that not every bad
+  row costs a worker, this has a budget. Each streak and each success of a requeued row adds to it.
 - After several replacements without a success of a requeued row, rows that fail again are blamed.
 - Each replacement doubles the length that the next one needs, so bad rows cost few workers. The
   length is reset once most rows of the last streak have succeeded. If a streak costs attempts,
@@ -26,6 +29,7 @@ from typing import Any
 
 from raycons.batches.core.outages import LAST_ROWS_S, Outage
 from raycons.batches.core.streaks import (
+    HOLD_S,
     STREAK,
     WHOLE,
     FailedCall,
@@ -62,6 +66,7 @@ class _Worker:
     # Its streak, over all its runs:
     length: int = 0
     held: list[HeldFailure] = field(default_factory=list)
+    declined: list[int] = field(default_factory=list)  # units
     first_batch: list[RowId] = field(default_factory=list)
     symptom: Symptom = Symptom.UNKNOWN
     error: str = ""
@@ -85,15 +90,16 @@ class FailureTracker:
         self.outage: Outage | None = None
         self.gives_up, self.fails_reruns = False, frozenset[Symptom]()  # see `Guidance`
         self.tried: set[int] = set()  # units whose remaining rows have all had transient errors
-        self.parked: dict[int, int] = {}  # the number of held failures, by unit
+        self.parked: dict[int, int] = {}  # the number of held failures and declines, by unit
         # For the caller to act on, and to clear:
         self.released: list[int] = []  # units that are no longer parked
         self.replacements: list[Replacement] = []
         self._workers: dict[WorkerId, _Worker] = {}
-        self._holding: dict[WorkerId, _Worker] = {}  # those with held failures
+        self._holding: dict[WorkerId, _Worker] = {}  # those that units are parked for
         self._units: defaultdict[int, _UnitRows] = defaultdict(_UnitRows)  # by unit
         self._limit = STREAK  # the length of a streak at which its worker is replaced
         self._awaited = 0.0  # successes of requeued rows, after which that limit is reset
+        self._declines_left = STREAK - 1  # times that units may be parked for a suspect worker
         # Since the last success of a requeued row:
         self._futile: Counter[str] = Counter()  # replacements, by class of error
         self._avoided = 0
@@ -114,6 +120,7 @@ class FailureTracker:
     def guidance(self, units: Iterable[int]) -> Guidance:
         """That for a run which begins now. Units that were never released can be left out."""
         known = [self._units[unit] for unit in units if unit in self._units]
+        suspects_workers = self._has_replaced and not self._blames_rows
         return Guidance(
             self._limit,
             self._blames_rows,
@@ -124,6 +131,7 @@ class FailureTracker:
             self.gives_up,
             self.fails_reruns,
             has_charged_batch=self._has_charged_batch,
+            guards_last_retries=suspects_workers and self._declines_left > 0,
         )
 
     def is_requeued(self, unit: int) -> bool:
@@ -166,6 +174,7 @@ class FailureTracker:
         if report.recovered:
             self._futile.clear()
             self._avoided = 0
+            self._declines_left += report.recovered
             self._awaited -= report.recovered
             self._limit = self._limit if self._awaited > 0 else STREAK
         if report.has_succeeded and report.policy.calls_once:
@@ -173,6 +182,8 @@ class FailureTracker:
         if report.outage and not self._workers[health.id].is_replaced:
             self._wait_out(self._workers[health.id], report.outage, now)
         self._count_retries(report, given, now)
+        if report.declined:
+            self._park_declined(self._workers[health.id], report, now)
         if last is None or not (report.held or report.length):
             return
         worker = self._holding[health.id] = self._workers[health.id]
@@ -202,6 +213,17 @@ class FailureTracker:
             if worker.id in self._holding and (is_last or now >= worker.expires_at):
                 self._close(worker, now, is_last=is_last)
 
+    def _park_declined(self, worker: _Worker, report: StreakReport, now: float) -> None:
+        if worker.is_replaced or worker.proven_at >= report.health.failing_since:
+            return  # it will not decline them again
+        if self._declines_left and not worker.declined:
+            self._declines_left -= 1
+        self._holding[worker.id] = worker
+        worker.declined += report.declined
+        worker.expires_at = max(worker.expires_at, now + HOLD_S)
+        for unit in report.declined:
+            self.parked[unit] = self.parked.get(unit, 0) + 1
+
     def _is_quiet(self, now: float) -> bool:
         lengths = (each.length for each in self._workers.values() if not each.is_replaced)
         return now - self._streak_at >= QUIET_S and max(lengths, default=0) < STREAK
@@ -212,11 +234,15 @@ class FailureTracker:
         is_long = length >= (2 if is_last and self.has_succeeded else STREAK)
         if (is_long or self._has_bad_host(worker)) and not self._has_bad_rows(worker):
             self._replace(worker)
+        elif worker.declined and not worker.is_replaced:
+            worker.error = worker.error or "its previous call failed"
+            self._end_process(worker)
         self._decide(worker, lambda _: True)  # what is still held
 
     def _replace(self, worker: _Worker) -> None:
         self._limit = min(2 * self._limit, MAX_STREAK)
         self._awaited = 0.75 * (len(worker.held) - 1)  # some succeed even if errors are frequent
+        self._declines_left += 1
         if self._has_bad_host(worker):
             self._avoid(worker)
             return
@@ -224,6 +250,7 @@ class FailureTracker:
         if worker.was_reliable and any(each.is_charged for each in worker.held):
             self._limit = STREAK
             self._futile.clear()
+            self._declines_left = max(self._declines_left, STREAK)
         has_bad_rows = self._has_bad_rows(worker)
         if has_bad_rows and not self.has_succeeded:  # the function itself is broken
             self._blames_rows = True
@@ -288,18 +315,19 @@ class FailureTracker:
 
     def _decide(self, worker: _Worker, is_blamed: Callable[[HeldFailure], bool]) -> None:
         for each in worker.held:
-            known = self._units[unit := each.row[0]]
+            known = self._units[each.row[0]]
             if is_blamed(each) or each.is_charged:
                 known.blamed[each.row] = each.outcome
             if not is_blamed(each):
                 known.requeued.add(each.row)
             elif each.is_charged:
                 known.requeued.discard(each.row)
+        for unit in (*(each.row[0] for each in worker.held), *worker.declined):
             self.parked[unit] -= 1
             if not self.parked[unit]:
                 del self.parked[unit]
                 self.released.append(unit)
-        worker.held, worker.first_batch = [], []
+        worker.held, worker.declined, worker.first_batch = [], [], []
         self._holding.pop(worker.id, None)
 
     def _has_bad_rows(self, worker: _Worker) -> bool:

@@ -23,7 +23,7 @@ import math
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import islice
+from itertools import islice, takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
 from raycons.batches.core.bitmaps import PAGE, bitmap_of, bitmap_ranges, offsets_of, to_bytes
@@ -173,6 +173,8 @@ class RunExecution:
         """The next call to make; None: no unit waits."""
         if now - self._began_at >= MAX_RUN_S:
             self.give_back_if_late(now)
+        if self._run.tries and self._own_streak is not None:
+            self._skip_declined(self._own_streak, now)
         waiting = self._waiting
         if self._halves:
             offsets = self._halves.pop()
@@ -185,6 +187,20 @@ class RunExecution:
         call = Call(offsets, now)
         self._calls[call] = None
         return call
+
+    def _skip_declined(self, streak: Streak, now: float) -> None:
+        """Move a unit that this worker accepts to the front, or else begin no more units."""
+        waiting, tries = self._waiting, self._run.tries
+        declined = [*takewhile(lambda at: streak.declines(tries.get(at, 0)), waiting)]
+        if not declined:
+            return
+        for _ in declined:
+            waiting.popleft()
+        if waiting and not self._run.careful:  # a careful run must keep its order
+            waiting.extendleft(reversed([waiting.popleft(), *declined]))
+        else:
+            streak.declined.update(self._run.page * PAGE + at for at in declined)
+            self.give_back(now)
 
     def _next_size(self) -> int:
         size = min(self._per_call, len(self._waiting))

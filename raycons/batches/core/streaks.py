@@ -7,6 +7,7 @@ Rules of this file
 - Any other failure is held until its process succeeds in a call that began later, or such a call
   takes long. The failures that are still held at the end of a run go to `attribution`.
 - A run stops after a streak: too many new rows have failed without a success between them.
+- If the guidance says so, a worker whose previous call has failed *declines* a row's last retry.
 """
 
 from __future__ import annotations
@@ -67,6 +68,11 @@ class WorkerHealth:
     succeeded_at: float = -math.inf  # the end of the last successful call
     transient: int = 0  # new rows with a transient error since then
 
+    @property
+    def is_suspect(self) -> bool:
+        """Whether its previous call has failed, in a way that a broken worker could explain."""
+        return self.proven_at < self.failing_since
+
 
 class Guidance(NamedTuple):
     """What a run has to know about the earlier failures of its batch."""
@@ -81,6 +87,7 @@ class Guidance(NamedTuple):
     fails_reruns: frozenset[Symptom] = frozenset()  # nor do earlier failures, after these errors
     limits_calls: bool = False  # the user has passed `attempts`
     has_charged_batch: bool = False  # so a row that has used an attempt may still be good
+    guards_last_retries: bool = False  # a suspect worker declines them
 
 
 class RetryPolicy(NamedTuple):
@@ -149,6 +156,7 @@ class StreakReport(NamedTuple):
     outage: FailedCall | None
     has_charged_batch: bool
     policy: RetryPolicy
+    declined: frozenset[int]  # units
 
 
 class Streak:
@@ -158,6 +166,7 @@ class Streak:
         self.guidance, self.health = guidance, health
         self.policy = RetryPolicy()  # set by the code that calls the function
         self.held: list[HeldFailure] = []
+        self.declined: set[int] = set()  # units that the run leaves unfinished; see `declines`
         self.must_stop = False  # the run begins no more calls
         self.first_success_at: float | None = None  # the start of that call
         self.write_error = ""  # why the run cannot store the results that it has in memory
@@ -190,6 +199,12 @@ class Streak:
         is_fresh = health.failing_since == -math.inf and health.successes <= self.guidance.limit
         if is_fresh and self.policy.calls_once:  # the only sign that a replacement has helped
             self._recovered.add(row)
+
+    def declines(self, tries: int) -> bool:
+        """Whether a row with so many failed attempts has to wait for a healthy worker."""
+        guidance, policy = self.guidance, self.policy
+        is_guarded = guidance.guards_last_retries and policy.is_strict and not guidance.probe
+        return is_guarded and self.health.is_suspect and policy.is_last_retry(tries)
 
     def attempts(self, row: RowId, call: FailedCall) -> int:
         """Return the number of attempts after which this error fails a row."""
@@ -280,7 +295,7 @@ class Streak:
             len(self._recovered),
             self.held,
             self._length if self._length >= self.guidance.limit else self.length,
-            self._first_batch if it.proven_at < it.failing_since else (),
+            self._first_batch if it.is_suspect else (),
             self._last,
             self._hold_s,
             self.first_success_at is not None,
@@ -288,6 +303,7 @@ class Streak:
             self._outage,
             self._has_charged_batch,
             self.policy,
+            frozenset(self.declined),
         )
 
     def _gives_up(self, row: RowId, call: FailedCall) -> bool:
@@ -301,7 +317,7 @@ class Streak:
         return not is_settled and call.symptom in (Symptom.UNKNOWN, Symptom.ACCESS)
 
     def _is_first(self, call: FailedCall) -> bool:
-        if self.health.proven_at < self.health.failing_since:
+        if self.health.is_suspect:
             return False
         self.health.failing_since, self._first_batch = call.ended_at, ()
         return True

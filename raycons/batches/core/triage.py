@@ -133,8 +133,8 @@ class TriagePlanner(RunPlanner):
         """See RunPlanner."""
         self._release()
         if (present := self._running.get(run.number)) and report.streak:
-            units = {each.row[0] for each in report.streak.held} & self.tracker.parked.keys()
-            held = bitmap_of(unit % PAGE for unit in units)
+            units = {each.row[0] for each in report.streak.held} | report.streak.declined
+            held = bitmap_of(unit % PAGE for unit in units & self.tracker.parked.keys())
             self._parked[run.page] |= held & present.units & ~(report.recorded | report.raised)
         super().finished(run, report, now)
 

@@ -244,6 +244,9 @@ class ShardAttempt:
         self._retry_write(self._drop_odd_results)
         if self._odd:
             self._repeat_odd_rows()
+        if queue.declined:
+            self._unit.streak.declined.add(self._unit.number)
+            raise Undecided
         if queue.held:
             raise Undecided
 
@@ -287,7 +290,8 @@ class ShardAttempt:
         self._announce("reading")
 
     def _left(self, rows: Ranges) -> Ranges:
-        failed = singles([*self._failures, *self._new_failures, *self._queue.held])
+        queue = self._queue
+        failed = singles([*self._failures, *self._new_failures, *queue.held, *queue.declined])
         return without(rows, merged((*self._done, *self._new_done, *failed)))
 
     def _work(self, rows: Ranges, per_call: int, concurrency: int) -> None:
@@ -303,6 +307,9 @@ class ShardAttempt:
             while len(self._running) < concurrency and self._has_ready(unread):
                 if not self._opened.take_slot():
                     break
+                if self._queue.decline_next():  # only now has the slot's previous call ended
+                    self._report_usage()
+                    continue
                 if self._blame.suspects:  # the next death must not cost those that have succeeded
                     self._write_part()
                 batch = self._queue.ready.popleft()

@@ -57,6 +57,7 @@ class CallQueue:
         self.ready: deque[Batch] = deque()
         self.delayed: list[tuple[float, int, Batch]] = []  # a heap, by time and `_numbers`
         self.held: dict[int, Batch] = {}  # single rows, by position
+        self.declined: dict[int, Batch] = {}  # likewise; see `Streak.declines`
         self.tries: dict[int, int] = {}  # the failed attempts of unfinished rows, by position
         self.reruns: set[int] = set()  # the positions of stored failures with transient errors
         self.retried: RetryCounts = {}  # rows
@@ -103,6 +104,13 @@ class CallQueue:
         """Make the batches ready whose time has come."""
         while self.delayed and self.delayed[0][0] <= now:
             self.ready.append(heapq.heappop(self.delayed)[2])
+
+    def decline_next(self) -> bool:
+        """Set the next row aside if the worker declines it. `settle` makes it ready again."""
+        at = self.ready[0].first
+        if is_declined := at in self.tries and self._streak.declines(self.tries[at]):
+            self.declined[at] = self.ready.popleft()
+        return is_declined
 
     def returned(self, batch: Batch, began_at: float, now: float) -> None:
         """A call has succeeded."""
@@ -155,6 +163,9 @@ class CallQueue:
             batch = self.held.pop(at)
             if self._count(attempt):
                 self.add(batch, now)
+        if self.declined and not self._streak.health.is_suspect:
+            self.ready += self.declined.values()
+            self.declined.clear()
 
     def _count(self, attempt: _FailedAttempt) -> bool:
         """Returns whether the row has attempts left."""
