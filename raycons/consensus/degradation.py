@@ -4,8 +4,9 @@ Followers report the duration of their syncs with each answer to a heartbeat. A 
 takes longer than `disk_stall_s` steps down if a quorum's disks are several times as fast.
 
 A leader that loses messages to every quorum transfers its leadership. It cannot see the links
-between the others, so the transfer is a trial. Heartbeats name the leader that began it, and no
-other leader hands over until one has been free of loss for a while.
+between the others, so the transfer is a trial. Heartbeats name the leader that began it. A
+successor that loses messages too announces that the trial has failed, and hands back. No leader
+begins another trial until one has been free of loss for a while.
 
 A transfer ends the read leases of its term even if it fails, so a leader with leases retries.
 
@@ -17,6 +18,7 @@ from __future__ import annotations
 
 from raycons.backoff import doubled
 from raycons.consensus.changes import ConfigurationChanges
+from raycons.consensus.health import RECENT_LOSSES
 from raycons.consensus.quorum import ReplicaId
 from raycons.consensus.reads import ReadRequests
 
@@ -24,12 +26,14 @@ STALL_RATIO = 4.0  # of a stalled leader's sync to a peer's
 LAG_RATIO = 1.5  # of a lagging leader's syncs to a quorum's
 MIN_LAG_S = 0.002
 LOSS_WINDOW_BEATS = 50  # a link is lossy with `RECENT_LOSSES` in this many heartbeat intervals
+TRIAL_LOSSES = 3  # suffice for a successor, so that the same loss does not pass for a gain by luck
 # With separate roles, no quorum hides a lost message, so less loss matters. But the leader has many
 # links, and can judge them together.
 WIDESPREAD_LOSS_BEATS = 8  # heartbeat intervals of a window with a loss on any link
 CLEAN_SHARE = 0.75  # of the links, after a recovery
 RECOVERY_WINDOWS = 2  # a lossy link is hardly ever lucky for this long
 MAX_PAUSE_S = 60.0  # between two attempts to hand over
+FAILED_TRIAL: ReplicaId = -1  # as `lossy_leader`; it names no replica, so none hands over
 
 
 class Degradation(ConfigurationChanges, ReadRequests):
@@ -72,14 +76,33 @@ class Degradation(ConfigurationChanges, ReadRequests):
         window_s = self._loss_window_s()
         if self.lossy_leader and now > self.led_since + window_s and self._links_recovered(now):
             self.lossy_leader = 0
-        progress = self.progress
-        lossy = {id for id, each in progress.items() if each.health.lost_at[0] > now - window_s}
+        lossy = self._lossy_peers(RECENT_LOSSES, now)
         if self.lossy_leader in (0, self.id) and self._loss_hurts(lossy, now):
             if not self.lossy_leader:
                 self.lossy_leader, self.lossy_round, self.trials = self.id, self.round, 0
             self._try_handover(lossy, now)
+        elif self._trial_has_failed(now):
+            self.hand_back = self.term, self.lossy_leader
+            self.lossy_leader, self.lossy_round, self.trials = FAILED_TRIAL, self.round, 0
+        elif (predecessor := self._predecessor(now)) and self._can_take_over(predecessor):
+            self._try_handover(lossy, now, to=predecessor)
         elif self.leases_ended and self.handover_term == self.term and self.configuration.lease_s:
             self._try_handover(lossy, now)
+
+    def _lossy_peers(self, losses: int, now: float) -> set[ReplicaId]:
+        since = now - self._loss_window_s()
+        return {id for id, each in self.progress.items() if each.health.lost_at[-losses] > since}
+
+    def _trial_has_failed(self, now: float) -> bool:
+        """Whether this leader replaced a lossy one, and loses messages too."""
+        is_successor = self.lossy_leader in self.progress
+        return is_successor and self._loss_hurts(self._lossy_peers(TRIAL_LOSSES, now), now)
+
+    def _predecessor(self, now: float) -> ReplicaId:
+        """The live peer that this leader has to hand back to; 0: none."""
+        term, id = self.hand_back
+        is_due = self.lossy_leader == FAILED_TRIAL and term == self.term
+        return id if is_due and id in self._live_peers(now) and id in self.successors() else 0
 
     def _loss_hurts(self, lossy: set[ReplicaId], now: float) -> bool:
         """Whether this leader loses messages, and the others could do without it."""
@@ -99,7 +122,7 @@ class Degradation(ConfigurationChanges, ReadRequests):
         beats = {at // interval_s for lost_at in links for at in lost_at if at > since}
         return len(beats) >= WIDESPREAD_LOSS_BEATS
 
-    def _try_handover(self, lossy: set[ReplicaId], now: float) -> None:
+    def _try_handover(self, lossy: set[ReplicaId], now: float, to: ReplicaId = 0) -> None:
         # The loss can make a transfer fail. Each one stops all writes, so back off.
         trials = self.trials if self.handover_term == self.term else 0
         pause_s = doubled(self.settings.heartbeat_interval_s, MAX_PAUSE_S, times=trials)
@@ -108,7 +131,7 @@ class Degradation(ConfigurationChanges, ReadRequests):
         live, progress = self._live_peers(now), self.progress
         able = [id for id in self.successors() if id in live and self._can_take_over(id)]
         if able and self.settled():
-            best = max(able, key=lambda id: (id not in lossy, self.held(progress[id])))
+            best = to or max(able, key=lambda id: (id not in lossy, self.held(progress[id])))
             self._make_way(best, now)
 
     def _make_way(self, successor: ReplicaId, now: float) -> None:
@@ -139,9 +162,10 @@ class Degradation(ConfigurationChanges, ReadRequests):
         return self.can_commit_with(clean | {self.id})
 
     def _can_take_over(self, id: ReplicaId) -> bool:
-        """Whether a successor has heard of the trial, and can store its vote in time."""
+        """Whether a successor has heard the state of the trial, and can store its vote in time."""
         progress = self.progress[id]
-        has_heard = self.lossy_leader != self.id or progress.acked_round > self.lossy_round
+        has_news = self.lossy_leader in (self.id, FAILED_TRIAL)
+        has_heard = not has_news or progress.acked_round > self.lossy_round
         return bool(has_heard and progress.health.sync_s < self.settings.election_timeout_s)
 
     def _live_peers(self, now: float) -> set[ReplicaId]:

@@ -60,6 +60,7 @@ class ReplicaState:
         "durable_number",
         "election_deadline",
         "halted",
+        "hand_back",
         "handover_term",
         "hard_state_dirty",
         "hard_state_write",
@@ -148,7 +149,8 @@ class ReplicaState:
         self.transfer_deadline = 0.0
         self.disk_lags = False  # see the contract
         self.lossy_leader: ReplicaId = 0  # tried to hand over because of loss; see `degradation`
-        self.lossy_round = 0  # the last round before this leader announced that of itself
+        self.lossy_round = 0  # the last round before this leader changed that
+        self.hand_back: tuple[Term, ReplicaId] = 0, 0  # when its trial failed, and who began it
         self.handover_term = 0  # the last term in which it tried to make way
         self.trials = 0  # its attempts in that term
         self.leases_ended = False  # this leader asked another replica to campaign: no lease reads

@@ -155,7 +155,5 @@ class Changes(ConfigurationChanges, Snapshots):
         if progress.match == self.log.last_index:
             self.leases_ended = True  # no lease reads in this term: the message may arrive late
             self.send(self.transferee, TimeoutNow(self.term))
-        elif (
-            self.lossy_leader == self.id and progress.match and not self.streams_to(self.transferee)
-        ):
+        elif self.lossy_leader and progress.match and not self.streams_to(self.transferee):
             progress.become_replicate()  # send the rest again, without waiting for proof of a loss

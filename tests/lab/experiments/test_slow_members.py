@@ -30,6 +30,11 @@ def writes_in(x: Experiment, seconds: float) -> int:
     return int(x.operations().ok.sum() - before)
 
 
+def lose_on_all_links(x: Experiment, loss: float) -> None:
+    for link in combinations(x.members, 2):
+        x.cut(*link, loss=loss)
+
+
 # --- a connected majority makes progress ----------------------------------------------------------
 
 
@@ -125,10 +130,41 @@ def test_a_proxy_that_misses_the_replicas_costs_little(loss: float, is_last: boo
 @pytest.mark.parametrize("protocol", ALL)
 def test_leadership_does_not_rotate_if_all_links_are_lossy(protocol: str) -> None:
     with start(protocol) as x:
-        for link in combinations(x.members, 2):
-            x.cut(*link, loss=0.15)
+        first = x.leader
+        lose_on_all_links(x, 0.15)
         x.run(12)
-    assert x.elections().leader.count() <= 1
+    assert [*x.elections().leader.dropna()][1:] == [first]
+
+
+@pytest.mark.parametrize("protocol", SHARED_ROLES)
+def test_a_well_placed_leader_returns_after_a_trial_that_did_not_help(protocol: str) -> None:
+    rtt_ms = [[0, 10, 140], [10, 0, 150], [140, 150, 0]]
+    for seed in range(4):
+        with start(protocol, rtt_ms=rtt_ms, clients=["m1"], rate=10, seed=seed) as x:
+            if x.leader != "m1":
+                x.transfer("m1")
+            lose_on_all_links(x, 0.05)
+            while x.leader == "m1":
+                assert x.now < 60, "no trial began"
+                x.run(0.5)
+            x.run(5)
+            x.heal()
+            x.run(1)
+            assert x.leader == "m1"
+
+
+@pytest.mark.parametrize("protocol", SHARED_ROLES)
+def test_a_successor_stays_if_it_cannot_hand_back(protocol: str) -> None:
+    with start(protocol, replicas=5) as x:
+        first = x.leader
+        lose_on_all_links(x, 0.1)
+        while x.leader in (first, None):
+            assert x.now < 60, "no trial began"
+            x.run(0.1)
+        x.kill(first)
+        x.run(5)
+    assert x.elections().leader.count() == 1
+    assert set(x.messages().query("type == 'TimeoutNow'").sender) == {first}
 
 
 @pytest.mark.parametrize("protocol", SHARED_ROLES)
@@ -175,8 +211,7 @@ def test_answers_that_wait_for_a_disk_are_no_loss() -> None:
 
 def test_a_trial_that_did_not_help_is_forgotten_after_healing() -> None:
     with start("Raft") as x:
-        for link in combinations(x.members, 2):
-            x.cut(*link, loss=0.15)
+        lose_on_all_links(x, 0.15)
         x.run(4)
         x.heal()
         x.run(7)

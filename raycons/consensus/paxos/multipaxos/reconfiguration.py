@@ -166,7 +166,7 @@ class Reconfiguration(ConfigurationChanges, Snapshots):
             # Proxies have sent it the last values, but it would only report them at a heartbeat.
             # If they were lost, it learns them in phase 1.
             needed -= self.settings.caught_up_entries
-        elif self.lossy_leader == self.id:
+        elif self.lossy_leader:
             needed -= self.settings.caught_up_entries  # phase 1 is faster than this leader's links
         if self.held(self.progress[self.transferee]) >= needed:
             self.leases_ended = True  # no lease reads in this ballot: the message may arrive late
