@@ -17,7 +17,8 @@ voters and a quorum of the new ones:
     settled     chosen by quorums of both; the old voters are no longer needed
 
 Any voter can continue a change. The member that received the request begins at once, the others
-after a while without progress. It does no harm if several do so at the same time.
+after a while without progress. It does no harm if several do so at the same time, but the
+one that is behind pauses.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ from raycons.consensus.paxos.caspaxos.messages import (
     Inherited,
     Key,
     Listed,
+    Listing,
 )
 from raycons.consensus.paxos.caspaxos.proposer import Proposer
 from raycons.consensus.paxos.caspaxos.transition import Decided, GaveUp
@@ -92,7 +94,8 @@ class ConfigurationManager:
             _RequestedChange
         ] = []  # chosen, but the joint epoch has not ended
         self._copier: RegisterCopier | None = None
-        self._due = NEVER  # when to continue another member's change, or to restart a step
+        self._reached: dict[ReplicaId, Key] = {}  # how far other members have copied in this epoch
+        self._due = NEVER  # when to continue another member's change, or to repeat a step
 
     @property
     def epoch(self) -> Epoch:
@@ -199,7 +202,8 @@ class ConfigurationManager:
     def gave_up(self, effect: GaveUp) -> None:
         """No quorum answered in time."""
         if effect.request == COPY or effect.request.successor is None:
-            self._copier = None  # `tick` restarts the step
+            if self._copier is not None:
+                self._copier.gave_up(effect.key)
             return
         order = self._under_way.pop(effect.request, None)
         if order is not None:
@@ -212,7 +216,7 @@ class ConfigurationManager:
         if known.epoch <= self.epoch:
             return
         self._storage.save_configuration(known)
-        self._copier = None
+        self._copier, self._reached = None, {}
         self._adopted(known)
         self._answer_finished()
         self._schedule_continuation(now, at_once=False)
@@ -248,14 +252,24 @@ class ConfigurationManager:
             self._due = now if at_once else now + patience_s * self._random.uniform(1.0, 3.0)
 
     def tick(self, now: float) -> None:
-        """Start or restart copying the registers, when it is due."""
+        """Start or resume copying the registers, when it is due."""
         if now < self._due:
             return
         self._extend_deadline(now)
         for member in sorted(self.configuration.ids):
             self.send_configuration(member)
-        self._copier = RegisterCopier(self._proposer, self.configuration, self.epoch, self._random)
-        self._copier.begin()
+        if self._copier is None:
+            self._copier = RegisterCopier(
+                self._proposer, self.configuration, self.epoch, self._random
+            )
+        self._copier.resume(now)
+
+    def note_listing(self, sender: ReplicaId, message: Listing, now: float) -> None:
+        """A member asks for a page: leave the copy to that member while it makes progress."""
+        if message.epoch == self.epoch and message.after > self._reached.get(sender, b""):
+            self._reached[sender] = message.after
+            if self._copier is None or self._copier.yield_to(message.after):
+                self._schedule_continuation(now, at_once=False)
 
     def _extend_deadline(self, now: float) -> None:
         self._due = now + self._proposer.step_patience_s * self._random.uniform(1.0, 2.0)
@@ -286,7 +300,6 @@ class ConfigurationManager:
         leave.
         """
         if self._copier is not None and self._copier.handle_stamp_ack(sender, message):
-            self._copier = None
             settled = membership.leave_joint(self.configuration)
             self._proposer.submit(CONFIGURATION_KEY, Reconfigure(self.epoch, settled), now)
 

@@ -21,6 +21,9 @@ value beside newer ones and prefer it, and an acknowledged change would be lost.
 
 If the register was erased meanwhile, all ballots are above the tombstone's: see
 `raycons.consensus.paxos.caspaxos.collection`.
+
+None of this depends on how long the copy takes, so it resumes where it was interrupted. Its
+progress is valid only in its own epoch.
 """
 
 from __future__ import annotations
@@ -55,23 +58,40 @@ class RegisterCopier:
         self._next = membership.leave_joint(configuration)
         self._epoch = epoch
         self._number = random.getrandbits(40)  # identifies the requested page
-        self._after: Key = b""  # all registers up to this key are copied
+        self._after: Key = b""  # all registers up to this key are copied, except `_left`
         self._pages: dict[ReplicaId, tuple[Key, ...]] = {}
         self._left: set[Key] = set()  # the remaining registers of this page
+        self._failed: set[Key] = set()  # those of them that the proposer gave up
+        self._paused = False
         self._configuration_copied = False
         self._erased = 0
         self._inheriting = False
         self._heirs: set[ReplicaId] = set()
         self._effects: list[Send] = []
 
-    def begin(self) -> None:
-        """Ask all acceptors for the first or the next page."""
+    def resume(self, now: float) -> None:
+        """Start the copy, or repeat the step at which it has stopped."""
+        self._paused = False
+        failed, self._failed = self._failed & self._left, set()
+        self._copy(failed, now)
+        if self._inheriting:
+            self._send_erased_stamp()
+        else:
+            self._ask_all()
+
+    def yield_to(self, reached: Key) -> bool:
+        """Pause after this page if another member's copy is ahead; returns whether it is."""
+        is_ahead = reached > self._after and not self._inheriting
+        self._paused |= is_ahead
+        return is_ahead
+
+    def _ask_all(self) -> None:
         for acceptor in sorted(self._configuration.electors):
             self.ask(acceptor)
 
     def ask(self, acceptor: ReplicaId) -> None:
         """Ask one acceptor again, which may have entered the epoch only now."""
-        if not self._inheriting:
+        if not (self._inheriting or self._left or self._paused):
             listing = Listing(self._number, self._after, self._epoch)
             self._effects.append(Send(acceptor, listing))
 
@@ -102,14 +122,20 @@ class RegisterCopier:
         if not self._configuration_copied:
             self._configuration_copied = True
             self._left.add(CONFIGURATION_KEY)
-            self._proposer.submit(CONFIGURATION_KEY, Reconfigure(0, None), now)
         if full:
             end = min(full)
-            keys = {key for page in self._pages.values() for key in page if key <= end}
-            for key in sorted(keys):
-                self._proposer.submit(key, COPY, now)
-            self._left |= keys
+            self._left |= {key for page in self._pages.values() for key in page if key <= end}
             self._after = end
+        self._copy(self._left, now)
+
+    def _copy(self, keys: set[Key], now: float) -> None:
+        for key in sorted(keys):
+            request = Reconfigure(0, None) if key == CONFIGURATION_KEY else COPY
+            self._proposer.submit(key, request, now)
+
+    def gave_up(self, key: Key) -> None:
+        """No quorum accepted the copy of a register in time; `resume` tries it again."""
+        self._failed.add(key)
 
     def copied(self, key: Key) -> None:
         """A register was copied; after the last one of a page, ask for the next page."""
@@ -118,7 +144,7 @@ class RegisterCopier:
             if not self._left:
                 self._number += 1
                 self._pages = {}
-                self.begin()
+                self._ask_all()
 
     def _send_erased_stamp(self) -> None:
         self._inheriting = True
@@ -131,4 +157,7 @@ class RegisterCopier:
         if not self._inheriting or message.number != self._number:
             return False
         self._heirs.add(sender)
-        return self._next.quorums.chooses(self._heirs)
+        if not self._next.quorums.chooses(self._heirs):
+            return False
+        self._number += 1  # ignore the remaining answers
+        return True

@@ -159,6 +159,7 @@ class RegisterEngine:
             self._storage.proposer,
             known.epoch,
             quorums_of(known.configuration, self.id),
+            self._storage.size_of,
         )
         self.collector = Collector(self.proposer, COLLECT, random.getrandbits(40))
         self._service = RegisterService(
@@ -168,6 +169,7 @@ class RegisterEngine:
             ports,
             incarnation(store),
             key_value.max_queries_bytes,
+            self._storage.size_of,
         )
         self.config_manager = ConfigurationManager(
             self._storage, self.proposer, ports, random, self._adopted
@@ -423,6 +425,7 @@ class RegisterEngine:
         kind = type(message)
         if kind is Listing:
             self._write()  # because the store lists the keys
+            self.config_manager.note_listing(sender, message, now)
         elif kind is Accept or kind is Prepare:
             # Let the proposer use a higher round than any that the acceptor has seen.
             self.proposer.notice(message, now)

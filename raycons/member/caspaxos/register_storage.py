@@ -29,7 +29,8 @@ from raycons.store.contract import Batch, Space, Store, prefix_end
 T = TypeVar("T")
 
 CACHED_REGISTERS = 4096
-MAX_CACHED_BYTES = 64 * 1024
+MAX_CACHED_BYTES = 64 * 1024  # of one value
+CACHE_BYTES = 32 * 1024 * 1024  # of all values
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_register = msgspec.msgpack.Decoder(Register).decode
@@ -83,6 +84,8 @@ class RegisterStorage:
         self.acceptor = self._read(self._acceptor_key, AcceptorState) or AcceptorState()
         self._changed: dict[Key, Register | None] = {}  # None: erased
         self._cached: dict[Key, Register] = {}
+        self._cached_bytes = 0
+        self._large: dict[Key, int] = {}  # the sizes of values that are too large for the cache
         self._batch = Batch()  # the changes of other records
 
     def _read(self, key: bytes, kind: type[T]) -> T | None:
@@ -116,6 +119,13 @@ class RegisterStorage:
             raise StoreCorrupt(f"the register of key {key!r} cannot be read: {error}") from error
         self._cache(key, register)
         return register
+
+    def size_of(self, key: Key) -> int:
+        """The size of a register's value; 0 if this member does not have it."""
+        if key in self._large:
+            return self._large[key]
+        register = self._cached[key] if key in self._cached else self.get(key)
+        return 0 if register is None else len(register.value)
 
     def put(self, key: Key, register: Register) -> None:
         """See Registers."""
@@ -168,7 +178,7 @@ class RegisterStorage:
             if register is None:
                 batch.delete(current, name)
                 batch.delete(Space.HISTORY, name)
-                self._cached.pop(key, None)
+                self._evict(key)
                 continue
             batch.put(current, name, _encode(register))
             before = self._cached.get(key)
@@ -181,11 +191,22 @@ class RegisterStorage:
         return True
 
     def _cache(self, key: Key, register: Register) -> None:
-        self._cached.pop(key, None)
-        if len(register.value) <= MAX_CACHED_BYTES:
+        self._evict(key)
+        size_bytes = len(register.value)
+        if size_bytes <= MAX_CACHED_BYTES:
             self._cached[key] = register
-            if len(self._cached) > CACHED_REGISTERS:
-                del self._cached[next(iter(self._cached))]
+            self._cached_bytes += size_bytes
+            while len(self._cached) > CACHED_REGISTERS or self._cached_bytes > CACHE_BYTES:
+                self._evict(next(iter(self._cached)))
+        else:
+            self._large[key] = size_bytes
+
+    def _evict(self, key: Key) -> None:
+        if key in self._cached:
+            self._cached_bytes -= len(self._cached[key].value)
+            del self._cached[key]
+        elif key in self._large:
+            del self._large[key]
 
 
 def _configuration_key(keys: GroupKeys) -> bytes:

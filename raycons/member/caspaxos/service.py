@@ -8,7 +8,7 @@ register stores its recent answers under these numbers.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
@@ -64,8 +64,13 @@ class RegisterService:
         ports: EnginePorts,
         incarnation: int,
         max_queries_bytes: int,
+        size_of: Callable[[bytes], int],
     ) -> None:
-        """`incarnation` counts the openings of this member's store."""
+        """`incarnation` counts the openings of this member's store.
+
+        `size_of` estimates the size of a register's value.
+        """
+        self._size_of = size_of
         self._max_queries_bytes = max_queries_bytes
         self._id = id
         self._proposer = proposer
@@ -155,10 +160,19 @@ class RegisterService:
         if not self._admit(client, message):
             return
         try:
-            queries: Sequence[Range | Failed] = _decode_queries(message.payload)
+            queries: Sequence[Range | Failed] = self._that_fit(_decode_queries(message.payload))
         except _MALFORMED as error:
             queries = (invalid_failure(f"these bytes are no ranges: {error}"),)
         self._begin(client, message.request, queries, None, now)
+
+    def _that_fit(self, queries: Sequence[Range]) -> Sequence[Range]:
+        """The first queries, whose results will fill an answer; the client repeats the others."""
+        room_bytes = self._max_queries_bytes
+        for count, query in enumerate(queries[:-1], 1):
+            room_bytes -= self._size_of(query.key)
+            if room_bytes < 0:
+                return queries[:count]
+        return queries
 
     def _operations(self, body: bytes) -> Sequence[Any]:
         try:

@@ -6,6 +6,7 @@
     rounds       the two phases of one change
     transition   the interface of the function that changes a register
     slots        the requests in progress for one key
+    window       limits the bytes of large values in flight
     collection   frees the space of deleted registers
 
 Rystsov, "CASPaxos: Replicated State Machines without logs" (2018). `raycons.machines.register`

@@ -37,7 +37,9 @@ from raycons.consensus.paxos.caspaxos.messages import (
 )
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 
+# The registers of a page are copied together, so it ends with the one that reaches either limit.
 LISTED_AT_ONCE = 256
+LISTED_BYTES = 512 * 1024  # of keys and values
 
 
 class Register(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -158,9 +160,11 @@ class Acceptor:
 
     def _list(self, number: int, after: Key) -> Message:
         keys: list[Key] = []
+        size_bytes = 0
         for key in self.registers.keys(after):
             keys.append(key)
-            if len(keys) == LISTED_AT_ONCE:
+            size_bytes += len(key) + len((self.registers.get(key) or UNKNOWN).value)
+            if len(keys) == LISTED_AT_ONCE or size_bytes >= LISTED_BYTES:
                 break
         return Listed(number, tuple(keys), self.state.erased)
 

@@ -32,6 +32,7 @@ Rules of this file:
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from heapq import heappop, heappush
 from typing import Any
 
@@ -57,6 +58,7 @@ from raycons.consensus.paxos.caspaxos.transition import (
     Decided,
     Effect,
 )
+from raycons.consensus.paxos.caspaxos.window import SMALL_BYTES
 from raycons.consensus.quorum import AcceptorId, QuorumSystem
 
 # The reads of a busy key share queries: at most this many are in progress, spread over the time
@@ -232,14 +234,32 @@ class Proposer(Rounds):
         if self._quorums is not None:
             touched, self._touched = self._touched, {}
             for key in touched:
-                self._begin(key, now)
+                slot = self._slots.get(key)
+                if slot is None:
+                    continue
+                may_send = slot.readers or (slot.queue and slot.round is None)
+                is_small = key in self._leads and self._leads[key] <= SMALL_BYTES  # saves a look-up
+                if is_small or not (may_send and self._window.defers(key)):
+                    self._begin(key, slot, now)
+            if self._window.in_use:
+                self._window.advance(self._is_busy, partial(self._begin_deferred, now=now))
         effects, self._effects = self._effects, []
         return effects
 
-    def _begin(self, key: Key, now: float) -> None:
+    def _is_busy(self, key: Key) -> bool:
+        """Whether requests for `key` wait for the acceptors' answers."""
         slot = self._slots.get(key)
         if slot is None:
-            return
+            return False
+        return slot.round is not None or any(each.waiting for each in slot.readings.values())
+
+    def _begin_deferred(self, key: Key, now: float) -> bool:
+        effects = len(self._effects)
+        if key in self._slots:
+            self._begin(key, self._slots[key], now)
+        return len(self._effects) > effects
+
+    def _begin(self, key: Key, slot: Slot, now: float) -> None:
         if slot.readers and len(slot.readings) < MAX_QUERIES:
             if not slot.readings or now >= slot.query_at:
                 self._begin_reading(key, slot, now)

@@ -17,6 +17,7 @@ timed (Karn's rule), so the proposer then measures with a query, whose number is
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from heapq import heappush
 from random import Random
 from typing import Any
@@ -44,12 +45,14 @@ from raycons.consensus.paxos.caspaxos.transition import (
     GaveUp,
     Transition,
 )
+from raycons.consensus.paxos.caspaxos.window import ValueWindow
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.consensus.quorum import AcceptorId, QuorumSystem
 from raycons.latency import LatencyEstimator
 
 CACHED_KEYS = 4096  # the number of keys whose next change needs no phase 1
 MAX_CACHED_BYTES = 64 * 1024  # the limit for one value
+CACHE_BYTES = 32 * 1024 * 1024  # the limit for all values
 
 # In round trips to a quorum:
 ROUND_RTTS = 2  # a round with both phases
@@ -88,11 +91,12 @@ class Rounds:
         state: ProposerState,
         epoch: Epoch,
         quorums: QuorumSystem | None,
+        size_of: Callable[[Key], int] = lambda key: 0,
     ) -> None:
         """`nonce` differs for every process of this proposer.
 
         If `quorums` is None, the configuration does not list this proposer (yet), and requests
-        wait.
+        wait. `size_of` estimates the size of a register's value.
         """
         self.id = id
         self.state = state
@@ -104,10 +108,12 @@ class Rounds:
         self._use_quorums(quorums)
         self._highest = state.round  # the highest known round
         self._slots: dict[Key, Slot] = {}
-        self._leads: dict[Key, None] = {}  # the keys with a `Lead`, the oldest first
+        self._leads: dict[Key, int] = {}  # the size of the value of each `Lead`, the oldest first
+        self._lead_bytes = 0
         self._timers: list[tuple[float, Key]] = []
         self._touched: dict[Key, None] = {}  # the keys whose slot may have something to start
         self._rtt = LatencyEstimator(settings.patience_s)  # of one phase, or one query
+        self._window = ValueWindow(size_of)
         self._reads = 0
         self._effects: list[Effect] = []
         self.sync_s = 0.0  # how long the acceptors' syncs take, as far as the engine knows
@@ -270,10 +276,12 @@ class Rounds:
         change = round.change
         assert change is not None and round.proposing is not None
         slot.round, slot.refusals = None, 0
-        if round.following != NO_BALLOT and len(change.value) <= MAX_CACHED_BYTES:
+        size_bytes = len(change.value)
+        if round.following != NO_BALLOT and size_bytes <= MAX_CACHED_BYTES:
             slot.lead = Lead(round.following, round.accepted, round.ballot, change.value)
-            self._leads[key] = None
-            if len(self._leads) > CACHED_KEYS:
+            self._leads[key] = size_bytes
+            self._lead_bytes += size_bytes
+            while len(self._leads) > CACHED_KEYS or self._lead_bytes > CACHE_BYTES:
                 self._drop_oldest_lead()
         if change.deleted and not round.everywhere:
             self._effects.append(Deleted(key))
@@ -311,7 +319,7 @@ class Rounds:
 
     def _drop_lead(self, key: Key, slot: Slot) -> None:
         slot.lead = None
-        self._leads.pop(key, None)
+        self._lead_bytes -= self._leads.pop(key, 0)
 
     def _drop_oldest_lead(self) -> None:
         oldest = next(iter(self._leads))
