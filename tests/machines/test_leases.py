@@ -499,3 +499,17 @@ class TestWithAbandonedClaims(AgainstOneList.TestCase):  # type: ignore[misc,val
         patched.start()
         self.addCleanup(patched.stop)
         super().setUp()
+
+
+@pytest.mark.parametrize("with_leases", [False, True])
+def test_large_values_expire_in_commands_of_bounded_size(group: Group, with_leases: bool) -> None:
+    keys, value = [b"key %d" % number for number in range(100)], bytes(200_000)
+    for key in keys:
+        ends = {"lease": group.lease()} if with_leases else {"ttl_us": TTL_US}
+        group.do(PutAttached(Put(key, value), **ends))
+    group.now_us += TTL_US + 1
+    left = []
+    while (body := group.machine.due_command(group.now_us)) is not None:
+        group.apply(body)
+        left.append(sum(group.get(key) is not None for key in keys))
+    assert left == [58, 16, 0]  # 42 values reach 8 MiB

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from heapq import nsmallest
+from itertools import islice
 
 import msgspec
 
@@ -43,10 +44,10 @@ from raycons.machines.kv.coordination import (
     WaitForLeaseEnd,
 )
 from raycons.machines.kv.etcd.names import LeaseNames
-from raycons.machines.kv.mvcc.versions import MvccStore
+from raycons.machines.kv.mvcc.versions import AT_ONCE_BYTES, MvccStore
 from raycons.machines.kv.owners import LeaseOwners
 from raycons.machines.kv.queues.table import QueueTable
-from raycons.machines.kv.settings import KeyValueSettings, invalid_failure
+from raycons.machines.kv.settings import MIB, KeyValueSettings, invalid_failure
 
 _CURRENT = Table.CURRENT
 _LEASE = b"\x06"
@@ -55,6 +56,9 @@ _AFTER_LEASES = b"\x07"
 # Limit the work of one entry. Part of the log's format.
 MAX_EXPIRED = 256  # leases, and claims
 _MAX_KEYS_EXPIRED = 1024
+
+EXPIRED_BYTES = 8 * MIB  # of values that the leader lets one command delete
+_KEY_WEIGHT = 16  # keys count more, because the command contains each of them twice
 
 _MAX_OWNER_BYTES = 1024
 _MAX_SUSTAINED = 1000  # leases that one command renews
@@ -239,25 +243,44 @@ class LeaseTable:
         """The operations that the leader should propose at this time.
 
         `may_delete` is whether the disks have room to delete values of this size. If there is none
-        for all keys of an `ExpireDue`, the leader ends leases and deletes some keys one by one.
-        Each of these operations has no effect if the lease was renewed, or the key set again.
+        for all keys of an `ExpireDue`, or if they are too large for one turn, the leader ends
+        leases and deletes some keys one by one. Each of these operations has no effect if the lease
+        was renewed, or the key set again.
         """
         if time_us <= self.next_expiry_us(time_us):
             return ()
-        if may_delete(_MAX_KEYS_EXPIRED * self._settings.max_value_bytes):
-            return (ExpireDue(),)
-        over = [id for id, lease in self._leases.items() if lease.ends_us < time_us]
-        ends = [RevokeLease(id, self._leases[id].renewals) for id in over[:MAX_EXPIRED]]
-        deletions: list[Txn] = []
+        has_room = may_delete(_MAX_KEYS_EXPIRED * self._settings.max_value_bytes)
+        operations: list[RevokeLease | Txn] = []
+        size_bytes = 0
+        for end, deleted_bytes in self._expired_leases(time_us):
+            if size_bytes >= EXPIRED_BYTES:
+                return tuple(operations)
+            operations.append(end)
+            size_bytes += deleted_bytes
         for key in self._attachments.expired_keys(time_us, _MAX_KEYS_EXPIRED):
             pair = self._versions.get(key)
             if pair is None:
                 continue
-            if not may_delete(len(pair.value or b"")):
-                return (*ends, *deletions)
+            deleted_bytes = len(pair.value or b"")
+            if size_bytes >= EXPIRED_BYTES or not (has_room or may_delete(deleted_bytes)):
+                return tuple(operations)
             unchanged = Compare(key, Target.MOD_REVISION, Relation.EQUAL, pair.mod_revision)
-            deletions.append(Txn((unchanged,), (Delete(key),), ()))
+            operations.append(Txn((unchanged,), (Delete(key),), ()))
+            size_bytes += deleted_bytes + _KEY_WEIGHT * len(key)
         return (ExpireDue(),)
+
+    def _expired_leases(self, time_us: int) -> Iterator[tuple[RevokeLease, int]]:
+        """The end of each lease of an `ExpireDue`, with an estimate of the bytes that it reads."""
+        over = [id for id, lease in self._leases.items() if lease.ends_us < time_us]
+        keys_left = self._settings.short_lease
+        for id in over[:MAX_EXPIRED]:
+            size_bytes = 0
+            for key in islice(self._attachments.keys_of_lease(id), keys_left):
+                keys_left -= 1
+                size_bytes += len(self._versions.record(key) or b"")
+                if size_bytes > AT_ONCE_BYTES:
+                    break  # later commands delete the records of this lease
+            yield RevokeLease(id, self._leases[id].renewals), size_bytes
 
     def next_expiry_us(self, time_us: int) -> int:
         """A replicated time after `time_us` before which nothing expires."""
