@@ -142,7 +142,10 @@ class Machine(Protocol):
         """
 
     def woken_tickets(self) -> Sequence[Ticket]:
-        """The tickets of questions that may have an answer now; call `long_poll` for them again."""
+        """The tickets of questions that may have an answer now; call `long_poll` for them again.
+
+        That call may come after further commands. Until then, a ticket is not returned again.
+        """
 
     def due_command(self, time_us: int) -> bytes | None:
         """A command that the leader should propose now (expiry, sweeping), or None.

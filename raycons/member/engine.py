@@ -183,6 +183,7 @@ class Engine:
         )
         self._watches = self._service.watches
         self._bounded = self._service.bounded
+        self._read_pacer = self._service.read_pacer
         self._applier = Applier(
             self._storage,
             self._machine,
@@ -307,6 +308,7 @@ class Engine:
             self._due_at,
             self._linger.until,
             self._bounded.check_at,
+            self._read_pacer.resume_at,
         )
         if self._watches.in_use:
             deadline = min(deadline, self._watches.next_deadline())
@@ -351,6 +353,8 @@ class Engine:
             self._bounded.serve(now)
         if requests.reads:
             self._service.serve_reads(now)
+        if now >= self._read_pacer.resume_at:
+            self._read_pacer.resume(now)
         if requests.reads:
             self._ports.flush()  # send the leadership check, and prepare the answers meanwhile
             self._service.prepare_reads()
@@ -556,7 +560,7 @@ class Engine:
             "log_bytes": self._storage.log_bytes,
             "store_bytes": self._store.size_bytes(),
             "pending_commands": self._requests.count_commands(),
-            "pending_reads": len(self._requests.reads),
+            "pending_reads": len(self._requests.reads) + self._read_pacer.waiting,
             "clients": self._service.clients,
             "snapshots_sent": self._streams.snapshots_sent,
             "snapshots_installed": self.snapshots_installed,

@@ -19,6 +19,9 @@ class EnginePorts(Protocol):
     def respond(self, client: ClientId, message: Any) -> None:
         """Send to a client; the message may be lost."""
 
+    def buffered_bytes(self, client: ClientId) -> int:
+        """The size of the messages that this member holds until `client` reads them."""
+
     def is_connected(self, client: ClientId) -> bool:
         """Whether a client is connected, and its host acknowledges what is sent to it."""
 

@@ -185,6 +185,10 @@ class EngineRunner:
         if self._transport is not None:
             self._transport.respond(client, GROUP, message)
 
+    def buffered_bytes(self, client: ClientId) -> int:
+        """See EnginePorts."""
+        return 0 if self._transport is None else self._transport.buffered_bytes(client)
+
     def is_connected(self, client: ClientId) -> bool:
         """See EnginePorts."""
         return self._transport is not None and self._transport.is_connected(client)

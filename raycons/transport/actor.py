@@ -129,6 +129,10 @@ class ActorMemberTransport:
         """Send `message` to a client; drop it if the client cannot receive it."""
         self.clients.respond(client, group, message)
 
+    def buffered_bytes(self, client: ClientId) -> int:
+        """See `MemberTransport`."""
+        return self.clients.buffered_bytes(client)
+
     def is_connected(self, client: ClientId) -> bool:
         """See `MemberTransport`."""
         return False

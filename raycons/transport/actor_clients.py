@@ -132,6 +132,11 @@ class ActorClients:
             return
         state.mailbox.put(encode_frame(state.receiver.version, kind, group, 0, body))
 
+    def buffered_bytes(self, client: ClientId) -> int:
+        """See `MemberTransport`."""
+        token = self._tokens.get(client)
+        return 0 if token is None else self._clients[token].mailbox.buffered_bytes
+
     def close(self) -> None:
         """Answer all waiting calls; the handler is not called after this."""
         self._closed = True
@@ -228,6 +233,10 @@ class WithActorClients:
             self.clients.respond(client, group, message)
         else:
             self._transport.respond(client, group, message)
+
+    def buffered_bytes(self, client: ClientId) -> int:
+        """See `MemberTransport`."""
+        return self.clients.buffered_bytes(client) + self._transport.buffered_bytes(client)
 
     async def close(self) -> None:
         """Close both transports."""

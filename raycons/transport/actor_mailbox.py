@@ -52,11 +52,17 @@ class Mailbox:
         self._frames: list[bytes] = []
         self._held: deque[asyncio.Future[bytes]] = deque()
         self._newest = 0  # the highest number of any call
+        self._returned_bytes = 0  # by the last call
 
     @property
     def holds_calls(self) -> bool:
         """Whether a call is open."""
         return bool(self._held)
+
+    @property
+    def buffered_bytes(self) -> int:
+        """The size of the waiting frames, and of the last ones until the caller asks for more."""
+        return self.size_bytes + (0 if self._held else self._returned_bytes)
 
     def put(self, frame: bytes) -> None:
         """Send a frame at the end of this turn, or with the next call if none is open."""
@@ -107,5 +113,6 @@ class Mailbox:
 
     def _return_oldest(self, frames: bytes) -> None:
         call = self._held.popleft()
+        self._returned_bytes = len(frames)
         if not call.cancelled():
             call.set_result(frames)

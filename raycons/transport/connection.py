@@ -106,6 +106,13 @@ class Connection(asyncio.Protocol):
         self._counters["bytes_sent"] += size
         self._transport.write(b"".join(gathered))
 
+    @property
+    def buffered_bytes(self) -> int:
+        """The size of the frames that the socket has not taken yet."""
+        if self._transport is None or self._transport.is_closing():
+            return 0
+        return self._gathered_bytes + self._transport.get_write_buffer_size()
+
     def pause_writing(self) -> None:
         """The transport's buffer exceeds its limit."""
         self._full = True

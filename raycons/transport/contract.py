@@ -144,6 +144,9 @@ class MemberTransport(Protocol):
     def respond(self, client: ClientId, group: int, message: Any) -> None:
         """Send to a client, or drop."""
 
+    def buffered_bytes(self, client: ClientId) -> int:
+        """The size of the messages that this member holds until `client` reads them."""
+
     def is_connected(self, client: ClientId) -> bool:
         """Whether a client has an open connection, which ends if its host is silent for long.
 

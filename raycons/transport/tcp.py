@@ -160,6 +160,11 @@ class TcpMemberTransport:
         kind, body = self._encode(message)
         connection.send(kind, group, body)
 
+    def buffered_bytes(self, client: ClientId) -> int:
+        """See `MemberTransport`."""
+        connection = self._clients.get(client)
+        return 0 if connection is None else connection.buffered_bytes
+
     def is_connected(self, client: ClientId) -> bool:
         """See `MemberTransport`: TCP closes the connection after `dead_host_s` of silence."""
         return client in self._clients and not (self.gate.closed and self.gate.separates(CLIENTS))

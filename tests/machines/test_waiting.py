@@ -162,6 +162,7 @@ class AgainstAskingEverybody(RuleBasedStateMachine):
         self.group = Group()
         self.leases = [self.group.lease() for _ in range(3)]
         self.waiting: dict[int, Question] = {}
+        self.woken: list[int] = []
         self.last_ticket = 0
 
     def wait(self, question: Question) -> None:
@@ -192,8 +193,9 @@ class AgainstAskingEverybody(RuleBasedStateMachine):
 
     @rule(data=st.data())
     def answer(self, data: st.DataObject) -> None:
-        for ticket in self.group.machine.woken_tickets():
+        for ticket in [*self.woken]:
             if data.draw(st.booleans()):
+                self.woken.remove(ticket)
                 question = self.waiting.pop(ticket)
                 if ask(self.group, question, ticket) is None:
                     self.waiting[ticket] = question
@@ -203,9 +205,9 @@ class AgainstAskingEverybody(RuleBasedStateMachine):
         if self.waiting:
             data = msgspec.msgpack.encode([*self.waiting.values()])
             replies = msgspec.msgpack.decode(self.group.machine.query(data), type=Replies)
-            woken = {*self.group.machine.woken_tickets()}
+            self.woken += self.group.machine.woken_tickets()
             for (ticket, question), reply in zip(self.waiting.items(), replies, strict=True):
-                assert ticket in woken or not ends_wait(reply, question)
+                assert ticket in self.woken or not ends_wait(reply, question)
 
 
 AgainstAskingEverybody.TestCase.settings = settings(

@@ -143,6 +143,9 @@ class Node:
     def respond(self, client: int, message: Any) -> None:
         self.world.responses.append((self.id, message))
 
+    def buffered_bytes(self, client: int) -> int:
+        return 0
+
     def is_connected(self, client: int) -> bool:
         return True
 

@@ -63,6 +63,9 @@ class Member:
     def respond(self, client: int, message: Any) -> None:
         self.told.append(message)
 
+    def buffered_bytes(self, client: int) -> int:
+        return 0
+
     def is_connected(self, client: int) -> bool:
         return True
 

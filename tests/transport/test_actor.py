@@ -434,6 +434,24 @@ def test_a_later_collect_takes_over_from_one_whose_caller_gave_up(play: Play) ->
     play(scenario)
 
 
+def test_answers_count_as_buffered_until_the_client_asks_for_more(play: Play) -> None:
+    async def scenario(transport_factory: Any) -> None:
+        member, told = alone(transport_factory)
+        hello = encode_greeting(transport_factory.greeting(0, 0))
+        await member.exchange(b"token", hello, b"")
+        ((id,),) = told.named("client_connected")
+        member.respond(id, 3, (1, bytes(1000)))
+        assert member.buffered_bytes(id) > 1000
+        await member.collect(b"token", hello)
+        assert member.buffered_bytes(id) > 1000
+        more = asyncio.create_task(member.collect(b"token", hello))
+        await asyncio.sleep(0)
+        assert member.buffered_bytes(id) == 0
+        more.cancel()
+
+    play(scenario)
+
+
 def test_a_client_that_lets_its_answers_pile_up_is_dropped(play: Play) -> None:
     async def scenario(transport_factory: Any) -> None:
         settings = transport_factory.settings(client_buffer_bytes=1000)

@@ -304,6 +304,23 @@ def test_what_one_turn_sends_to_a_peer_is_bounded_too(play: Play) -> None:
     play(scenario)
 
 
+def test_answers_count_as_buffered_until_the_client_reads_them(play: Play) -> None:
+    async def scenario(transport_factory: Any) -> None:
+        member, told_member = await transport_factory.member(1)
+        client, told_client = transport_factory.client()
+        client.update_addresses({1: member.address})
+        await told_client.until_named("connected")
+        ((id,),) = await told_member.until_named("client_connected")
+        member.respond(id, 0, (1, bytes(12_000_000)))
+        assert member.buffered_bytes(id) > 12_000_000
+        member.flush()
+        assert member.buffered_bytes(id) > 0
+        await told_client.until_named("received")
+        assert member.buffered_bytes(id) == 0
+
+    play(scenario)
+
+
 def test_a_client_that_does_not_read_is_disconnected(play: Play) -> None:
     async def scenario(transport_factory: Any) -> None:
         settings = transport_factory.settings(client_buffer_bytes=100_000)

@@ -182,7 +182,8 @@ class LongPolls:
 
     def long_poll(self, ticket: Ticket, data: bytes) -> bytes | None:
         """See Machine."""
-        waited, quiet_until = self._waiting.get(ticket), self._waiting.quiet_until
+        waited = self._waiting.get(ticket)
+        quiet_until = self._waiting.taken.get(ticket, self._waiting.quiet_until)
         is_hurried = ticket in self._waiting.hurried
         self._waiting.remove(ticket)
         try:
@@ -203,7 +204,7 @@ class LongPolls:
 
     def cancel_poll(self, ticket: Ticket) -> None:
         """See Machine."""
-        if ticket not in self._waiting.woken:
+        if ticket not in self._waiting.woken and ticket not in self._waiting.taken:
             self._quiet = self._waiting.get(ticket)
         self._waiting.remove(ticket)
 
@@ -218,7 +219,7 @@ class LongPolls:
 
     def woken_tickets(self) -> Sequence[Ticket]:
         """See Machine."""
-        return [*self._waiting.woken]
+        return self._waiting.take_woken()
 
 
 def _values_bytes(reply: Reply) -> int:

@@ -49,6 +49,7 @@ class Waiters:
         self.woken: dict[Ticket, None] = {}  # the questions to ask again, in order
         # Up to this revision, nothing happened that the woken questions are about; 0: unknown.
         self.quiet_until = 0
+        self.taken: dict[Ticket, int] = {}  # by `take_woken`, each with its own `quiet_until`
         self.hurried: set[Ticket] = set()  # woken ones that get an answer also without news
         self._pollers: dict[int, dict[Ticket, None]] = {}
         self._questions: dict[Ticket, Question] = {}
@@ -99,6 +100,7 @@ class Waiters:
     def remove(self, ticket: Ticket) -> None:
         """Remove a question that was answered, or whose answer is no longer needed."""
         self.woken.pop(ticket, None)
+        self.taken.pop(ticket, None)
         question = self._questions.pop(ticket, None)
         if isinstance(question, GetEvents):
             self.hurried.discard(ticket)
@@ -123,6 +125,15 @@ class Waiters:
                         del self._lengths[len(key)]
             case GetChanges(key, end):
                 _remove_ticket(self._spans, (key, end or b""), ticket)
+
+    def take_woken(self) -> list[Ticket]:
+        """The woken tickets, each only once until its question is asked again."""
+        if not self.woken:
+            return []
+        tickets = [ticket for ticket in self.woken if ticket not in self.taken]
+        self.taken.update(dict.fromkeys(tickets, self.quiet_until))
+        self.woken = {}
+        return tickets
 
     def wake_all(self) -> None:
         """Wake all questions, because the state was replaced."""

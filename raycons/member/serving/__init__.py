@@ -7,6 +7,7 @@ requests         those that wait for an answer
 applier          applies committed entries
 bounded_reads    reads that any member answers
 pending_polls    questions that wait for news
+pacing           when there is room for their answers, and those of reads
 streams          whole states, for followers, backups and digests
 send_window      the pieces of a snapshot in flight
 archiving        whom a cluster with an archive serves, and who waits for that

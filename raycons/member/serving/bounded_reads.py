@@ -27,7 +27,7 @@ from raycons.consensus.contract import NEVER, ReadContext, Replica
 from raycons.consensus.quorum import Index
 from raycons.machines.contract import Machine
 from raycons.member.ports import EnginePorts
-from raycons.member.protocol import Answer, Read, RefusalCode, Refused
+from raycons.member.protocol import Read, RefusalCode, Refused
 from raycons.member.storage.state import WriteBehindState
 from raycons.transport.contract import ClientId
 
@@ -51,14 +51,19 @@ class BoundedStalenessReads:
         state: WriteBehindState,
         ports: EnginePorts,
         lag_s: Callable[[float], float],
+        answer: Callable[[ClientId, Read, float, float], None],
         settings: MemberSettings,
     ) -> None:
-        """`lag_s` returns how long ago the member had news from a leader."""
+        """`lag_s` returns how long ago the member had news from a leader.
+
+        `answer` answers a read, given the age of the state and the time.
+        """
         self._replica = replica
         self._machine = machine
         self._state = state
         self._ports = ports
         self._lag_s = lag_s
+        self._answer_read = answer
         self._settings = settings
         self._waiting: deque[_PendingRead] = deque()
         # Everything acknowledged before this time is in the state.
@@ -188,8 +193,7 @@ class BoundedStalenessReads:
             lag_s = self._lag_s(now)
         else:
             lag_s = max(0.0, asked.arrived - self._current_at)
-        body = self._machine.query(read.payload)
-        self._ports.respond(asked.client, Answer(read.request, body, lag_s))
+        self._answer_read(asked.client, read, lag_s, now)
 
     def _refuse(self, asked: _PendingRead, text: str) -> None:
         refusal = Refused(asked.read.request, RefusalCode.UNAVAILABLE, self._replica.leader, text)

@@ -3,7 +3,7 @@
 A question waits until it has an answer, the client disconnects, or `LONG_POLL_S` have passed. In
 the last case the answer contains the revision up to which nothing happened, and the client
 continues from there. Members never send changes without a question, so a slow client delays no
-others.
+others. Answers are computed only as fast as the clients read them (see `pacing`).
 
 A question can also show that its client is alive. If the client's connection ends, the state
 machine returns a command, which the leader proposes unless the client repeats the question within a
@@ -21,6 +21,7 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import Machine, Ticket
 from raycons.member.ports import EnginePorts
 from raycons.member.protocol import AWAITED, LONG_POLL_S, Answer, Read, RefusalCode, Refused
+from raycons.member.serving.pacing import AnswerPacer
 from raycons.transport.contract import ClientId
 
 MAX_WAITING = 50_000  # questions at one member
@@ -30,6 +31,7 @@ REFUSED_S = 0.1  # the pause before a refused command of `due_revocations` is pr
 class _WaitingPoll(NamedTuple):
     client: ClientId
     read: Read
+    until: float
 
 
 class _PendingRevocation(NamedTuple):
@@ -47,6 +49,8 @@ class PendingPolls:
         self._asked: dict[Ticket, _WaitingPoll] = {}
         self._of_client: dict[ClientId, set[Ticket]] = {}
         self._ends: deque[tuple[float, Ticket]] = deque()
+        self._woken: set[Ticket] = set()  # not asked again yet
+        self._pacer: AnswerPacer[Read | Ticket] = AnswerPacer(ports, self._handle)
         self._last_ticket = 0
         # by question, for the connections that were lost in this turn: grace period and command
         self._lost: dict[bytes, tuple[int, bytes]] = {}
@@ -57,7 +61,7 @@ class PendingPolls:
     @property
     def in_use(self) -> bool:
         """Whether `serve`, `due_revocations` and `next_deadline` have anything to do."""
-        return bool(self._asked or self._lost or self._deaths)
+        return bool(self._asked or self._lost or self._deaths or self._pacer.waiting)
 
     def note_alive(self, read: Read) -> None:
         """A client asked a question, possibly again, so it is alive."""
@@ -71,17 +75,32 @@ class PendingPolls:
     def add(self, client: ClientId, read: Read, now: float) -> None:
         """Answer the question, or let it wait if it has no answer yet."""
         self.note_alive(read)
+        if self._pacer.waiting >= MAX_WAITING and not self._pacer.has_room(client):
+            self._refuse_overloaded(client, read)
+        else:
+            self._pacer.submit(client, read, now)
+
+    def _refuse_overloaded(self, client: ClientId, read: Read) -> None:
+        text = f"its limit is {MAX_WAITING} pending long polls"
+        self._ports.respond(client, Refused(read.request, RefusalCode.OVERLOADED, 0, text))
+
+    def _handle(self, client: ClientId, question: Read | Ticket, now: float) -> None:
+        if isinstance(question, Read):
+            self._ask(client, question, now)
+        elif question in self._asked:
+            self._ask_again(question, now)
+
+    def _ask(self, client: ClientId, read: Read, now: float) -> None:
         ticket = self._new_ticket()
         answer = self._machine.long_poll(ticket, read.payload)
         if answer is not None:
-            self._ports.respond(client, Answer(read.request, answer))
-            self._serve_woken()  # a question may ask for the answer to another one
+            self._pacer.send(client, Answer(read.request, answer), now)
+            self._serve_woken(now)  # a question may ask for the answer to another one
         elif len(self._asked) >= MAX_WAITING:
             self._machine.cancel_poll(ticket)
-            text = f"its limit is {MAX_WAITING} pending long polls"
-            self._ports.respond(client, Refused(read.request, RefusalCode.OVERLOADED, 0, text))
+            self._refuse_overloaded(client, read)
         else:
-            self._asked[ticket] = _WaitingPoll(client, read)
+            self._asked[ticket] = _WaitingPoll(client, read, now + self.hold_s)
             self._of_client.setdefault(client, set()).add(ticket)
             self._ends.append((now + self.hold_s, ticket))
 
@@ -96,11 +115,12 @@ class PendingPolls:
             (ticket, self._asked.pop(ticket).read)
             for ticket in sorted(self._of_client.pop(client, ()))
         ]
-        for read in reads:
-            if read.level == AWAITED:
+        for read in (*self._pacer.forget(client), *reads):
+            if isinstance(read, Read) and read.level == AWAITED:
                 lost.append((self._new_ticket(), read))
                 self._machine.long_poll(lost[-1][0], read.payload)
         for ticket, read in lost:
+            self._woken.discard(ticket)
             death = self._machine.poller_disconnected(ticket)
             if death is not None:
                 grace_us, command = death
@@ -108,10 +128,14 @@ class PendingPolls:
 
     def leadership_lost(self, leader: ReplicaId) -> None:
         """Redirect all clients to the new leader, which must know the connected clients."""
-        for ticket, (client, read) in self._asked.items():
+        for ticket, (client, read, _) in self._asked.items():
             self._machine.cancel_poll(ticket)
             self._ports.respond(client, Refused(read.request, RefusalCode.NOT_LEADER, leader))
+        for client, new in self._pacer.take_all():
+            if isinstance(new, Read):
+                self._ports.respond(client, Refused(new.request, RefusalCode.NOT_LEADER, leader))
         self._asked.clear()
+        self._woken.clear()
         self._of_client.clear()
         self._lost.clear()
         self._deaths.clear()
@@ -119,7 +143,7 @@ class PendingPolls:
     def next_deadline(self) -> float:
         """When to call `serve` and `due_revocations`, if no event comes first."""
         due = self._ends[0][0] if self._ends else NEVER
-        return min([due, *(death.due for death in self._deaths.values())])
+        return min([due, self._pacer.resume_at, *(death.due for death in self._deaths.values())])
 
     def due_revocations(self, now: float) -> list[bytes]:
         """The commands to propose for clients whose grace period has ended, each returned once."""
@@ -137,23 +161,36 @@ class PendingPolls:
         for question, (grace_us, command) in self._lost.items():
             self._deaths[question] = _PendingRevocation(now + grace_us / 1e6, command)
         self._lost.clear()
-        self._serve_woken()
+        self._serve_woken(now)
         while self._ends and self._ends[0][0] <= now:
             _, ticket = self._ends.popleft()
             if ticket in self._asked:
-                self._machine.cancel_poll(ticket)
-                self._answer(ticket, self._machine.query(self._asked[ticket].read.payload))
+                self._pacer.submit(self._asked[ticket].client, ticket, now)
+        if now >= self._pacer.resume_at:
+            self._pacer.resume(now)
 
-    def _serve_woken(self) -> None:
+    def _serve_woken(self, now: float) -> None:
         for ticket in self._machine.woken_tickets():
-            answer = self._machine.long_poll(ticket, self._asked[ticket].read.payload)
-            if answer is not None:
-                self._answer(ticket, answer)
+            self._woken.add(ticket)
+            self._pacer.submit(self._asked[ticket].client, ticket, now)
 
-    def _answer(self, ticket: Ticket, answer: bytes) -> None:
-        client, read = self._asked.pop(ticket)
+    def _ask_again(self, ticket: Ticket, now: float) -> None:
+        """Answer a question if there is news, or if its time is up."""
+        _, read, until = self._asked[ticket]
+        answer = None
+        if ticket in self._woken:
+            self._woken.remove(ticket)
+            answer = self._machine.long_poll(ticket, read.payload)
+        if answer is None and now >= until:
+            self._machine.cancel_poll(ticket)
+            answer = self._machine.query(read.payload)
+        if answer is not None:
+            self._answer(ticket, answer, now)
+
+    def _answer(self, ticket: Ticket, answer: bytes, now: float) -> None:
+        client, read, _ = self._asked.pop(ticket)
         tickets = self._of_client[client]
         tickets.remove(ticket)
         if not tickets:
             del self._of_client[client]
-        self._ports.respond(client, Answer(read.request, answer))
+        self._pacer.send(client, Answer(read.request, answer), now)

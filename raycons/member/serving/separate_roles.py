@@ -230,6 +230,7 @@ class PeersAsClients:
         self._ports = ports
         self.send, self.flush, self.flush_and_yield = ports.send, ports.flush, ports.flush_and_yield
         self.sync, self.event, self.is_connected = ports.sync, ports.event, ports.is_connected
+        self.buffered_bytes = ports.buffered_bytes
 
     def respond(self, client: ClientId, message: Any) -> None:
         """See EnginePorts."""

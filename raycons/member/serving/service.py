@@ -46,6 +46,7 @@ from raycons.member.serving.applier import MACHINE
 from raycons.member.serving.bounded_reads import BoundedStalenessReads
 from raycons.member.serving.gathering import MAX_SHARED_BYTES, Arrival, entry_data, in_entries
 from raycons.member.serving.management import CODES, plan_change
+from raycons.member.serving.pacing import AnswerPacer
 from raycons.member.serving.pending_polls import PendingPolls
 from raycons.member.serving.requests import PendingChange, PendingCommand, PendingRequests
 from raycons.member.serving.streams import WITH_HISTORY, StateStreams
@@ -80,7 +81,11 @@ class ClientService:
         self._status = status
         self._settings = settings
         self.watches = PendingPolls(machine, ports)
-        self.bounded = BoundedStalenessReads(replica, machine, state, ports, self.lag_s, settings)
+        self.bounded = BoundedStalenessReads(
+            replica, machine, state, ports, self.lag_s, self._answer_read, settings
+        )
+        # Reads have their own limits, so that they do not wait for the answers to many watches.
+        self.read_pacer: AnswerPacer[tuple[Read, float]] = AnswerPacer(ports, self._query)
         self.led_until = -NEVER  # if it was the leader before
         self.gathered: list[Arrival] = []  # the commands for `propose_gathered`
         self._clients: set[ClientId] = set()
@@ -103,6 +108,7 @@ class ClientService:
         """A client's connection ended; `died`: its process certainly ended."""
         self._clients.discard(client)
         self.bounded.disconnected(client)
+        self.read_pacer.forget(client)
         self._streams.client_disconnected(client)
         self._machine.note_held_leases(client, b"")
         self.watches.disconnected(client, died, self._requests.forget_client(client))
@@ -185,9 +191,28 @@ class ClientService:
             if read.level == PROBED:
                 self._ports.respond(client, StatusReply(read.request, _encode(ProbeReply(0.0))))
                 continue
-            if answer is None:
-                answer = self._machine.query(read.payload)
-            self._ports.respond(client, Answer(read.request, answer))
+            if answer is not None and self.read_pacer.has_room(client):
+                self.read_pacer.send(client, Answer(read.request, answer), now)
+            else:
+                self._answer_read(client, read, 0.0, now)
+
+    def _answer_read(self, client: ClientId, read: Read, lag_s: float, now: float) -> None:
+        """Answer a read for which the state is recent enough, as every later state is."""
+        pacer = self.read_pacer
+        if pacer.waiting >= self._settings.max_pending_reads and not pacer.has_room(client):
+            self._refuse_overloaded(client, read)
+        else:
+            pacer.submit(client, (read, lag_s), now)
+
+    def _query(self, client: ClientId, ready: tuple[Read, float], now: float) -> None:
+        read, lag_s = ready
+        body = self._machine.query(read.payload)
+        self.read_pacer.send(client, Answer(read.request, body, lag_s), now)
+
+    def _refuse_overloaded(self, client: ClientId, read: Read) -> None:
+        leader = self._replica.leader
+        text = f"its limit is {self._settings.max_pending_reads} waiting reads"
+        self._requests.refuse(client, read.request, RefusalCode.OVERLOADED, leader, text)
 
     def prepare_reads(self) -> None:
         """Prepare the answers of reads while other members confirm them."""
@@ -274,8 +299,7 @@ class ClientService:
                 text = "its state is being replaced by a snapshot"
                 self._requests.refuse(client, message.request, RefusalCode.UNAVAILABLE, 0, text)
                 return
-            body = self._machine.query(message.payload)
-            self._ports.respond(client, Answer(message.request, body, self.lag_s(now)))
+            self._answer_read(client, message, self.lag_s(now), now)
             return
         if message.level in (LOGGED, PROBED):
             text = f"there is no read level {message.level}"
@@ -284,11 +308,8 @@ class ClientService:
         if message.level == BOUNDED:
             self.bounded.handle_read(client, message, now)
             return
-        bound = self._settings.max_pending_reads
-        if len(self._requests.reads) >= bound:
-            leader = self._replica.leader
-            text = f"its limit is {bound} waiting reads"
-            self._requests.refuse(client, message.request, RefusalCode.OVERLOADED, leader, text)
+        if len(self._requests.reads) >= self._settings.max_pending_reads:
+            self._refuse_overloaded(client, message)
             return
         self._replica.read(self._requests.add_read(client, message), now)
 

@@ -431,6 +431,10 @@ class MemberProcess:
         if endpoint is not None:
             self._network.send(self.address, endpoint, message)
 
+    def buffered_bytes(self, client: ClientId) -> int:
+        """See Ports: the network takes each message at once."""
+        return 0
+
     def is_connected(self, client: ClientId) -> bool:
         """See Ports."""
         endpoint = self._endpoints.get(client)

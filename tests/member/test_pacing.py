@@ -1,0 +1,125 @@
+"""Members compute large answers only as fast as their clients read them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any
+
+import pytest
+
+from raycons.config import KIB
+from raycons.machines.kv.commands import Compact, Put
+from raycons.machines.kv.coordination import GetChanges, WaitForLeaseEnd
+from raycons.member.protocol import BOUNDED, LONG_POLL_S, Read, ReadLevel, RefusalCode
+from raycons.member.serving import pacing
+from tests.member import harness, test_watches
+from tests.member.test_watches import CLIENT, OTHER
+
+VALUE = bytes(512 * KIB)
+
+
+class Member(test_watches.Member):
+    """Answers stay in its buffers until the test takes them."""
+
+    def buffered_bytes(self, client: int) -> int:
+        return sum(len(answer.body) for to, answer in self.told if to == client)
+
+    def serve(self, start: float, end: float) -> int:
+        """Serve at each deadline; returns the most answers of one turn."""
+        now, most = start, 0
+        while now < end:
+            before = len(self.told)
+            self.watches.serve(now)
+            most = max(most, len(self.told) - before)
+            now = self.watches.next_deadline()
+        return most
+
+
+def woken(clients: list[int]) -> Member:
+    """A member with a watch for each item of `clients`, after a large put."""
+    member = Member()
+    for request, client in enumerate(clients):
+        member.ask(client, request, GetChanges(b"a", None, 0))
+    member.group.do(Put(b"a", VALUE))
+    return member
+
+
+@pytest.mark.parametrize("clients", [10, 200])
+def test_a_large_value_reaches_many_watches_in_bounded_turns_and_memory(clients: int) -> None:
+    member = woken([number % clients for number in range(200)])
+    answered: Counter[int] = Counter()
+    for second in range(10):
+        assert member.serve(second, second + 0.5) * len(VALUE) <= 2 * pacing.TURN_BYTES
+        bound = min(pacing.TOTAL_BYTES, clients * pacing.CLIENT_BYTES)
+        assert len(member.told) * len(VALUE) <= bound
+        for _, request, reply in member.take():
+            answered[request] += reply.changes[0].value == VALUE
+    assert answered == Counter(range(200))
+    assert not member.watches.in_use
+
+
+def test_a_client_that_does_not_read_delays_no_other_and_gets_no_more() -> None:
+    member = woken([CLIENT] * 20 + [OTHER])
+    member.watches.serve(0.0)
+    assert [client for client, _ in member.told] == [CLIENT, CLIENT, OTHER]
+    assert member.serve(0.0, LONG_POLL_S + 1) == 0
+
+
+def test_many_paused_clients_do_not_block_the_rest() -> None:
+    member = woken([*range(70)])
+    member.serve(0.0, pacing.STALLED_S + 0.1)
+    assert len(member.told) == 70
+
+
+def test_a_delayed_watch_survives_the_compaction_of_changes_to_other_keys() -> None:
+    member = woken([CLIENT] * 3)
+    member.ask(CLIENT, 9, GetChanges(b"b", None, 0))
+    for operation in (
+        Put(b"c", b""),
+        Put(b"c", b""),
+        Put(b"b", b"new"),
+        Compact(3),
+        Put(b"c", b""),
+    ):
+        member.watches.serve(0.0)
+        member.group.do(operation)
+    member.take()
+    member.serve(1.0, 2.0)
+    _, request, reply = member.take()[-1]
+    assert (request, [change.value for change in reply.changes]) == (9, [b"new"])
+
+
+def test_a_delayed_question_still_ends_the_lease_of_a_dead_client() -> None:
+    member = woken([CLIENT] * 3)
+    member.watches.serve(0.0)
+    member.ask(CLIENT, 9, WaitForLeaseEnd(member.group.lease(), 0))
+    member.watches.disconnected(CLIENT, died=True)
+    member.watches.serve(1.0)
+    assert len(member.watches.due_revocations(1.0)) == 1
+    assert not member.watches.in_use
+
+
+def test_delayed_questions_are_sent_to_the_next_leader() -> None:
+    member = woken([CLIENT] * 3)
+    member.watches.serve(0.0)
+    member.ask(CLIENT, 9, GetChanges(b"a", None, 0))
+    member.watches.leadership_lost(2)
+    refused = [(each.request, each.code) for _, each in member.told[2:]]
+    assert refused == [(2, RefusalCode.NOT_LEADER), (9, RefusalCode.NOT_LEADER)]
+    assert not member.watches.in_use
+
+
+@pytest.mark.parametrize("level", [ReadLevel.LINEARIZABLE, ReadLevel.STALE, BOUNDED])
+def test_large_reads_wait_for_their_client(monkeypatch: pytest.MonkeyPatch, level: Any) -> None:
+    world = harness.World()
+    monkeypatch.setattr(harness.RecordingMachine, "query", lambda *_: VALUE)
+    monkeypatch.setattr(
+        harness.Node, "buffered_bytes", lambda *_: len(world.answers()) * len(VALUE)
+    )
+    world.run(2)
+    for request in range(10):
+        world.client(world.leader(), Read(request, 0, level, b""))
+    for first in range(0, 10, 2):
+        world.run(0.1)
+        assert [*world.answers()] == [first, first + 1]
+        world.responses.clear()
