@@ -123,3 +123,18 @@ def test_large_reads_wait_for_their_client(monkeypatch: pytest.MonkeyPatch, leve
         world.run(0.1)
         assert [*world.answers()] == [first, first + 1]
         world.responses.clear()
+    for request in range(3):
+        world.client(world.leader(), Read(request, 0, level, b""))
+    world.run(pacing.MAX_WAIT_S + 1)
+    world.responses.clear()
+    world.run(0.1)
+    assert [each.code for _, each in world.responses] == [RefusalCode.UNAVAILABLE]
+
+
+def test_a_question_that_its_client_may_have_given_up_is_refused() -> None:
+    member = woken([CLIENT] * 2)
+    member.watches.serve(0.0)
+    member.ask(CLIENT, 9, GetChanges(b"a", None, 0))
+    member.take()
+    member.watches.serve(pacing.MAX_WAIT_S + 1)
+    assert [(each.request, each.code) for _, each in member.told] == [(9, RefusalCode.UNAVAILABLE)]

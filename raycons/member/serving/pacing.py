@@ -17,7 +17,7 @@ from typing import Generic, TypeVar
 from raycons.config import MIB
 from raycons.consensus.contract import NEVER
 from raycons.member.ports import EnginePorts
-from raycons.member.protocol import Answer
+from raycons.member.protocol import Answer, Read, RefusalCode, Refused
 from raycons.transport.contract import ClientId
 
 T = TypeVar("T")
@@ -28,6 +28,9 @@ TOTAL_BYTES = 32 * MIB  # buffered for all clients
 # After this time, a client's buffer no longer counts toward the total. Otherwise a few dozen paused
 # processes would block all other clients.
 STALLED_S = 1.0
+# A read that has waited this long is refused, and its client retries. Otherwise a long queue would
+# spend all its bytes on answers for which nobody waits any more.
+MAX_WAIT_S = 5.0
 FIRST_PAUSE_S = 0.001  # before full buffers are checked again; doubles
 LAST_PAUSE_S = 0.05
 
@@ -77,6 +80,14 @@ class AnswerPacer(Generic[T]):
         self._client_bytes[client] = self._client_bytes.get(client, 0) + size_bytes
         self._sent_at[client] = now
         self._ports.respond(client, answer)
+
+    def sheds(self, client: ClientId, read: Read, waited_s: float) -> bool:
+        """Refuse a read if it has waited too long; returns whether it has."""
+        if waited_s <= MAX_WAIT_S:
+            return False
+        text = "its clients have not received their earlier answers yet"
+        self._ports.respond(client, Refused(read.request, RefusalCode.UNAVAILABLE, 0, text))
+        return True
 
     def resume(self, now: float) -> None:
         """Handle as many waiting requests as fit into one turn."""

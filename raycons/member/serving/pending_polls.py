@@ -28,6 +28,11 @@ MAX_WAITING = 50_000  # questions at one member
 REFUSED_S = 0.1  # the pause before a refused command of `due_revocations` is proposed again
 
 
+class _NewPoll(NamedTuple):
+    read: Read
+    since: float
+
+
 class _WaitingPoll(NamedTuple):
     client: ClientId
     read: Read
@@ -50,7 +55,7 @@ class PendingPolls:
         self._of_client: dict[ClientId, set[Ticket]] = {}
         self._ends: deque[tuple[float, Ticket]] = deque()
         self._woken: set[Ticket] = set()  # not asked again yet
-        self._pacer: AnswerPacer[Read | Ticket] = AnswerPacer(ports, self._handle)
+        self._pacer: AnswerPacer[_NewPoll | Ticket] = AnswerPacer(ports, self._handle)
         self._last_ticket = 0
         # by question, for the connections that were lost in this turn: grace period and command
         self._lost: dict[bytes, tuple[int, bytes]] = {}
@@ -78,15 +83,16 @@ class PendingPolls:
         if self._pacer.waiting >= MAX_WAITING and not self._pacer.has_room(client):
             self._refuse_overloaded(client, read)
         else:
-            self._pacer.submit(client, read, now)
+            self._pacer.submit(client, _NewPoll(read, now), now)
 
     def _refuse_overloaded(self, client: ClientId, read: Read) -> None:
         text = f"its limit is {MAX_WAITING} pending long polls"
         self._ports.respond(client, Refused(read.request, RefusalCode.OVERLOADED, 0, text))
 
-    def _handle(self, client: ClientId, question: Read | Ticket, now: float) -> None:
-        if isinstance(question, Read):
-            self._ask(client, question, now)
+    def _handle(self, client: ClientId, question: _NewPoll | Ticket, now: float) -> None:
+        if isinstance(question, _NewPoll):
+            if not self._pacer.sheds(client, question.read, now - question.since):
+                self._ask(client, question.read, now)
         elif question in self._asked:
             self._ask_again(question, now)
 
@@ -115,8 +121,9 @@ class PendingPolls:
             (ticket, self._asked.pop(ticket).read)
             for ticket in sorted(self._of_client.pop(client, ()))
         ]
-        for read in (*self._pacer.forget(client), *reads):
-            if isinstance(read, Read) and read.level == AWAITED:
+        new = [each.read for each in self._pacer.forget(client) if isinstance(each, _NewPoll)]
+        for read in (*new, *reads):
+            if read.level == AWAITED:
                 lost.append((self._new_ticket(), read))
                 self._machine.long_poll(lost[-1][0], read.payload)
         for ticket, read in lost:
@@ -132,8 +139,10 @@ class PendingPolls:
             self._machine.cancel_poll(ticket)
             self._ports.respond(client, Refused(read.request, RefusalCode.NOT_LEADER, leader))
         for client, new in self._pacer.take_all():
-            if isinstance(new, Read):
-                self._ports.respond(client, Refused(new.request, RefusalCode.NOT_LEADER, leader))
+            if isinstance(new, _NewPoll):
+                self._ports.respond(
+                    client, Refused(new.read.request, RefusalCode.NOT_LEADER, leader)
+                )
         self._asked.clear()
         self._woken.clear()
         self._of_client.clear()

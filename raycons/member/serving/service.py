@@ -55,6 +55,8 @@ from raycons.transport.contract import ClientId
 
 TAIL_BYTES = MIB  # of the log in one answer, which bounds the work of a turn
 
+_ReadyRead = tuple[Read, float, float]  # with the age of the state, and when it was ready
+
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -85,7 +87,7 @@ class ClientService:
             replica, machine, state, ports, self.lag_s, self._answer_read, settings
         )
         # Reads have their own limits, so that they do not wait for the answers to many watches.
-        self.read_pacer: AnswerPacer[tuple[Read, float]] = AnswerPacer(ports, self._query)
+        self.read_pacer: AnswerPacer[_ReadyRead] = AnswerPacer(ports, self._query)
         self.led_until = -NEVER  # if it was the leader before
         self.gathered: list[Arrival] = []  # the commands for `propose_gathered`
         self._clients: set[ClientId] = set()
@@ -202,10 +204,12 @@ class ClientService:
         if pacer.waiting >= self._settings.max_pending_reads and not pacer.has_room(client):
             self._refuse_overloaded(client, read)
         else:
-            pacer.submit(client, (read, lag_s), now)
+            pacer.submit(client, (read, lag_s, now), now)
 
-    def _query(self, client: ClientId, ready: tuple[Read, float], now: float) -> None:
-        read, lag_s = ready
+    def _query(self, client: ClientId, ready: _ReadyRead, now: float) -> None:
+        read, lag_s, since = ready
+        if self.read_pacer.sheds(client, read, now - since):
+            return
         body = self._machine.query(read.payload)
         self.read_pacer.send(client, Answer(read.request, body, lag_s), now)
 
