@@ -4,7 +4,7 @@ lifecycle        starts and stops a cluster
 start_notice     says in a terminal what a slow start waits for
 joining          connects to a running one
 connection       makes a client, over the transport that reaches the members
-single_flight    lets the clients of a process share a search for the members
+search_backoff   spaces out the searches of a process while the members are down
 task_clients     the clients of raycons's own Ray tasks
 supervision/     creates the members, and replaces lost ones
 member_actors    creates, calls and ends their actors

@@ -16,8 +16,8 @@ from raycons.cluster.member_actors import PAUSE_S, ClusterSpec, cluster_spec_of
 from raycons.cluster.naming import running_members
 from raycons.cluster.runtime.addresses import is_head_down
 from raycons.cluster.runtime.private_ray import check_ray_alive, in_private_ray
+from raycons.cluster.search_backoff import SearchBackoff, pause_s
 from raycons.cluster.settings import FRAME_MARGIN_BYTES
-from raycons.cluster.single_flight import SingleFlight
 from raycons.config import MemberSettings
 from raycons.errors import ClusterLost, Unavailable, Unreachable
 from raycons.exit_hooks import is_ending
@@ -50,9 +50,10 @@ from raycons.transport.contract import (
     PeerId,
 )
 from raycons.transport.deferred_client import DeferredClientTransport
-from raycons.transport.fallback_client import FallbackClientTransport
+from raycons.transport.fallback_client import GRACE_S, FallbackClientTransport
 from raycons.transport.resolving import probe
 from raycons.transport.settings import TransportSettings
+from raycons.transport.single_flight import SingleFlight
 from raycons.transport.tcp_client import TcpClientTransport
 from raycons.transport.tls import ray_tls_contexts
 
@@ -60,15 +61,19 @@ RAY_S = 5.0  # Ray itself waits a minute for its head, and the process may join 
 CONNECT_S = 2.0  # a port that has not accepted a connection by then is unreachable
 
 _searches: SingleFlight[Mapping[PeerId, FoundMember]] = SingleFlight()
+_search_backoff = SearchBackoff()
+_member_waits: SingleFlight[None] = SingleFlight()
+_probes: SingleFlight[bool] = SingleFlight()
 
 
 async def search_members(cluster_spec: ClusterSpec) -> Mapping[PeerId, FoundMember]:
     """As `find_live_members`, for a client that has lost its members or never had any.
 
-    A fault hits all clients of a process at once, so those that search together share one search.
+    A fault hits all clients of a process at once, so they share their searches and their backoff.
     """
     key = ray_connection_id(), cluster_spec.name, cluster_spec.uuid, cluster_spec.secret
-    return await _searches.run(key, partial(find_live_members, cluster_spec, REST_S))
+    search = partial(find_live_members, cluster_spec, REST_S)
+    return await _searches.run(key, partial(_search_backoff.run, key, search))
 
 
 async def find_live_members(
@@ -354,8 +359,29 @@ def _fallback_transport(cluster_spec: ClusterSpec, handler: ClientHandler) -> Cl
         handler,
         sockets=lambda way: _tcp_transport(cluster_spec, way),
         calls=lambda way: _actor_transport(cluster_spec, way),
-        takes_connections=_accepts_connections,
+        takes_connections=lambda at: _probes.run(at, partial(_accepts_connections, at)),
+        until_running=lambda id: _member_waits.run(
+            (cluster_spec.uuid, id), partial(_until_listening, cluster_spec, id)
+        ),
     )
+
+
+async def _until_listening(cluster_spec: ClusterSpec, id: PeerId) -> None:
+    """Wait until a member reports through Ray that its port is open."""
+    failures = 0
+    while not await _is_listening(cluster_spec, id):
+        failures += 1
+        await asyncio.sleep(pause_s(failures))
+    if failures:  # it has just returned, perhaps at another address: let the sockets try first
+        await asyncio.sleep(GRACE_S)
+
+
+async def _is_listening(cluster_spec: ClusterSpec, id: PeerId) -> bool:
+    try:
+        found = await find_members(cluster_spec.name, cluster_spec.uuid, [id])
+    except (ConnectionError, RuntimeError):  # Ray Client has disconnected, or Python is exiting
+        return False
+    return any(at.port for at in addresses(found).values())
 
 
 def _actor_transport(cluster_spec: ClusterSpec, handler: ClientHandler) -> ClientTransport:

@@ -8,5 +8,6 @@ Read `contract` first: it defines the interface, and says what is not guaranteed
     between hosts    remote_liveness (the same, over TCP)
     over Ray         actor, actor_channel, actor_mailbox, actor_clients
     both             fallback_client (actor calls for members whose ports are blocked)
+    many clients     reconnect_queue (they take turns), single_flight (they share a call)
     for tests        network_filter (partitions, and lost frames)
 """

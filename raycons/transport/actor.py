@@ -46,7 +46,10 @@ from raycons.transport.frame_receiver import Deliver, FrameReceiver, TransportCo
 from raycons.transport.handshake import RejectionReason, decode_greeting, encode_greeting
 from raycons.transport.links import same_incarnation
 from raycons.transport.network_filter import NetworkFilter
+from raycons.transport.reconnect_queue import reconnect_queue
 from raycons.transport.settings import TransportSettings
+from raycons.transport.single_flight import SingleFlight
+from raycons.transport.threads import call_in_thread
 from raycons.transport.turn import ClientTurnBatcher, TurnBatcher
 from raycons.transport.versions import common_version, mismatch_reason
 from raycons.transport.wire import encode_frame
@@ -54,6 +57,8 @@ from raycons.transport.wire import encode_frame
 # The actor of a member, or None if there is none. Called in a thread, because it may ask Ray's
 # head.
 Resolve = Callable[[PeerId], Any]
+
+_lookups: SingleFlight[Any] = SingleFlight()
 
 
 class _Sender(NamedTuple):
@@ -292,7 +297,7 @@ class ActorMemberTransport:
     def _channel(self, id: PeerId) -> ActorChannel:
         line = self._lines.get(id)
         if line is None:
-            connect = partial(self._connect, id)
+            connect = partial(call_in_thread, self._connect, id)
             line = self._lines[id] = ActorChannel(id, self, connect, self._common, self._random)
         return line
 
@@ -368,7 +373,8 @@ class ActorClientTransport:
             self._reasons.pop(id, None)
         for id in addresses.keys() - self._lines.keys():
             connect = partial(self._connect, id)
-            self._lines[id] = ActorChannel(id, self, connect, self._common, self._random)
+            queue = reconnect_queue((self._cluster, id), self._common.settings, self._random)
+            self._lines[id] = ActorChannel(id, self, connect, self._common, self._random, queue)
 
     async def close(self) -> None:
         """Close all channels; the handler is not called after this."""
@@ -410,8 +416,8 @@ class ActorClientTransport:
         if first:
             self._handler.lost(id)
 
-    def _connect(self, id: PeerId) -> ActorMethods | None:
-        handle = self._resolve(id)
+    async def _connect(self, id: PeerId) -> ActorMethods | None:
+        handle = await _lookups.run((self._cluster, id), partial(call_in_thread, self._resolve, id))
         if handle is None:
             return None
         exchange = partial(_remote(handle.exchange), self._token, self._encoded_greeting)

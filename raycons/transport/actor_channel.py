@@ -30,7 +30,7 @@ from raycons.transport.contract import Greeting, Malformed, PeerId
 from raycons.transport.frame_receiver import Deliver, FrameReceiver, TransportContext
 from raycons.transport.handshake import RejectionReason
 from raycons.transport.links import same_incarnation
-from raycons.transport.threads import call_in_thread
+from raycons.transport.reconnect_queue import ReconnectQueue
 from raycons.transport.versions import common_version, mismatch_reason
 from raycons.transport.wire import HEADER, HEADER_BYTES
 
@@ -98,12 +98,14 @@ class ActorChannel:
         self,
         id: PeerId,
         owner: ChannelOwner,
-        connect: Callable[[], ActorMethods | None],
+        connect: Callable[[], Awaitable[ActorMethods | None]],
         common: TransportContext,
         random: Random,
+        queue: ReconnectQueue | None = None,
     ) -> None:
-        """`connect` returns the actor or None. It runs in a thread, because Ray may have to ask its
-        head.
+        """`connect` returns the actor or None.
+
+        `queue`: where to wait while the actor is down; None: retry independently.
         """
         self.greeting: Greeting | None = None  # of the actor; None while the channel is down
         self.version = 0  # of the protocol on this channel; set with `greeting`
@@ -112,6 +114,8 @@ class ActorChannel:
         self._connect = connect
         self._common = common
         self._random = random
+        self._queue = queue
+        self._greeted = False  # whether the actor has answered the last hello
         self._calls: ActorMethods | None = None
         self._hurry = asyncio.Event()
         self._broken: asyncio.Future[str] = common.loop.create_future()
@@ -181,6 +185,8 @@ class ActorChannel:
     def stop(self) -> None:
         """Close the channel; the owner is not called after this."""
         self._task.cancel()
+        if self._queue is not None:
+            self._queue.leave(self._hurry)
         self._forget()
 
     def hang_up(self) -> None:
@@ -244,9 +250,13 @@ class ActorChannel:
                     raise
                 self._forget()
                 return  # the owner has stopped listening
-            if self._common.loop.time() - began > settings.max_backoff_s:
+            lasted = self._common.loop.time() - began > settings.max_backoff_s
+            if lasted:
                 pause_s = settings.first_backoff_s
             self._hurry.clear()
+            if self._queue is not None and (lasted or not self._greeted):
+                await self._queue.wait(self._hurry)
+                continue
             try:
                 async with asyncio.timeout(pause_s * self._random.uniform(0.5, 1.0)):
                     await self._hurry.wait()
@@ -256,13 +266,17 @@ class ActorChannel:
 
     async def _attempt(self) -> None:
         """Open the channel, and keep it up until it is stopped or raises _ChannelBroken."""
+        self._greeted = False
         try:
-            calls = await call_in_thread(self._connect)
+            calls = await self._connect()
         except (RayError, ValueError, ConnectionError) as error:  # ValueError: no actor of the name
             raise _ChannelBroken(str(error)) from error
         if calls is None:
             raise _ChannelBroken(f"no actor is known for member {self._id}")
         reply = await self._call(calls.hello())
+        self._greeted = True
+        if self._queue is not None:
+            self._queue.reached(self._hurry)
         if reply.refusal:
             self._common.counters.reject("refused_by_other", reply.refusal, self._describe)
             raise _ChannelBroken(f"refused: {reply.refusal}")

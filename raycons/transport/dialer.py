@@ -13,6 +13,7 @@ from raycons.transport import resolving
 from raycons.transport.connection import Connection
 from raycons.transport.contract import Address
 from raycons.transport.local import connect_locally
+from raycons.transport.reconnect_queue import ReconnectQueue
 from raycons.transport.settings import TransportSettings
 
 
@@ -37,10 +38,12 @@ class Dialer:
         failed: Callable[[str], None] | None = None,
         may_dial: Callable[[], bool] = lambda: True,
         refused_backoff_s: float = 0.0,
+        queue_for: Callable[[Address], ReconnectQueue] | None = None,
     ) -> None:
         """`make` creates a connection; `failed` is called if an attempt opens no socket.
 
         `refused_backoff_s`: the longest pause after a refusal, if it exceeds `max_backoff_s`.
+        `queue_for`: where to wait while an address is down; None: retry independently.
         """
         self.address = address  # may be changed; the next attempt uses it
         self._make = make
@@ -50,6 +53,8 @@ class Dialer:
         self._failed = failed
         self._may_dial = may_dial
         self._refused_backoff_s = max(refused_backoff_s, settings.max_backoff_s)
+        self._queue_for = queue_for
+        self._queue: ReconnectQueue | None = None
         self._hurry = asyncio.Event()
         self._connection: Connection | None = None
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"dial {address}")
@@ -61,6 +66,7 @@ class Dialer:
     def stop(self) -> None:
         """Stop dialing; a connection without a completed greeting is closed."""
         self._task.cancel()
+        self._leave_queue()
         if self._connection is not None and self._connection.peer is None:
             self._connection.abort()
 
@@ -69,23 +75,34 @@ class Dialer:
         pause_s = self._settings.first_backoff_s
         while True:
             began = loop.time()
-            if self._may_dial():
+            may_dial = self._may_dial()
+            if may_dial:
                 await self._attempt()
+            self._leave_queue()
             connection = self._connection
             was_open = connection is not None and connection.peer is not None
-            if was_open and loop.time() - began > self._settings.max_backoff_s:
+            lasted = was_open and loop.time() - began > self._settings.max_backoff_s
+            if lasted:
                 pause_s = self._settings.first_backoff_s
             refused = connection is not None and connection.refused
             longest_s = self._refused_backoff_s if refused else self._settings.max_backoff_s
             pause_s = min(pause_s, longest_s)
             self._connection = None
             self._hurry.clear()
+            if self._queue_for is not None and may_dial and (connection is None or lasted):
+                self._queue = self._queue_for(self.address)
+                await self._queue.wait(self._hurry)
+                continue
             try:
                 async with asyncio.timeout(pause_s * self._random.uniform(0.5, 1.0)):
                     await self._hurry.wait()
                 pause_s = self._settings.first_backoff_s
             except TimeoutError:
                 pause_s = doubled(pause_s, longest_s)
+
+    def _leave_queue(self) -> None:
+        if self._queue is not None:
+            self._queue.leave(self._hurry)
 
     async def _attempt(self) -> None:
         """One connection, from the attempt to its end."""
@@ -98,6 +115,9 @@ class Dialer:
                 self._failed(f"{host}:{port} cannot be reached: {str(error) or 'no answer'}")
             return
         self._connection = connection
+        if self._queue_for is not None:
+            self._leave_queue()  # the address may have changed
+            self._queue_for(self.address).reached(self._hurry)
         # Not a plain await: stopping this task would cancel the future that others wait for.
         await asyncio.wait((connection.ended,))
 

@@ -3,7 +3,7 @@
 A driver may reach the ports of some members only, or lose the route to them while they live (a
 firewall). For each member separately:
 
-    sockets only --(no connection for PATIENCE_S, and its port refuses)--> also actor calls
+    sockets only --(no connection for GRACE_S; it runs, but its port refuses)--> also actor calls
     also actor calls --(a socket is open again)--> sockets only
 
 A port that accepts connections is never given up: actor calls would only hide the problem there
@@ -36,14 +36,17 @@ class FallbackClientTransport:
         sockets: MakeTransport,
         calls: MakeTransport,
         takes_connections: AcceptsConnections,
+        until_running: Callable[[PeerId], Awaitable[None]],
         patience_s: float | None = None,
     ) -> None:
         """`sockets` and `calls` create the two transports, each for the handler that it receives.
 
+        `until_running` waits while a member is down, because actor calls would not reach it either.
         `patience_s`: how long a member may be without a socket; None: the default.
         """
         self._handler = handler
         self._takes_connections = takes_connections
+        self._until_running = until_running
         self._patience_s = GRACE_S if patience_s is None else patience_s
         self._known: dict[PeerId, Address] = {}
         self._by_socket: set[PeerId] = set()  # members that a socket is open to
@@ -123,9 +126,10 @@ class FallbackClientTransport:
             self._waits[member] = waiting
 
     async def _wait(self, member: PeerId) -> None:
-        """Start actor calls if the port still refuses connections after `patience_s`."""
+        """Start actor calls if a running member still refuses connections after `patience_s`."""
         while True:
             await asyncio.sleep(self._patience_s)
+            await self._until_running(member)
             if not await self._takes_connections(self._known[member]):
                 break
         del self._waits[member]

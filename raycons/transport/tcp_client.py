@@ -19,6 +19,7 @@ from raycons.transport.dialer import Dialer
 from raycons.transport.frame_receiver import Deliver, TransportContext
 from raycons.transport.handshake import Handshake, RejectionReason
 from raycons.transport.network_filter import NetworkFilter
+from raycons.transport.reconnect_queue import reconnect_queue
 from raycons.transport.settings import TransportSettings
 from raycons.transport.turn import ClientTurnBatcher
 
@@ -157,6 +158,7 @@ class TcpClientTransport:
             failed=partial(self._unreachable, id),
             may_dial=lambda: not (self.gate.closed and self.gate.separates(id)),
             refused_backoff_s=self._settings.refused_backoff_s,
+            queue_for=partial(reconnect_queue, settings=self._settings, random=self._random),
         )
 
     def _dial(self, id: PeerId) -> Connection:

@@ -45,15 +45,21 @@ class Scene:
     def __init__(self) -> None:
         self.told: list[Any] = []
         self.shut: set[int] = set()
+        self.running = asyncio.Event()
+        self.running.set()
         self.sockets, self.calls = Way("socket", self.told), Way("call", self.told)
         self.transport = FallbackClientTransport(
             self,
             sockets=self.sockets,
             calls=self.calls,
             takes_connections=self._takes_connections,
+            until_running=self._until_running,
             patience_s=0.0,
         )
         self.transport.update_addresses(MEMBERS)
+
+    async def _until_running(self, member: int) -> None:
+        await self.running.wait()
 
     async def _takes_connections(self, at: Address) -> bool:
         return at.port not in self.shut
@@ -118,6 +124,18 @@ async def test_only_the_member_out_of_reach_is_called(scene: Scene) -> None:
         ("call", "flush"),
         ("received", 2, "c"),
     ]
+
+
+@played
+async def test_a_member_is_not_called_while_it_is_down(scene: Scene) -> None:
+    scene.running.clear()
+    await scene.shut_out(1)
+    await scene.shut_out(2)
+    assert scene.calls.known == set()
+    scene.shut.remove(1)
+    scene.running.set()
+    await turns()
+    assert scene.calls.known == {2}
 
 
 @played

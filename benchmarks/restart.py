@@ -1,0 +1,68 @@
+"""The time from killing all members until every watching client of one process sees a new write.
+
+Run it with `pytest -qs --fresh-workers benchmarks/restart.py`.
+"""
+
+# ruff: noqa: T201 - the results are its output
+
+from __future__ import annotations
+
+import asyncio
+import os
+import resource
+import signal
+import time
+from pathlib import Path
+
+import pytest
+
+from raycons import aio
+
+TIMEOUT_S = 120
+SETTLE_S = 3
+
+
+async def first_change(client: aio.AsyncCluster, revision: int) -> None:
+    """Wait for a write after `revision`."""
+    async for _ in client.kv().watch("key", after=revision):
+        return
+
+
+async def restart_s(path: Path, transport: str, count: int) -> float:
+    """Start a cluster with `count` watching clients, and time its restart."""
+    cluster = await aio.start(path.name, path=path, transport=transport, timeout=TIMEOUT_S)
+    clients: list[aio.AsyncCluster] = []
+    try:
+        revision = await cluster.kv().put("key", b"before")
+        pids = [replica.pid for replica in (await cluster.status()).replicas]
+        while len(clients) < count:
+            clients += await asyncio.gather(*(aio.connect(path.name) for _ in range(10)))
+        watches = asyncio.gather(*(first_change(client, revision) for client in clients))
+        await asyncio.sleep(SETTLE_S)
+        began, cpu_s = time.monotonic(), time.process_time()
+        for pid in pids:
+            os.kill(pid, signal.SIGKILL)
+        await cluster.kv().put("key", b"after", timeout=TIMEOUT_S)
+        write_s = time.monotonic() - began
+        await asyncio.wait_for(watches, TIMEOUT_S)
+        seconds, cpu_s = time.monotonic() - began, time.process_time() - cpu_s
+        print(
+            f"{transport}, {count} clients: the write after {write_s:.1f} s, "
+            f"all served after {seconds:.1f} s, with {cpu_s:.1f} s of their CPU time"
+        )
+        return seconds
+    finally:
+        await asyncio.gather(*(client.close() for client in [cluster, *clients]))
+        await aio.stop(path.name, destroy=True)
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.usefixtures("processes")
+@pytest.mark.parametrize("transport", ["tcp", "actor"])
+def test_restart(transport: str, tmp_path: Path) -> None:
+    """Ten clients, and then a thousand."""
+    _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+    few_s = asyncio.run(restart_s(tmp_path / "few", transport, 10))
+    many_s = asyncio.run(restart_s(tmp_path / "many", transport, 1000))
+    print(f"{transport}: {many_s / few_s:.1f} times as long")
