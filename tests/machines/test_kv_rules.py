@@ -664,6 +664,17 @@ def test_old_revisions_are_compacted_by_themselves() -> None:
     assert store.ask(Range(b"a", revision=11)) != store.ask(Range(b"a", revision=12))
 
 
+@pytest.mark.parametrize("limit", [{"keep_revisions": 20}, {"keep_bytes": 200, "bucket_bytes": 50}])
+def test_sweeps_keep_up_with_more_writes_than_one_sweep_deletes(limit: dict[str, int]) -> None:
+    store, sizes = Store(KeyValueSettings(sweep_records=2, **limit)), []
+    put = msgspec.msgpack.encode((Put(b"a", b""),))
+    for _ in range(200):  # the leader has one command of its own in flight
+        for body in filter(None, [store.machine.due_command(0), *[put] * 6]):
+            store.machine.apply(Command(1, 1, 0, 5, body))
+        sizes.append(store.history())
+    assert max(sizes[100:]) <= 1.1 * max(sizes[:100])
+
+
 def test_dead_records_are_not_live_before_they_are_swept(store: Store) -> None:
     for number in range(4):
         store.do(Put(b"a", b"%d" % number))

@@ -302,12 +302,8 @@ class KeyValueMachine:
         self._statistics.looked_us = time_us
         operations: tuple[AnyOperation, ...] = self._leases.due(time_us, self._may_delete)
         if not operations:
-            other = (
-                self._deferred_due()
-                or self._rate_limits.due(time_us)
-                or self._compaction.due(time_us)
-            )
-            operations = () if other is None else (other,)
+            other = self._deferred_due() or self._rate_limits.due(time_us)
+            operations = self._compaction.due(time_us) if other is None else (other,)
         timer_us = self._queues.timers.next_us(time_us)
         is_quiet = self._checkpoints.is_due(self._leases.time_us, time_us)
         if timer_us <= time_us or (is_quiet and timer_us < NEVER_US):

@@ -43,6 +43,8 @@ _MAX_COMPARED_BYTES = MIB // 8
 
 GRACE_US = 30_000_000  # for which history beyond `keep_bytes` stays
 FAR_TOO_LARGE = 4  # times `keep_bytes`; a larger history is compacted at once
+# Sweeps per command while writers outpace them. The leader has one such command in flight.
+CATCH_UP_SWEEPS = 8
 
 
 class _SweepProgress(msgspec.Struct, frozen=True, array_like=True):
@@ -63,6 +65,7 @@ class Compaction:
         self._progress = _SweepProgress()
         self._decoder = msgspec.msgpack.Decoder(_SweepProgress)
         self._planned = (0, 0)  # a compaction by size, and its time; only this replica knows it
+        self._is_behind = False  # the next compaction came due before the sweeps had finished
 
     def load(self) -> None:
         """Read the progress from the state."""
@@ -175,18 +178,19 @@ class Compaction:
         """Whether dead records are left."""
         return self._progress.swept < self._versions.compacted
 
-    def due(self, time_us: int) -> Compact | Sweep | None:
-        """The command that the leader should propose now, if any."""
+    def due(self, time_us: int) -> tuple[Compact | Sweep, ...]:
+        """The operations that the leader should propose now."""
+        versions, keep = self._versions, self._settings.keep_revisions
         too_large = self._size_limit_revision(time_us)
-        if too_large:  # before the sweeps, so that the bound holds while they lag
-            return Compact(too_large)
-        if self.is_sweeping:
-            return Sweep(self._settings.sweep_records)
-        keep = self._settings.keep_revisions
         # Compact in large steps, so that there are few commands, and sweeps can delete whole pages.
-        if keep and self._versions.revision - self._versions.compacted > 2 * keep:
-            return Compact(self._versions.revision - keep)
-        return None
+        too_long = keep > 0 and versions.revision - versions.compacted > 2 * keep
+        self._is_behind = self.is_sweeping and (self._is_behind or too_long or too_large > 0)
+        if too_large:  # before the sweeps, so that the bound holds while they lag
+            return (Compact(too_large),)
+        if self.is_sweeping:
+            count = CATCH_UP_SWEEPS if self._is_behind else 1
+            return (Sweep(self._settings.sweep_records),) * count
+        return (Compact(versions.revision - keep),) if too_long else ()
 
     def _size_limit_revision(self, time_us: int) -> int:
         """The revision to compact now because of the history's size; 0: none."""
