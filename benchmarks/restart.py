@@ -1,6 +1,6 @@
 """The time from killing all members until every watching client of one process sees a new write.
 
-Run it with `pytest -qs --fresh-workers benchmarks/restart.py`.
+Run it with `pytest -qs benchmarks/restart.py`.
 """
 
 # ruff: noqa: T201 - the results are its output
@@ -13,10 +13,13 @@ import resource
 import signal
 import time
 from pathlib import Path
+from typing import Literal
 
 import pytest
 
 from raycons import aio
+
+Transport = Literal["tcp", "actor"]
 
 TIMEOUT_S = 120
 SETTLE_S = 3
@@ -28,7 +31,7 @@ async def first_change(client: aio.AsyncCluster, revision: int) -> None:
         return
 
 
-async def restart_s(path: Path, transport: str, count: int) -> float:
+async def restart_s(path: Path, transport: Transport, count: int) -> float:
     """Start a cluster with `count` watching clients, and time its restart."""
     cluster = await aio.start(path.name, path=path, transport=transport, timeout=TIMEOUT_S)
     clients: list[aio.AsyncCluster] = []
@@ -59,7 +62,7 @@ async def restart_s(path: Path, transport: str, count: int) -> float:
 @pytest.mark.timeout(600)
 @pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("transport", ["tcp", "actor"])
-def test_restart(transport: str, tmp_path: Path) -> None:
+def test_restart(transport: Transport, tmp_path: Path) -> None:
     """Ten clients, and then a thousand."""
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
