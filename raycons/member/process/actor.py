@@ -127,4 +127,5 @@ def member_class(name: str, node: str | None) -> Any:
     }
     if node is not None:
         options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(node, soft=False)
-    return remote_class(portable(Member)).options(**options)
+    kind: type = portable(Member)
+    return remote_class(kind).options(**options)

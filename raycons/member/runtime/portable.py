@@ -12,7 +12,7 @@ from typing import Any
 
 
 @cache
-def portable(kind: type[Any]) -> type:
+def portable(kind: type[Any]) -> type[Any]:
     """The class for `ray.remote`. All public methods of `kind` must be `async def`."""
 
     def forwarder(name: str) -> Any:
