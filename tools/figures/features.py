@@ -92,3 +92,18 @@ def footprint(bench: Bench) -> Rows:
         "three idle members, % of a core": "idle: # % of a core",
     }.items():
         yield what, ranged(spread([float(printed(pattern, each)[0]) for each in outputs]))
+
+
+def overhead(bench: Bench) -> Rows:
+    """The CPU time that users wait for before anything is measured."""
+    output = bench(str, "benchmarks.overhead")
+    yield "step", "CPU seconds", "times as many bare Ray actors"
+    for what, name, has_baseline in (
+        ("start an `Experiment` with five members", "experiment", True),
+        ("between two rounds of a sweep with three members", "sweep round", True),
+        ("of that, open 64 connections", "64 connections", False),
+        ("print the command line's help", "raycons --help", False),
+    ):
+        middle, least, most = printed(rf"{name}: # CPU s \(# to #\)", output)
+        [ratio] = printed(f"{name}: .*, # times bare", output) if has_baseline else [""]
+        yield what, f"{middle} ({least} to {most})", ratio

@@ -15,6 +15,6 @@ TABLES: dict[str, Callable[[Bench], Rows]] = {
         *(comparisons.experiments, comparisons.agreement),
         *(recovery.catch_up, recovery.catch_up_targets),
         *(features.partition, features.queues, features.actors, features.transactions),
-        *(features.files, features.maps, features.footprint),
+        *(features.files, features.maps, features.overhead, features.footprint),
     )
 }
