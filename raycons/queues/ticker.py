@@ -10,7 +10,6 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable
-from datetime import UTC, datetime
 
 from raycons import errors
 from raycons.client.names import decode_name
@@ -25,7 +24,7 @@ from raycons.machines.kv.queues.messages import (
 )
 from raycons.member.clock import time_of_day
 from raycons.queues.listings import queue_name
-from raycons.queues.rules import LATE_US, ScheduleRule
+from raycons.queues.rules import LATE_US, ScheduleRule, tick_time
 
 _log = logging.getLogger(__name__)
 
@@ -88,7 +87,7 @@ class ScheduleTicker:
             return ()
         first, *others = ahead
         name, queue = decode_name(first.scheduled.name), queue_name(first.scheduled.queue)
-        until = datetime.fromtimestamp(first.last_us / 1e6, UTC)
+        until = tick_time(first.last_us)
         note = (
             f"schedule {name!r} of queue {queue!r} does not tick until {until:%Y-%m-%d %H:%M} UTC, "
             "because the head node's clock once showed that time; if the clock is right now, call "
