@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pkgutil
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
@@ -38,9 +39,9 @@ class Counterexample:
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
         if type(self) is Counterexample:  # 0.4.0 checked only variants, and had no subclasses
-            from raycons.lab.checking.variant_search import ExperimentCounterexample
-
-            object.__setattr__(self, "__class__", ExperimentCounterexample)
+            # Resolve the name that a pickle of today would contain.
+            name = "raycons.lab.checking.variant_search:ExperimentCounterexample"
+            object.__setattr__(self, "__class__", pkgutil.resolve_name(name))
             vars(self)["_end_s"] = 0.0
 
     def __repr__(self) -> str:
