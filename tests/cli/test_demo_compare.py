@@ -67,7 +67,7 @@ def test_a_variant_that_loses_writes_fails_the_demo(sandbox: Sandbox) -> None:
     code, report, page = short_comparison(sandbox, LEADER_COMMITS_ALONE)
     [row] = report.protocols
     assert (code, report.verdict, row.linearizable) == (1, False, False)
-    assert "CommitsAlone stays linearizable" in page and '<li class="holds">' not in page
+    assert "CommitsAlone is linearizable" in page and '<li class="holds">' not in page
     history = row.problems[0].partition("raycons check ")[2]
     assert sandbox.run("check", history).returncode == 1
 

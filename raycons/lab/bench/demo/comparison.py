@@ -33,7 +33,7 @@ from raycons.lab.chaos.recorded_clients import RECORDED_CLIENTS, RecordedClients
 SETUPS = (
     Setup(Shape()),
     Setup(Shape(protocol="multipaxos")),
-    Setup(Shape(protocol="multipaxos", roles=Roles())),
+    Setup(Shape(protocol="multipaxos", roles=Roles(proxies=0))),
 )
 CLIENTS = (1, 8, 64)
 ROUNDS = 3
@@ -149,7 +149,7 @@ async def _check(setup: Setup, clients: RecordedClients) -> CheckResult:
     history = await clients.check_history()
     holds = history.proof.holds
     detail = f"{history.operations:,} operations" if holds else history.proof.detail
-    return CheckResult(f"{_name(setup)} stays linearizable", holds, detail)
+    return CheckResult(f"the history of {_name(setup)} is linearizable", holds, detail)
 
 
 def _summarize(setup: Setup, records: ResultStore, check: CheckResult | None) -> ProtocolResult:
