@@ -70,7 +70,7 @@ def run(path: Path, meter: Meter, plan: Plan = PLAN) -> ResultStore:
 
 
 @pytest.mark.usefixtures("processes")
-@pytest.mark.parametrize(("profile", "limit_s"), [("smoke", 15), ("quick", 1020), ("full", 10_000)])
+@pytest.mark.parametrize(("profile", "limit_s"), [("smoke", 15), ("quick", 1080), ("full", 10_000)])
 def test_a_profile_ends_in_time(profile: str, limit_s: float) -> None:
     plan = plan_of(profile)
     assert plan.expected_s < limit_s

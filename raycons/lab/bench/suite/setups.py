@@ -18,7 +18,7 @@ from raycons.lab.bench.suite.plan import PlannedCase
 from raycons.lab.variants.rules import Rules
 
 PROTOCOL_NAMES = {"raft": "Raft", "multipaxos": "MultiPaxos", "caspaxos": "CASPaxos"}
-MEMBER_START_S = 1.4  # on two cores, including its stop
+MEMBER_START_S = 0.9  # on two cores, including its stop
 
 RoundTrips = float | tuple[tuple[float, ...], ...]
 
