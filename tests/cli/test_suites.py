@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raycons.lab.bench.suite.environment import describe_environment
 from raycons.lab.bench.suite.profiles import plan_of
 from raycons.lab.bench.suite.records import ResultStore
@@ -9,7 +11,10 @@ from raycons.lab.bench.suite.runner import begin_suite
 from tests.cli.sandbox import Sandbox
 
 
-def test_a_suite_that_cannot_begin_says_what_to_do(sandbox: Sandbox) -> None:
+def test_a_suite_that_cannot_begin_says_what_to_do(
+    sandbox: Sandbox, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAYCONS_HOME", sandbox.environment["RAYCONS_HOME"])  # the same disk
     out = sandbox.root / "out"
     lonely = sandbox.run("bench", "suite", "--ray", "127.0.0.1:1", "--out", str(out))
     assert lonely.returncode == 1

@@ -61,7 +61,7 @@ def member_spec(root: Path, id: int, **fields: Any) -> MemberSpec:
 def leave_ray_out(patch: pytest.MonkeyPatch, host: str = "127.0.0.1") -> None:
     """Let members run without a Ray."""
 
-    async def no_upkeep(self: MemberProcess, shell: Any, pause: float) -> None:
+    async def no_upkeep(self: MemberProcess, *arguments: Any) -> None:
         """Metrics and the search for peers go through Ray."""
 
     patch.setattr(lifecycle, "_node_id", lambda: "node")
