@@ -82,7 +82,8 @@ def test_the_gateway_and_etcd_are_measured_by_one_client() -> None:
     for case, measured in zip(cases, uvloop.run(measure()), strict=True):
         each = 1000 if case.operation == "watch" else 1
         operations = measured.figures["operations_per_second"] * case.seconds
-        assert operations == pytest.approx(each * len(measured.samples), abs=0.1)
+        in_flight = len(measured.samples) - round(operations / each)  # at the end
+        assert 0 <= in_flight <= case.clients
 
 
 @pytest.mark.long

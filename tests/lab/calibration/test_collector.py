@@ -3,7 +3,6 @@
 import contextlib
 import gc
 import weakref
-from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
@@ -20,15 +19,6 @@ from tests.lab.calibration.servers import ModelServer, collects_garbage
 from tests.lab.calibration.virtual_time import run
 
 LOOPS = [partial(closed_loop, clients=2), partial(open_loop, operations_per_second=10)]
-
-
-@pytest.fixture(autouse=True)
-def own_settings() -> Iterator[None]:
-    before = gc.get_threshold()
-    gc.set_threshold(600, 11, 12)
-    yield
-    gc.set_threshold(*before)
-    gc.enable()
 
 
 def settings() -> object:
