@@ -9,7 +9,7 @@ import pytest
 from tests.cluster.test_nodes import started, told_by
 
 PROGRAM = """
-import asyncio, socket
+import asyncio, socket, time
 from raycons.lab.bench.suite.loads import clusters
 
 with socket.create_server(("127.0.0.1", 0)) as free:
@@ -18,6 +18,11 @@ disk = home / "node"
 os.environ["RAYCONS_HOME"] = str(disk)
 head = {"num_cpus": 1, "object_store_memory": 80 << 20, "include_dashboard": False}
 Cluster(initialize_head=True, head_node_args={**head, "ray_client_server_port": port})
+for _ in range(600):  # the server of Ray Client starts after its node
+    with socket.socket() as probe:
+        if probe.connect_ex(("127.0.0.1", port)) == 0:
+            break
+    time.sleep(0.1)
 os.environ |= {"RAYCONS_HOME": str(home / "laptop"), "RAY_ADDRESS": f"ray://127.0.0.1:{port}"}
 
 async def closed_port(host, port, **_):
