@@ -119,7 +119,8 @@ class _Program:
     """The methods of a class, and the user's code that they can reach.
 
     A helper's method counts only if some code names it, or calls `getattr`, because several
-    protocols may use different parts of one helper. Without `helpers`, only functions are followed.
+    protocols may use different parts of one helper. Without `helpers`, a function leads only to
+    the functions of its own module.
     """
 
     def __init__(self, protocol: type[Node], *, helpers: bool = True) -> None:
@@ -168,8 +169,12 @@ class _Program:
             self.code.append((code, function))
             self._names.update(code.co_names)
             variables = _variables(code, function)
-            yield from list(variables.values())
-            yield from _loaded(code, variables)
+            if self._helpers:
+                yield from list(variables.values())
+                yield from _loaded(code, variables)
+            else:
+                functions = filter(inspect.isfunction, variables.values())
+                yield from (it for it in functions if it.__module__ == function.__module__)
 
     def _visit_helper(self, value: Any) -> Iterator[object]:
         if isinstance(value, type):

@@ -91,9 +91,43 @@ def test_the_field_of_a_record_is_no_role():
     assert not mentions(starting(lambda self: getattr(View(Ballot("m1")), self.name)), "leader")
 
 
-def test_a_predicate_does_not_excuse_a_helper_that_never_decides():
-    result = check(starting(lambda self: Learner().learn(self)), seeds=2, always=lambda nodes: True)
-    assert result.violations[0].invariant == "progress"
+@pytest.mark.parametrize(
+    "on_start", [lambda self: Learner().learn(self), lambda self: Learner.learn(None, self)]
+)
+def test_with_a_predicate_a_helper_that_never_decides_gets_a_remark(on_start):
+    protocol = starting(on_start)
+    result = check(protocol, seeds=2, always=bool)
+    assert result and not result.progress_checked and "no run reached" in result.remarks[0]
+    assert not check(protocol, seeds=2, always=bool, strict=True)
+    assert check(protocol, seeds=2, eventually=bool, strict=True)
+    assert check(protocol, seeds=2).violations[0].invariant == "progress"
+
+
+@pytest.mark.parametrize(("module", "passes"), [(__name__, False), ("helpers", True)])
+def test_a_function_must_decide_only_in_the_module_of_its_node(module, passes):
+    def learn(node):
+        if not node.members:
+            node.decide(0, "v")
+
+    learn.__module__ = module
+    assert bool(check(starting(lambda self: [learn(self)]), seeds=2, always=bool)) is passes
+
+
+def test_a_helper_that_decides_in_some_runs_must_decide_in_all():
+    class Decider:
+        def learn(self, node):
+            node.decide(0, "v")
+
+    class NeverResends(Node):
+        replicas = 1
+
+        def on_start(self):
+            self.send(self.name, "vote")
+
+        def on_vote(self, sender):
+            Decider().learn(self)
+
+    assert check(NeverResends, always=bool).violations[0].invariant == "progress"
 
 
 def test_a_helper_with_other_roles_promises_no_leader():
@@ -112,7 +146,7 @@ def test_a_kind_of_message_is_no_call():
         def __init__(self):
             self.kind = kinds.decide
 
-    assert check(starting(lambda self: [Sender()]), seeds=2, always=lambda nodes: True)
+    assert not refers_to(starting(lambda self: [Sender()]), "decide")
 
 
 def elapsed():

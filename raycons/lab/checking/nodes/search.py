@@ -28,7 +28,7 @@ from raycons.lab.checking.nodes.ticks import Ticks, foldings
 from raycons.lab.checking.program import Step as Call
 from raycons.lab.experiments.spec import check_count
 from raycons.lab.nodes.agreement import rival_leader_remarks
-from raycons.lab.nodes.inspection import real_clock_remarks
+from raycons.lab.nodes.inspection import real_clock_remarks, refers_to
 from raycons.lab.nodes.mistakes import NodeError
 from raycons.lab.nodes.node import Node
 
@@ -46,6 +46,11 @@ TICKS_PER_STEP = 10  # in that budget
 PROGRESS_UNCHECKED = (
     "Progress was not checked, because the class has no clients and never called decide. State its "
     "goal with eventually=, or pass liveness=False."
+)
+HELPER_NEVER_DECIDED = (
+    "Progress was not checked. A helper calls decide, but no run reached that call. If it should "
+    "have, the protocol is stuck. Otherwise state its goal with eventually=, or pass "
+    "liveness=False."
 )
 
 
@@ -172,7 +177,7 @@ class NodeSearch:
         spec = self.subject
         has_goal = bool(spec.operations or spec.must_decide or spec.eventually)
         if self._liveness and not has_goal:
-            remarks["progress"] = PROGRESS_UNCHECKED
+            remarks["progress"] = self._progress_remark
         learners = [it for it in cluster.members if it not in cluster.acceptors - cluster.deciders]
         return run._replace(
             model=self._model,
@@ -194,6 +199,10 @@ class NodeSearch:
     def require_decisions(self) -> None:
         """Demand a call of `decide` in every run, after one has shown that the class makes any."""
         self.subject.must_decide = self.subject.decides_unseen = True
+
+    @cached_property
+    def _progress_remark(self) -> str:
+        return HELPER_NEVER_DECIDED if refers_to(self.protocol, "decide") else PROGRESS_UNCHECKED
 
     @cached_property
     def _ticks(self) -> Ticks:

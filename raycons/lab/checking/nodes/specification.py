@@ -85,8 +85,9 @@ class Specification:
         self.predicates = [*self.always, *self.eventually]
         self.linearizable = check_switch("linearizable", linearizable)
         self.operations = client_operations(protocol)
+        # A helper may decide only for other protocols, so its call counts once a run has made it.
         self.must_decide = not self.operations and (
-            not self.predicates or refers_to(protocol, "decide")
+            not self.predicates or refers_to(protocol, "decide", helpers=False)
         )
 
     def arguments(self) -> dict[str, Any]:
