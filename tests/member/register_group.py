@@ -37,6 +37,7 @@ class Member:
 
     def __init__(self, id: int, configuration: Configuration) -> None:
         self.id = id
+        self.random = Random(id)  # outlives restarts, so each process draws another nonce
         self.store = MemoryStore()
         bootstrap(self.store, GROUP, id, 100 + id, configuration)
         self.sent: list[tuple[int, Any]] = []
@@ -53,7 +54,7 @@ class Member:
             ports=self,
             key_value=KeyValueSettings(),
             registers=RegisterSettings(collect_after_s=1.0),
-            random=Random(self.id),
+            random=self.random,
             now=now,
         )
 

@@ -49,6 +49,26 @@ def test_an_answer_leaves_when_the_disk_has_what_it_says() -> None:
     assert [type(message) for message in bundle.messages] == [Promise]
 
 
+def test_an_answer_to_a_query_from_before_a_restart_serves_no_read() -> None:
+    group = Group()
+    group.do(3, commands.Put(b"a", b"old"))
+    reader, slow = group.members[1], group.members[2]
+    read = Read(1, 0, 0, encode((commands.Range(b"a"),)))
+    reader.engine.handle_client(CLIENT, read, 0.0)
+    reader.engine.end_of_turn(0.0)
+    slow.engine.receive(1, dict(reader.sent)[2], 0.0)
+    slow.engine.end_of_turn(0.0)
+    _, delayed = slow.sent.pop()
+
+    group.down = {1}
+    assert group.do(3, commands.Put(b"a", b"new"), number=2)
+    reader.open(0.0)
+    assert group.ask(1, read) is None
+    reader.engine.receive(2, delayed, 0.0)  # agrees with the reader's own, outdated acceptor
+    reader.engine.end_of_turn(0.0)
+    assert reader.told == []
+
+
 def test_one_frame_and_one_sync_cover_many_keys() -> None:
     group = Group()
     one, other = group.members[1], group.members[2]

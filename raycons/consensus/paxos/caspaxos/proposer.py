@@ -26,7 +26,7 @@ Rules of this file:
 - Pure: events in, `drain` returns the effects; `now` is in seconds of any clock that never runs
   backwards.
 - `state` is on disk before any answer that depends on it leaves. Nothing else has to be: a new
-  process has another nonce, and so other ballots.
+  process has another nonce, and so other ballots and query numbers.
 """
 
 from __future__ import annotations

@@ -114,7 +114,8 @@ class Rounds:
         self._touched: dict[Key, None] = {}  # the keys whose slot may have something to start
         self._rtt = LatencyEstimator(settings.patience_s)  # of one phase, or one query
         self._window = ValueWindow(size_of)
-        self._reads = 0
+        # Numbers the queries. A late answer to a query from before a restart must match none.
+        self._reads = nonce
         self._effects: list[Effect] = []
         self.sync_s = 0.0  # how long the acceptors' syncs take, as far as the engine knows
         self.waiting = 0  # requests without an outcome
