@@ -58,6 +58,11 @@ class Member:
             now=now,
         )
 
+    @property
+    def has_more_work(self) -> bool:
+        """Whether it has left large values for its next turn."""
+        return self.engine.next_deadline() == 0.0 < self.engine.config_manager.next_deadline()
+
     def send(self, to: int, message: Any) -> None:
         self.sent.append((to, message))
 
@@ -109,6 +114,10 @@ class Group:
                     busy = True
                     number, member.asked_sync = member.asked_sync, 0
                     member.engine.durable(number, self.now)
+                    member.engine.end_of_turn(self.now)
+                if id not in self.down and member.has_more_work:
+                    busy = True
+                    member.engine.tick(self.now)
                     member.engine.end_of_turn(self.now)
             if not busy:
                 return

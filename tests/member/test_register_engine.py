@@ -129,7 +129,7 @@ def test_reads_that_an_answer_has_no_room_for_get_no_result() -> None:
         group.do(1, commands.Put(key, bytes(MIB)), number=number)
     answer = group.ask(2, Read(100, 0, 0, encode([commands.Range(key) for key in keys])))
     found = msgspec.msgpack.decode(answer.body, type=commands.Results)
-    assert [one.pairs[0].key for one in found] == keys[:8]
+    assert [one.pairs[0].key for one in found] == keys[:2]
 
 
 def test_a_member_that_restarts_goes_on_from_its_store() -> None:

@@ -18,13 +18,14 @@ from raycons.consensus.paxos.caspaxos.messages import (
     Query,
     Refusal,
     Told,
+    TooLarge,
 )
 
 MAX_BUNDLE_BYTES = 2 * 1024 * 1024
 MESSAGE_BYTES = 64  # the maximum size of a message without its keys and values
 
 _WITH_VALUE = frozenset({Accept, Promise, Told})
-_WITH_KEY = frozenset({Prepare, Accepted, Refusal, Outdated, Query})
+_WITH_KEY = frozenset({Prepare, Accepted, Refusal, Outdated, Query, TooLarge})
 
 
 def pack_bundles(messages: list[Message]) -> list[Bundle]:
@@ -34,7 +35,7 @@ def pack_bundles(messages: list[Message]) -> list[Bundle]:
     made: list[Bundle] = []
     begin, size = 0, 0
     for place, message in enumerate(messages):
-        grows = _size_bytes(message)
+        grows = message_bytes(message)
         if size and size + grows > MAX_BUNDLE_BYTES:
             made.append(Bundle(tuple(messages[begin:place])))
             begin, size = place, 0
@@ -43,7 +44,7 @@ def pack_bundles(messages: list[Message]) -> list[Bundle]:
     return made
 
 
-def _size_bytes(message: Any) -> int:
+def message_bytes(message: Any) -> int:
     """The approximate size, which depends mostly on keys and values."""
     kind = type(message)
     if kind in _WITH_VALUE:

@@ -57,6 +57,7 @@ from raycons.consensus.paxos.caspaxos.transition import Change, Decided, Deleted
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.kv.settings import KeyValueSettings
 from raycons.machines.register import REMEDY, Quiesce, RegisterMachine, Request
+from raycons.member.caspaxos.backlog import Backlog
 from raycons.member.caspaxos.bundles import pack_bundles
 from raycons.member.caspaxos.configurations import ConfigurationManager, quorums_of
 from raycons.member.caspaxos.listing import list_registers
@@ -150,6 +151,7 @@ class RegisterEngine:
         registry = RegisterMachine(key_value, registers)
         registry.highest = self._storage.acceptor.erased
         self.acceptor = Acceptor(self._storage, self._storage.acceptor, known.epoch)
+        self._backlog = Backlog(self._storage, registers.give_up_s)
         self.proposer = Proposer(
             self.id,
             random.getrandbits(48),
@@ -159,7 +161,7 @@ class RegisterEngine:
             self._storage.proposer,
             known.epoch,
             quorums_of(known.configuration, self.id),
-            self._storage.size_of,
+            self._backlog.size_of,
         )
         self.collector = Collector(self.proposer, COLLECT, random.getrandbits(40))
         self._service = RegisterService(
@@ -169,7 +171,7 @@ class RegisterEngine:
             ports,
             incarnation(store),
             key_value.max_queries_bytes,
-            self._storage.size_of,
+            self._backlog.size_of,
         )
         self.config_manager = ConfigurationManager(
             self._storage, self.proposer, ports, random, self._adopted
@@ -267,6 +269,8 @@ class RegisterEngine:
         while held and held[0][0] <= self._durable:
             for to, message in held.popleft()[1]:
                 self._send(to, message)
+        if self._backlog.last_write <= self._durable:
+            return True  # the deadline has changed
         return bool(self._own or self._out or self.proposer.pending)
 
     def tick(self, now: float) -> None:
@@ -275,13 +279,21 @@ class RegisterEngine:
         self.proposer.tick(now)
         self.collector.tick(now)
         self.config_manager.tick(now)
+        if self._backlog.last_write <= self._durable:
+            for sender, request in self._backlog.next_batch(now):
+                self._accept(sender, request, now)
+        if now >= self._service.read_pacer.resume_at:
+            self._service.read_pacer.resume(now)
         if now >= self._tombstones.due:
             self._write()  # because the store lists the keys
             self._tombstones.collect(self.configuration, now)
 
     def next_deadline(self) -> float:
         """See GroupEngine."""
+        if self._backlog.last_write <= self._durable:
+            return 0.0
         return min(
+            self._service.read_pacer.resume_at,
             self.proposer.next_deadline(),
             self.collector.next_deadline(),
             self.config_manager.next_deadline(),
@@ -301,6 +313,7 @@ class RegisterEngine:
         self._write()
         if self._number > written:
             self._syncs.requested(self._number, now)
+        self._backlog.written(self._number)
         answers, self._answers = self._answers, []
         if self._number <= self._durable:
             for to, message in answers:
@@ -386,7 +399,9 @@ class RegisterEngine:
                 self.proposer.receive(sender, message, now)
             return
         if type(message) in _TO_ACCEPTOR:
-            self._accept(sender, message, now)
+            has_room = self._storage.traffic_bytes < self._backlog.full_at_bytes
+            if has_room or not self._backlog.defers(sender, message, now):
+                self._accept(sender, message, now)
             return
         match message:
             case Outgrow(_, _, _, epoch) if epoch != self.config_manager.epoch:
@@ -452,7 +467,7 @@ class RegisterEngine:
     def _decided(self, effect: Decided, now: float) -> None:
         request = effect.request
         if isinstance(request, Request):
-            self._service.decided(effect)
+            self._service.decided(effect, now)
         elif request == COLLECT:
             self.collector.settled(effect.key, effect.ballot, effect.outcome, now)
         else:
@@ -460,7 +475,7 @@ class RegisterEngine:
 
     def _gave_up(self, effect: GaveUp, now: float) -> None:
         if isinstance(effect.request, Request):
-            self._service.gave_up(effect)
+            self._service.gave_up(effect, now)
         elif effect.request == COLLECT:
             self.collector.unsettled(effect.key, now)
         else:

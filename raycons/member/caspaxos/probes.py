@@ -10,6 +10,7 @@ probe gets no reply if messages are lost. See `raycons.client.requests.probing`.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import NamedTuple
 
 import msgspec
@@ -33,7 +34,9 @@ class _Probe(NamedTuple):
 class Probes:
     """The probes that wait for a quorum, and the measurements for their replies."""
 
-    def __init__(self) -> None:
+    def __init__(self, queued_s: Callable[[ClientId, float], float]) -> None:
+        """`queued_s` returns how long a client has been waiting behind large values."""
+        self._queued_s = queued_s
         self._waiting: dict[int, _Probe] = {}  # by the number of the query
         self._numbers: dict[ClientId, int] = {}  # of each client's latest probe
         self._number = 0
@@ -85,7 +88,9 @@ class Probes:
             return None
         del self._waiting[answer.number]
         self._sync_s, self._replied_at = max(probe.syncs_s.values()), now
-        reply = ProbeReply(self._sync_s, self._agreed(probe.client, now))
+        # As with a slow disk, the client should wait: a retry elsewhere would double the work.
+        delay_s = max(self._sync_s, self._queued_s(probe.client, now))
+        reply = ProbeReply(delay_s, self._agreed(probe.client, now))
         return probe.client, StatusReply(probe.request, msgspec.msgpack.encode(reply))
 
     def _agreed(self, client: ClientId, now: float) -> frozenset[ReplicaId] | None:

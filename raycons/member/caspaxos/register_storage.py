@@ -87,6 +87,7 @@ class RegisterStorage:
         self._cached_bytes = 0
         self._large: dict[Key, int] = {}  # the sizes of values that are too large for the cache
         self._batch = Batch()  # the changes of other records
+        self.traffic_bytes = 0  # of all registers that were loaded or changed
 
     def _read(self, key: bytes, kind: type[T]) -> T | None:
         raw = self._store.get(Space.META, key)
@@ -113,6 +114,7 @@ class RegisterStorage:
         raw = self._store.get(Space.CURRENT, self._prefix + key)
         if raw is None:
             return None
+        self.traffic_bytes += len(raw)
         try:
             register = _decode_register(raw)
         except msgspec.MsgspecError as error:
@@ -120,16 +122,21 @@ class RegisterStorage:
         self._cache(key, register)
         return register
 
-    def size_of(self, key: Key) -> int:
-        """The size of a register's value; 0 if this member does not have it."""
-        if key in self._large:
-            return self._large[key]
-        register = self._cached[key] if key in self._cached else self.get(key)
-        return 0 if register is None else len(register.value)
+    def known_size(self, key: Key) -> int | None:
+        """The size of a register's value as last written; None if only the store can tell."""
+        return len(self._cached[key].value) if key in self._cached else self._large.get(key)
+
+    def is_tombstone(self, key: Key) -> bool:
+        """Whether the register is a tombstone; this loads no value."""
+        if key in self._changed or key in self._cached:
+            register = self.get(key)
+            return register is not None and register.deleted
+        return self._store.get(Space.HISTORY, self._prefix + key) is not None
 
     def put(self, key: Key, register: Register) -> None:
         """See Registers."""
         self._changed[key] = register
+        self.traffic_bytes += len(register.value)
 
     def erase(self, key: Key) -> None:
         """See Registers."""

@@ -4,6 +4,9 @@ Clients use the same protocol as for other groups. Each operation of a frame is 
 register of its key, and the member answers when all of them are decided. A session is only a number
 here, higher than all forgotten sessions that this member has seen (see `machines.register`). Every
 register stores its recent answers under these numbers.
+
+A large read begins only when there is room for its answer (see `read_pacing`). If its values
+turn out much larger than estimated, the member discards them, and the read waits for more room.
 """
 
 from __future__ import annotations
@@ -13,15 +16,32 @@ from typing import Any
 
 import msgspec
 
+from raycons.config import MIB
+from raycons.consensus.contract import NEVER
+from raycons.consensus.paxos.caspaxos.messages import SMALL_BYTES
 from raycons.consensus.paxos.caspaxos.proposer import Proposer
 from raycons.consensus.paxos.caspaxos.transition import Decided, GaveUp
 from raycons.consensus.quorum import ReplicaId
-from raycons.machines.kv.commands import DOUBTFUL, FORGOTTEN, Failed, Operations, Queries, Range
+from raycons.machines.kv.commands import (
+    DOUBTFUL,
+    FORGOTTEN,
+    Failed,
+    Operations,
+    Queries,
+    Range,
+    RangeDone,
+)
 from raycons.machines.kv.mvcc.ranges import results_that_fit
 from raycons.machines.kv.settings import invalid_failure
 from raycons.machines.register import RegisterMachine, Request
 from raycons.machines.sessions import commands as sessions
 from raycons.member.caspaxos.probes import Probes
+from raycons.member.caspaxos.read_pacing import (
+    SMALL_ANSWER_BYTES,
+    PendingRead,
+    ReadPacer,
+    queries_that_fit,
+)
 from raycons.member.contract import Addresses
 from raycons.member.ports import EnginePorts
 from raycons.member.protocol import NO_LOG, Answer, LeaderHint, Read, RefusalCode, Refused, Submit
@@ -29,6 +49,8 @@ from raycons.member.serving.applier import MACHINE
 from raycons.transport.contract import ClientId
 
 MAX_WAITING = 100_000  # operations that wait at one member
+MAX_WAITING_BYTES = 32 * MIB  # of large commands; above this, only small ones are accepted
+STALLED_S = 1.0  # without any decision, after which clients should try another member
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_command = msgspec.msgpack.Decoder(sessions.SessionCommand).decode
@@ -38,19 +60,19 @@ _decode_queries = msgspec.msgpack.Decoder(Queries).decode
 _MALFORMED = (msgspec.DecodeError, RecursionError)
 
 
-class OperationBatch:
+class OperationBatch(msgspec.Struct, eq=False):
     """Operations that arrived together and are answered together."""
 
-    __slots__ = ("client", "left", "lost", "reads", "request", "results", "touched")
-
-    def __init__(self, client: ClientId, request: int, size: int, reads: bool) -> None:
-        self.client = client
-        self.request = request
-        self.results: list[Any] = [None] * size
-        self.left = size
-        self.reads = reads
-        self.lost = False  # whether some operation has no outcome
-        self.touched = False  # whether some operation was or may have been carried out
+    client: ClientId
+    request: int
+    since: float
+    read: PendingRead | None = None  # None: a command
+    reserved_bytes: int = 0  # for a large command, or for the answer to a large read
+    found_bytes: int = 0  # of the large values among the results
+    results: list[Any] = []
+    left: int = 0  # operations without a result; 0: the frame has ended
+    lost: bool = False  # whether some operation has no outcome
+    touched: bool = False  # whether some operation was or may have been carried out
 
 
 class RegisterService:
@@ -82,7 +104,10 @@ class RegisterService:
         self._process = (id % 2**12) << 14 | incarnation % 2**14
         self._stamp = 0  # of the last session
         self._count = 0  # the number of sessions with this stamp
-        self.probes = Probes()
+        self._command_bytes = 0  # of the large commands that wait
+        self._decided_at = -NEVER
+        self.read_pacer = ReadPacer(ports, self._begin_large_read)
+        self.probes = Probes(self._queued_s)
         self.serves = False  # whether this member is part of the cluster
 
     @property
@@ -100,8 +125,10 @@ class RegisterService:
     def disconnected(self, client: ClientId) -> None:
         """A client's connection ended; cancel its operations that have not begun."""
         self.probes.disconnected(client)
-        for requests in self._clients.pop(client, {}).values():
-            self._proposer.withdraw(requests)
+        self.read_pacer.forget(client)
+        for frame in [*self._clients.get(client, ())]:
+            self._proposer.withdraw(self._remove(frame))
+        self._clients.pop(client, None)
 
     def update_addresses(self, addresses: Addresses) -> None:
         """Send the members' current addresses to all clients."""
@@ -126,6 +153,14 @@ class RegisterService:
     def _announcement(self) -> LeaderHint:
         return LeaderHint(0, self._id if self.serves else 0, self._addresses, NO_LOG)
 
+    def _queued_s(self, client: ClientId, now: float) -> float:
+        """How long `client` has been waiting behind large values; 0 if nothing makes progress."""
+        is_busy = self._proposer.has_large_values or self.read_pacer.waiting
+        if not is_busy or now > self._decided_at + STALLED_S:
+            return 0.0
+        begun = [frame.since for frame in self._clients.get(client, ())]
+        return now - min([now, *begun, self.read_pacer.waiting_since(client)])
+
     # --- requests ---------------------------------------------------------------------------------
 
     def submit(self, client: ClientId, message: Submit, now: float) -> None:
@@ -144,7 +179,10 @@ class RegisterService:
             case sessions.Execute(session, number, acknowledged, body):
                 operations = self._operations(bytes(body))
                 identity = (session, number, acknowledged)
-                self._begin(client, message.request, operations, identity, now)
+                frame = OperationBatch(client, message.request, now)
+                if len(message.payload) > SMALL_BYTES:
+                    frame.reserved_bytes = len(message.payload)
+                self._begin(frame, operations, identity, now)
             case sessions.OpenSession(_, ttl_s):
                 self._answer(
                     client, message.request, sessions.SessionOpened(self._new_session(), ttl_s)
@@ -160,19 +198,24 @@ class RegisterService:
         if not self._admit(client, message):
             return
         try:
-            queries: Sequence[Range | Failed] = self._that_fit(_decode_queries(message.payload))
+            queries = _decode_queries(message.payload)
         except _MALFORMED as error:
-            queries = (invalid_failure(f"these bytes are no ranges: {error}"),)
-        self._begin(client, message.request, queries, None, now)
+            failure = invalid_failure(f"these bytes are no ranges: {error}")
+            self._ports.respond(client, Answer(message.request, _encode([failure])))
+            return
+        read = PendingRead(message, *queries_that_fit(queries, self._size_of), now)
+        if read.size_bytes > SMALL_ANSWER_BYTES:
+            self.read_pacer.submit(client, read, now)
+        else:
+            self._begin(OperationBatch(client, message.request, now, read), read.queries, None, now)
 
-    def _that_fit(self, queries: Sequence[Range]) -> Sequence[Range]:
-        """The first queries, whose results will fill an answer; the client repeats the others."""
-        room_bytes = self._max_queries_bytes
-        for count, query in enumerate(queries[:-1], 1):
-            room_bytes -= self._size_of(query.key)
-            if room_bytes < 0:
-                return queries[:count]
-        return queries
+    def _begin_large_read(self, client: ClientId, read: PendingRead, now: float) -> None:
+        message = read.message
+        if self.read_pacer.sheds(client, message, now - read.since):
+            return
+        if self._admit(client, message):  # this member may have been removed meanwhile
+            frame = OperationBatch(client, message.request, read.since, read, read.size_bytes)
+            self._begin(frame, read.queries, None, now)
 
     def _operations(self, body: bytes) -> Sequence[Any]:
         try:
@@ -187,8 +230,11 @@ class RegisterService:
         elif not self.serves:
             text = "this member has left the cluster, or has not joined it yet"
             self._refuse(client, message.request, RefusalCode.NOT_LEADER, text)
-        elif self._proposer.waiting >= MAX_WAITING:
+        elif self._proposer.waiting + self.read_pacer.waiting >= MAX_WAITING:
             text = f"its limit is {MAX_WAITING} waiting operations"
+            self._refuse(client, message.request, RefusalCode.OVERLOADED, text)
+        elif self._command_bytes >= MAX_WAITING_BYTES and len(message.payload) > SMALL_BYTES:
+            text = f"its limit is {MAX_WAITING_BYTES} bytes of waiting commands"
             self._refuse(client, message.request, RefusalCode.OVERLOADED, text)
         else:
             return True
@@ -196,8 +242,7 @@ class RegisterService:
 
     def _begin(
         self,
-        client: ClientId,
-        request: int,
+        frame: OperationBatch,
         operations: Sequence[Any],
         identity: tuple[int, int, int] | None,
         now: float,
@@ -207,7 +252,9 @@ class RegisterService:
         Accept all operations or none, because the client retries the whole frame. So a frame can
         exceed the limit for one key, if there was any room.
         """
-        frame = OperationBatch(client, request, len(operations), identity is None)
+        client, request = frame.client, frame.request
+        frame.left = len(operations)
+        frame.results = [None] * frame.left
         session, number, acknowledged = identity or (0, 0, 0)
         begun: list[tuple[bytes, Request]] = []
         for place, operation in enumerate(operations):
@@ -231,45 +278,86 @@ class RegisterService:
             if session:  # one key of each frame is sample enough
                 self.probes.note_write(client, begun[number % len(begun)][0], now)
             self._clients.setdefault(client, {})[frame] = begun
+            if frame.reserved_bytes:
+                self._reserve(frame, begun)
         else:
-            self._finish(frame)
+            self._finish(frame, now)
+
+    def _reserve(self, frame: OperationBatch, begun: list[tuple[bytes, Request]]) -> None:
+        if frame.read is not None:
+            self.read_pacer.reserve(frame.reserved_bytes)
+            return
+        self._command_bytes += frame.reserved_bytes
+        for key, asked in begun:
+            size_bytes = len(getattr(asked.operation, "value", b""))
+            if size_bytes > SMALL_BYTES:
+                self._proposer.expect(key, max(size_bytes, self._size_of(key)))
+
+    def _remove(self, frame: OperationBatch) -> list[tuple[bytes, Request]]:
+        """End a frame, so that further outcomes are ignored; returns its requests."""
+        frame.left = 0
+        if frame.read is None:
+            self._command_bytes -= frame.reserved_bytes
+        elif frame.reserved_bytes:
+            self.read_pacer.release(frame.reserved_bytes)
+        return self._clients[frame.client].pop(frame)
 
     # --- outcomes ---------------------------------------------------------------------------------
 
-    def decided(self, effect: Decided) -> None:
+    def decided(self, effect: Decided, now: float) -> None:
         """A register carried out an operation, or refused it."""
         frame, place = effect.request.token
-        outcome = effect.outcome
+        outcome, self._decided_at = effect.outcome, now
+        if not frame.left:
+            return
+        if type(outcome) is RangeDone and outcome.pairs:
+            size_bytes = len(outcome.pairs[0].value or b"")
+            if size_bytes > SMALL_BYTES and self._restarts(frame, size_bytes, now):
+                return
         if outcome == FORGOTTEN and effect.repeated:
             outcome = DOUBTFUL  # an earlier attempt of this member may have been chosen
         frame.touched = frame.touched or outcome != FORGOTTEN
         frame.results[place] = outcome
-        self._count_down(frame)
+        self._count_down(frame, now)
 
-    def gave_up(self, effect: GaveUp) -> None:
+    def _restarts(self, frame: OperationBatch, size_bytes: int, now: float) -> bool:
+        """Count a large result, and restart its read if there is no room; returns whether so."""
+        read = frame.read
+        frame.found_bytes += size_bytes
+        if read is None or frame.found_bytes <= 2 * frame.reserved_bytes + SMALL_ANSWER_BYTES:
+            return False
+        if frame.left == 1 and self.read_pacer.has_room(frame.client):
+            return False
+        self._proposer.withdraw(self._remove(frame))
+        # The estimate at least doubles, so a read restarts only a few times.
+        queries, fit_bytes = queries_that_fit(read.queries, lambda key: size_bytes)
+        read = read._replace(queries=queries, size_bytes=max(fit_bytes, frame.found_bytes))
+        self.read_pacer.submit(frame.client, read, now)
+        return True
+
+    def gave_up(self, effect: GaveUp, now: float) -> None:
         """No quorum accepted an operation in time."""
         frame, _ = effect.request.token
         frame.lost = True
         frame.touched = frame.touched or not effect.harmless
-        self._count_down(frame)
+        if frame.left:
+            self._count_down(frame, now)
 
-    def _count_down(self, frame: OperationBatch) -> None:
+    def _count_down(self, frame: OperationBatch, now: float) -> None:
         frame.left -= 1
         if not frame.left:
-            frames = self._clients.get(frame.client)
-            if frames is not None:
-                frames.pop(frame, None)
-            self._finish(frame)
+            self._remove(frame)
+            self._finish(frame, now)
 
-    def _finish(self, frame: OperationBatch) -> None:
+    def _finish(self, frame: OperationBatch, now: float) -> None:
         client, request = frame.client, frame.request
-        if frame.lost and frame.touched and not frame.reads:
+        if frame.lost and frame.touched and frame.read is None:
             self._refuse(client, request, RefusalCode.LEADERSHIP_LOST, "no quorum answered in time")
         elif frame.lost:
             self._refuse(client, request, RefusalCode.UNAVAILABLE, "no quorum answered in time")
-        elif frame.reads:
+        elif frame.read is not None:
             results = results_that_fit(frame.results, self._max_queries_bytes)
-            self._ports.respond(client, Answer(request, _encode(results)))
+            self.read_pacer.send(client, Answer(request, _encode(results)), now)
         else:
             self._answer(client, request, sessions.Executed(msgspec.Raw(_encode(frame.results))))
 

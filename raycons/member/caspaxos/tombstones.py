@@ -86,7 +86,7 @@ class Tombstones:
             due, key = heappop(self._queue)
             if key not in self._known or self._known[key].due != due:
                 continue  # it waits for another time, and must not be collected earlier
-            if holds and not self._is_tombstone(key):
+            if holds and not self._storage.is_tombstone(key):
                 del self._known[key]  # written again, or erased by another member
             else:
                 self._collecting[key] = None
@@ -114,7 +114,7 @@ class Tombstones:
         jitter = self._random.uniform(0.5, 1.0)  # or two collectors would collide again
         for key in self._collecting:
             attempts = self._known.pop(key).attempts
-            if self._is_tombstone(key):
+            if self._storage.is_tombstone(key):
                 pause_s = doubled(self._after_s, MAX_BACKOFF * self._after_s, times=attempts)
                 self._wait(key, now + pause_s * jitter, attempts + 1)
         self._collecting = {}
@@ -126,7 +126,3 @@ class Tombstones:
     def _is_own(self, key: Key) -> bool:
         register = self._storage.get(key)
         return register is not None and register.accepted.proposer == self._id
-
-    def _is_tombstone(self, key: Key) -> bool:
-        register = self._storage.get(key)
-        return register is not None and register.deleted

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from raycons.consensus.configuration import Configuration, Peer, Role
+from raycons.consensus.paxos.caspaxos import acceptor, proposer, rounds, window
 from raycons.consensus.paxos.caspaxos.messages import Accepted, CarryOn
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.lab.simulation.campaign import CampaignResult, simulate
@@ -18,6 +19,7 @@ from raycons.lab.simulation.mutants.register_scenarios import deleting_registers
 from raycons.lab.simulation.world import Violation
 from raycons.machines.kv.commands import Delete, DeleteDone, Put, PutDone
 from raycons.machines.register import RegisterRecord, Request, Session
+from raycons.member.caspaxos import backlog, read_pacing, service
 from tests.lab.simulation.seeds import first_seed, replay
 from tests.scheduling import JOBS
 
@@ -60,6 +62,31 @@ def check(campaign: CampaignResult) -> None:
 def test_a_short_campaign_finds_nothing_in_a_world_full_of_faults() -> None:
     campaign = simulate("caspaxos", FIRST_SEEDS, seconds=SECONDS, jobs=1)
     check(campaign)
+
+
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        pytest.param(FIRST_SEEDS, marks=pytest.mark.slow),
+        pytest.param(MORE_SEEDS, marks=pytest.mark.long),
+    ],
+)
+def test_a_campaign_in_which_values_count_as_large(
+    monkeypatch: pytest.MonkeyPatch, seeds: int
+) -> None:
+    for module in (acceptor, proposer, rounds, backlog, service):
+        monkeypatch.setattr(module, "SMALL_BYTES", 100)
+    monkeypatch.setattr(window, "WINDOW_BYTES", 1000)
+    monkeypatch.setattr(backlog, "BATCH_BYTES", 2000)
+    monkeypatch.setattr(backlog, "BACKLOG_BYTES", 8000)
+    monkeypatch.setattr(read_pacing, "ANSWER_BYTES", 500)
+    monkeypatch.setattr(read_pacing, "RESERVED_BYTES", 500)
+    monkeypatch.setattr(service, "SMALL_ANSWER_BYTES", 100)
+    monkeypatch.setattr(service, "MAX_WAITING_BYTES", 4000)
+    campaign = simulate("caspaxos", seeds, seconds=SECONDS, jobs=1)
+    check(campaign)
+    assert campaign.coverage["sent TooLarge"]
 
 
 def test_distant_members_do_not_keep_interrupting_each_others_collections() -> None:

@@ -12,6 +12,7 @@ from typing import Protocol
 import msgspec
 
 from raycons.consensus.paxos.caspaxos.messages import (
+    SMALL_BYTES,
     Accept,
     Accepted,
     Age,
@@ -34,6 +35,7 @@ from raycons.consensus.paxos.caspaxos.messages import (
     Stamp,
     ToAcceptor,
     Told,
+    TooLarge,
 )
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 
@@ -98,6 +100,8 @@ class Acceptor:
                 return self._prepare(message)
             case Query():
                 known = self.registers.get(message.key) or UNKNOWN
+                if message.if_small and len(known.value) > SMALL_BYTES:
+                    return TooLarge(message.key, len(known.value))
                 return Told(message.key, message.number, known.accepted, known.value)
             case Forbid(number, ages):
                 return self._forbid(number, ages)
@@ -117,6 +121,8 @@ class Acceptor:
         known = self.registers.get(key) or UNKNOWN
         if ballot < known.promised:
             return Refusal(key, ballot, known.promised)
+        if message.if_small and len(known.value) > SMALL_BYTES:
+            return TooLarge(key, len(known.value))
         if ballot > known.promised:
             self.registers.put(key, msgspec.structs.replace(known, promised=ballot))
         return Promise(key, ballot, known.accepted, known.value, self.state.erased)

@@ -3,6 +3,7 @@
     proposer   --Prepare-->  acceptors   --Promise | Refusal-->
     proposer   --Accept-->   acceptors   --Accepted | Refusal-->
     proposer   --Query-->    acceptors   --Told-->              a read that changes nothing
+    acceptor   --TooLarge--> a proposer that expected a small value: see `window`
 
     collector  --Outgrow-->  proposers   --Outgrown-->          a register is about to be erased:
     collector  --Forbid-->   acceptors   --Forbidden-->         see `collection`
@@ -21,6 +22,7 @@ from __future__ import annotations
 
 import msgspec
 
+from raycons.config import KIB
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.paxos.messages import Ballot
 
@@ -28,6 +30,8 @@ Key = bytes
 Epoch = int  # rises with every change of the configuration
 Age = int  # the age of a proposer; it rises before registers are erased
 Stamp = int  # orders what registers remember about clients; see `raycons.machines.register`
+
+SMALL_BYTES = 16 * KIB  # larger values are subject to flow control
 
 
 class _Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -44,6 +48,7 @@ class Prepare(_Message, tag=1, frozen=True):
     ballot: Ballot
     age: Age
     epoch: Epoch
+    if_small: bool = False  # see TooLarge
 
 
 class Promise(_Message, tag=2, frozen=True):
@@ -100,6 +105,7 @@ class Query(_Message, tag=7, frozen=True):
     key: Key
     number: int  # echoed; negative: a client's probe, whose answer need not report the value
     epoch: Epoch
+    if_small: bool = False  # see TooLarge
 
 
 class Told(_Message, tag=8, frozen=True):
@@ -109,6 +115,16 @@ class Told(_Message, tag=8, frozen=True):
     number: int
     accepted: Ballot
     value: bytes
+
+
+class TooLarge(_Message, tag=21, frozen=True):
+    """The sender did not handle a request with `if_small`, because the value exceeds SMALL_BYTES.
+
+    Members of 0.6.0 and earlier neither set nor read that field, so they never get this message.
+    """
+
+    key: Key
+    size_bytes: int
 
 
 # --- collection of tombstones ---------------------------------------------------------------------
@@ -206,7 +222,7 @@ class Inherited(_Message, tag=20, frozen=True):
 
 
 ToAcceptor = Prepare | Accept | Query | Forbid | CarryOn | Listing | Inherit
-ToProposer = Promise | Accepted | Refusal | Outdated | Told
+ToProposer = Promise | Accepted | Refusal | Outdated | Told | TooLarge
 Message = (
     ToAcceptor
     | ToProposer

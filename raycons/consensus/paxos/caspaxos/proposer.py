@@ -40,6 +40,7 @@ import msgspec
 
 from raycons.consensus.contract import NEVER, Send
 from raycons.consensus.paxos.caspaxos.messages import (
+    SMALL_BYTES,
     Accept,
     Accepted,
     Epoch,
@@ -50,6 +51,7 @@ from raycons.consensus.paxos.caspaxos.messages import (
     Query,
     Refusal,
     Told,
+    TooLarge,
     ToProposer,
 )
 from raycons.consensus.paxos.caspaxos.rounds import LAST_BACKOFF_RTTS, ProposerState, Rounds
@@ -58,7 +60,6 @@ from raycons.consensus.paxos.caspaxos.transition import (
     Decided,
     Effect,
 )
-from raycons.consensus.paxos.caspaxos.window import SMALL_BYTES
 from raycons.consensus.quorum import AcceptorId, QuorumSystem
 
 # The reads of a busy key share queries: at most this many are in progress, spread over the time
@@ -97,6 +98,16 @@ class Proposer(Rounds):
         self._slot(key).readers.append(Waiting(request, now, True, False))
         self._touched[key] = None
 
+    def expect(self, key: Key, size_bytes: int) -> None:
+        """The waiting requests for `key` involve a value of this size."""
+        slot = self._slots[key]
+        slot.size_bytes = max(slot.size_bytes, size_bytes)
+
+    @property
+    def has_large_values(self) -> bool:
+        """Whether large values are in flight, for which requests may have to wait."""
+        return self._window.in_use
+
     def withdraw(self, unwanted: Iterable[tuple[Key, Any]]) -> None:
         """Cancel requests whose clients stopped waiting, unless they have started."""
         for key, request in unwanted:
@@ -134,6 +145,18 @@ class Proposer(Rounds):
                 self._refused(key, slot, ballot, now)
                 if not self._rtt.smoothed_s:  # in a duel, no phase may ever complete
                     self._probe(key, slot, now)
+            case TooLarge(key, size_bytes):
+                self.expect(key, size_bytes)
+                self._drop_small_requests(slot)
+
+    def _drop_small_requests(self, slot: Slot) -> None:
+        """Queue the requests again whose round or query asks only for a small value."""
+        request = slot.round.request if slot.round is not None else None
+        if isinstance(request, Prepare) and request.if_small:
+            self._drop_round(slot)
+        for number, reading in reversed([*slot.readings.items()]):
+            if reading.if_small:
+                slot.readers[:0] = slot.readings.pop(number).waiting
 
     def notice(self, message: Prepare | Accept, now: float) -> None:
         """Another proposer uses these ballots: this proposer's next one must be above them."""
@@ -238,11 +261,15 @@ class Proposer(Rounds):
                 if slot is None:
                     continue
                 may_send = slot.readers or (slot.queue and slot.round is None)
-                is_small = key in self._leads and self._leads[key] <= SMALL_BYTES  # saves a look-up
-                if is_small or not (may_send and self._window.defers(key)):
+                if may_send and not slot.size_bytes:
+                    slot.size_bytes = self._size_of(key)
+                if may_send and slot.size_bytes > SMALL_BYTES:
+                    self._window.defer(key, slot.size_bytes)
+                else:
                     self._begin(key, slot, now)
             if self._window.in_use:
-                self._window.advance(self._is_busy, partial(self._begin_deferred, now=now))
+                begin = partial(self._begin_deferred, now=now)
+                self._window.advance(self._is_busy, begin, self._rtt.smoothed_s)
         effects, self._effects = self._effects, []
         return effects
 
@@ -297,6 +324,8 @@ class Proposer(Rounds):
         slot.query_at = now + patience_s / MAX_QUERIES
         if not self._rtt.smoothed_s:  # the distance is unknown: wait as long as a round may
             patience_s = max(patience_s, 2 * self.settings.patience_s)
+        if slot.size_bytes > SMALL_BYTES:
+            patience_s += self._window.transfer_s
         self._query(key, slot, slot.readers, now, patience_s)
         slot.readers = []
 
@@ -310,8 +339,9 @@ class Proposer(Rounds):
     ) -> None:
         self._reads += 1
         heappush(self._timers, (now + patience_s, key))
-        slot.readings[self._reads] = Reading(now, now + patience_s, readers, {})
-        query = Query(key, self._reads, self.epoch)
+        if_small = slot.size_bytes <= SMALL_BYTES
+        slot.readings[self._reads] = Reading(now, now + patience_s, readers, {}, if_small)
+        query = Query(key, self._reads, self.epoch, if_small)
         for acceptor in self._acceptors:
             self._effects.append(Send(acceptor, query))
 
@@ -325,6 +355,8 @@ class Proposer(Rounds):
         same = {id for id, (accepted, _) in answers.items() if accepted == message.accepted}
         if self._quorums.prepares(same) and self._quorums.chooses(same):
             del slot.readings[message.number]
+            if not slot.queue:
+                slot.size_bytes = len(message.value)
             self._rtt.observe(reading.sent_at, now)
             outcomes = self._look(message, [waiting.request for waiting in reading.waiting])
             for waiting, outcome in zip(reading.waiting, outcomes, strict=True):

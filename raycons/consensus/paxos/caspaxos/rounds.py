@@ -28,6 +28,7 @@ from raycons.backoff import doubled
 from raycons.config import RegisterSettings
 from raycons.consensus.contract import NEVER, Send
 from raycons.consensus.paxos.caspaxos.messages import (
+    SMALL_BYTES,
     Accept,
     Accepted,
     Age,
@@ -113,7 +114,8 @@ class Rounds:
         self._timers: list[tuple[float, Key]] = []
         self._touched: dict[Key, None] = {}  # the keys whose slot may have something to start
         self._rtt = LatencyEstimator(settings.patience_s)  # of one phase, or one query
-        self._window = ValueWindow(size_of)
+        self._window = ValueWindow()
+        self._size_of = size_of
         # Numbers the queries. A late answer to a query from before a restart must match none.
         self._reads = nonce
         self._effects: list[Effect] = []
@@ -157,6 +159,8 @@ class Rounds:
         """Send the request of the present phase to the acceptors that have not answered it."""
         patience_s = self._rtt.timeout_s(self.settings.patience_s)
         round.sent_at, round.deadline = now, now + patience_s * (1.0 + self._random.random())
+        if self._window.in_use and self._slots[key].size_bytes > SMALL_BYTES:
+            round.deadline += self._window.transfer_s
         heappush(self._timers, (round.deadline, key))
         answered = round.promises if round.proposing is None else round.accepted
         for acceptor in self._acceptors:
@@ -189,7 +193,7 @@ class Rounds:
             return
         self._highest += 2**slot.refusals - 1
         ballot = self._next_ballot()
-        prepare = Prepare(key, ballot, self.state.age, self.epoch)
+        prepare = Prepare(key, ballot, self.state.age, self.epoch, slot.size_bytes <= SMALL_BYTES)
         slot.round = Round(ballot, everywhere, set(), request=prepare)
         self._ask(key, slot.round, now)
 
@@ -277,7 +281,7 @@ class Rounds:
         change = round.change
         assert change is not None and round.proposing is not None
         slot.round, slot.refusals = None, 0
-        size_bytes = len(change.value)
+        size_bytes = slot.size_bytes = len(change.value)
         if round.following != NO_BALLOT and size_bytes <= MAX_CACHED_BYTES:
             slot.lead = Lead(round.following, round.accepted, round.ballot, change.value)
             self._leads[key] = size_bytes
@@ -304,6 +308,8 @@ class Rounds:
         # Other acceptors may still answer, but the two proposers would continue to reject each
         # other's ballots: pause instead.
         self._drop_round(slot)
+        if slot.size_bytes > SMALL_BYTES:
+            self._window.shuffle(self._random)
         if round.everywhere:  # or the requests of abandoned collections would pile up in a duel
             self._give_up(key, slot, now, everywhere=False)
         first_s = self.round_trips_s(FIRST_BACKOFF_RTTS, self.settings.first_backoff_s)

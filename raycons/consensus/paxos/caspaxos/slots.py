@@ -61,6 +61,7 @@ class Reading(msgspec.Struct):
     deadline: float
     waiting: list[Waiting]  # empty: the query only measures the round trip
     answers: dict[AcceptorId, tuple[Ballot, bytes]]
+    if_small: bool  # as in its query
 
 
 class Slot:
@@ -75,6 +76,7 @@ class Slot:
         "refusals",
         "resume_at",
         "round",
+        "size_bytes",
     )
 
     def __init__(self) -> None:
@@ -86,6 +88,7 @@ class Slot:
         self.query_at = 0.0  # when the next query may overlap those in progress
         self.refusals = 0  # in a row; they determine the pause before the next ballot
         self.resume_at = 0.0
+        self.size_bytes = 0  # an estimate of the present value, or of the next if that is larger
 
     @property
     def idle(self) -> bool:
