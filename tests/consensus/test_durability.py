@@ -181,3 +181,18 @@ def test_the_leaders_commit_index_is_believed_as_far_as_its_message_reaches() ->
     replica.receive(1, Append(4, (1, 1), (), 3), 0.0)
     assert replica.commit == 1
     assert replica.log.last == (3, 2)
+
+
+def test_an_acknowledgement_of_old_entries_waits_for_the_new_term() -> None:
+    replica = follower([entry(1, 1)])
+    replica.receive(1, Append(2, (1, 1), (), 0), 0.0)
+    (acknowledgement,) = sends(replica.drain(0.0), Appended)
+    assert acknowledgement.after == 1
+
+
+def test_a_term_that_begins_before_a_cut_is_still_written() -> None:
+    replica = follower([entry(1, 1)])
+    replica.receive(1, Append(5, (1, 1), (entry(2, 5), entry(3, 5)), 0), 0.0)
+    replica.receive(3, Append(6, (2, 5), (entry(3, 6),), 0), 0.0)
+    (write,) = [effect for effect in replica.drain(0.0) if isinstance(effect, Persist)]
+    assert list(write.term_starts) == [(2, 5), (3, 6)]

@@ -92,3 +92,11 @@ def test_systems_are_values() -> None:
     assert Flexible([3, 2, 1], prepare=3, accept=1) == systems[0]
     assert hash(Joint([Majority([3, 2, 1])])) == hash(systems[-1])
     assert "prepare=3, accept=1" in repr(systems[0])
+
+
+def test_a_member_that_is_no_acceptor_has_no_weight() -> None:
+    assert not Weighted({1: 1, 2: 1, 3: 1}).prepares({1, 4})
+
+
+def test_the_promise_of_a_minority_grants_no_lease() -> None:
+    assert quorum_time([{1, 2, 3}], {1: 9.0}) == 0.0

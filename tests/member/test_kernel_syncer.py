@@ -249,6 +249,18 @@ def test_a_sync_that_takes_more_than_files_is_waited_for_on_a_thread() -> None:
     asyncio.run(run())
 
 
+def test_a_stray_notification_does_not_complete_a_sync_on_a_thread() -> None:
+    async def run() -> None:
+        told = list[int]()
+        syncer = syncer_on(Files(None), Kernel(), told)
+        syncer.request(1)
+        syncer._on_completion()
+        assert told == []
+        await syncer.close()
+
+    asyncio.run(run())
+
+
 @pytest.mark.parametrize("refusal", [OverflowError("full"), SystemError("EAGAIN"), 0])
 def test_a_kernel_that_does_not_take_the_files_is_a_failed_sync(refusal: Exception | int) -> None:
     """Part of them may be under way: what the disk holds is not known."""

@@ -49,6 +49,16 @@ def test_an_answer_leaves_when_the_disk_has_what_it_says() -> None:
     assert [type(message) for message in bundle.messages] == [Promise]
 
 
+def test_a_sync_releases_no_answer_that_waits_for_a_later_write() -> None:
+    one = Group().members[2]
+    for key in (b"a", b"b"):
+        one.engine.receive(1, Bundle((Prepare(key, Ballot(1, 1, 7), 0, 1),)), 0.0)
+        one.engine.end_of_turn(0.0)
+    one.engine.durable(1, 0.0)
+    one.engine.end_of_turn(0.0)
+    assert [message.key for _, bundle in one.sent for message in bundle.messages] == [b"a"]
+
+
 def test_an_answer_to_a_query_from_before_a_restart_serves_no_read() -> None:
     group = Group()
     group.do(3, commands.Put(b"a", b"old"))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raycons.config import MemberSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.contract import Entry, EntryId, Persist
@@ -27,6 +29,28 @@ def log_and_apply(storage: RaftStorage, number: int, index: int) -> None:
     storage.persist(Persist(number, 0, [entry], starts, None))
     storage.state.put(Table.CURRENT, b"key", b"%d" % index)
     storage.state.end_entry(index, 1)
+
+
+@pytest.mark.parametrize(("term", "starts"), [(5, []), (7, [(2, 7)])])
+def test_a_replaced_tail_leaves_neither_entries_nor_terms_in_the_store(
+    term: int, starts: list[tuple[int, int]]
+) -> None:
+    book = storage(limit_bytes=500)
+    first, *tail = (Entry(*id, 1, 0, 1, 0, b"old") for id in ((1, 5), (2, 6), (3, 6)))
+    book.persist(Persist(1, 0, [first, *tail], [(1, 5), (2, 6)], None))
+    replacement = Entry(2, term, 1, 0, 1, 0, b"new")
+    book.persist(Persist(2, 2, [replacement], starts, None))
+    found = restore(book._store, GROUP)
+    assert (found.tail, found.terms) == ([first, replacement], [(1, 5), *starts])
+
+
+def test_a_new_term_keeps_the_earlier_ones_in_the_store() -> None:
+    book = storage(limit_bytes=500)
+    for index, term in enumerate((1, 1, 2, 3), 1):
+        entry = Entry(index, term, 1, 0, 1, 0, b"")
+        starts = [(index, term)] if book.log.append(entry) else []
+        book.persist(Persist(index, 0, [entry], starts, None))
+    assert restore(book._store, GROUP).terms == [(1, 1), (3, 2), (4, 3)]
 
 
 def test_the_log_is_cut_only_where_the_state_is_durable() -> None:

@@ -294,6 +294,27 @@ def test_what_is_written_during_a_sync_is_not_said_to_be_on_disk(machine: Machin
     assert [record.durable for record in records] == [0, 0, 0, 1, 4]
 
 
+@pytest.mark.parametrize("by_kernel", [True, False])
+def test_a_sync_covers_every_segment_that_was_written(machine: Machine, by_kernel: bool) -> None:
+    machine.by_kernel = by_kernel
+    for segments in (3, 2):  # first new ones, then reused ones
+        for _ in range(segments):
+            machine.append(wal.SEGMENT_BYTES)
+        machine.sync()
+        files = {file.name: file.read_bytes() for file in machine.directory.iterdir()}
+        assert machine.on_disk == files
+        assert machine.names == {"1", "2", "3"}
+        machine.flush()
+
+
+def test_a_mark_does_not_hide_the_batches_after_it(machine: Machine) -> None:
+    for _ in range(2):
+        machine.append(100)
+        machine.sync()
+        machine.log.sync_deferred()
+    assert [record.sequence for record in wal.read(machine.directory, machine.tables)] == [1, 2]
+
+
 def test_a_sync_with_nothing_new_does_not_touch_the_disk(machine: Machine) -> None:
     machine.append(100)
     machine.sync()

@@ -215,6 +215,32 @@ def test_a_change_applies_to_the_promised_value_with_the_highest_ballot() -> Non
     assert proposal.value == b"a b c"
 
 
+def test_answers_to_another_ballot_count_in_neither_phase() -> None:
+    one = proposer(quorums=Majority({1}))
+    one.rise_above(LOW.round)
+    one.submit(KEY, b"a", 0.0)
+    [asked] = sent(one)
+    one.receive(1, Promise(KEY, LOW, NO_BALLOT, b"", 0), 0.0)
+    assert sent(one) == []
+    one.receive(1, Promise(KEY, asked.ballot, NO_BALLOT, b"", 0), 0.0)
+    assert [type(message) for message in sent(one)] == [Accept]
+    one.receive(1, Accepted(KEY, LOW), 0.0)
+    assert one.drain(0.0) == []
+
+
+def test_an_answer_to_another_ballot_is_no_promise_for_the_next_change() -> None:
+    one = proposer(quorums=Flexible({1, 2}, prepare=2, accept=1))
+    one.rise_above(LOW.round)
+    one.submit(KEY, b"a", 0.0)
+    [asked] = sent(one)
+    for id in (1, 2):
+        one.receive(id, Promise(KEY, asked.ballot, NO_BALLOT, b"", 0), 0.0)
+    one.receive(1, Accepted(KEY, asked.ballot), 0.0)
+    one.receive(2, Accepted(KEY, LOW), 0.0)
+    one.submit(KEY, b"b", 0.0)
+    assert isinstance(sent(one)[-1], Prepare)
+
+
 def test_requests_that_wait_are_combined_in_order_into_one_change() -> None:
     one = proposer()
     for request in (b"a", b"b", b"c"):
@@ -324,6 +350,18 @@ def test_a_read_is_answered_by_a_quorum_that_agrees_and_changes_nothing() -> Non
     assert one.drain(0.0) == []
     one.receive(3, Told(KEY, asked.number, MIDDLE, b"a b"), 0.0)
     assert one.drain(0.0) == [Decided(KEY, b"?", b"a b", MIDDLE, False)]
+
+
+@pytest.mark.parametrize("sizes", [(1, 2), (2, 1)])
+def test_a_read_needs_a_quorum_of_both_phases(sizes: tuple[int, int]) -> None:
+    one = proposer(quorums=Flexible({1, 2}, prepare=sizes[0], accept=sizes[1]))
+    one.read(KEY, b"?", 0.0)
+    [asked] = sent(one)
+    one.receive(1, Told(KEY, asked.number, LOW, b"a"), 0.0)
+    assert one.drain(0.0) == []
+    one.receive(2, Told(KEY, asked.number, LOW, b"a"), 0.0)
+    assert one.drain(0.0) == [Decided(KEY, b"?", b"a", LOW, False)]
+    assert one.waiting == 0
 
 
 def test_a_read_of_acceptors_that_differ_is_decided_by_a_change_of_nothing() -> None:
