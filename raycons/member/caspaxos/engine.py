@@ -441,10 +441,13 @@ class RegisterEngine:
         if kind is Listing:
             self._write()  # because the store lists the keys
             self.config_manager.note_listing(sender, message, now)
-        elif kind is Accept or kind is Prepare:
+        elif (kind is Accept or kind is Prepare) and sender != self.id:
             # Let the proposer use a higher round than any that the acceptor has seen.
             self.proposer.notice(message, now)
         answer = self.acceptor.receive(message)
+        if type(answer) is Accepted or (type(answer) is Told and answer.number >= 0):
+            self._answers.append((sender, answer))  # a shortcut for the most frequent answers
+            return
         if self.acceptor.state is not self._storage.acceptor:
             self._storage.save_acceptor(self.acceptor.state)
         if type(answer) is Elsewhere:

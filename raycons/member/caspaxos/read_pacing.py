@@ -7,7 +7,8 @@ the values arrive a round trip later, so a read reserves room when it begins.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+
+import msgspec
 
 from raycons.config import KIB, MIB
 from raycons.consensus.contract import NEVER
@@ -21,7 +22,7 @@ ANSWER_BYTES = 2 * MIB  # an answer ends with the value that exceeds this
 RESERVED_BYTES = 8 * MIB  # for all reads in progress
 
 
-class PendingRead(NamedTuple):
+class PendingRead(msgspec.Struct, frozen=True, gc=False):
     """The part of a client's read that fits into one answer."""
 
     message: Read

@@ -308,15 +308,14 @@ class RegisterService:
         """A register carried out an operation, or refused it."""
         frame, place = effect.request.token
         outcome, self._decided_at = effect.outcome, now
-        if not frame.left:
-            return
-        if type(outcome) is RangeDone and outcome.pairs:
+        if type(outcome) is RangeDone and outcome.pairs and frame.left:
             size_bytes = len(outcome.pairs[0].value or b"")
             if size_bytes > SMALL_BYTES and self._restarts(frame, size_bytes, now):
                 return
         if outcome == FORGOTTEN and effect.repeated:
             outcome = DOUBTFUL  # an earlier attempt of this member may have been chosen
-        frame.touched = frame.touched or outcome != FORGOTTEN
+        if not frame.touched:
+            frame.touched = outcome != FORGOTTEN
         frame.results[place] = outcome
         self._count_down(frame, now)
 
@@ -331,7 +330,7 @@ class RegisterService:
         self._proposer.withdraw(self._remove(frame))
         # The estimate at least doubles, so a read restarts only a few times.
         queries, fit_bytes = queries_that_fit(read.queries, lambda key: size_bytes)
-        read = read._replace(queries=queries, size_bytes=max(fit_bytes, frame.found_bytes))
+        read = PendingRead(read.message, queries, max(fit_bytes, frame.found_bytes), read.since)
         self.read_pacer.submit(frame.client, read, now)
         return True
 
@@ -340,12 +339,12 @@ class RegisterService:
         frame, _ = effect.request.token
         frame.lost = True
         frame.touched = frame.touched or not effect.harmless
-        if frame.left:
-            self._count_down(frame, now)
+        self._count_down(frame, now)
 
     def _count_down(self, frame: OperationBatch, now: float) -> None:
-        frame.left -= 1
-        if not frame.left:
+        if frame.left > 1:
+            frame.left -= 1
+        elif frame.left:
             self._remove(frame)
             self._finish(frame, now)
 
