@@ -171,6 +171,7 @@ UNRECORDED = {
         "a transaction"
     ),
     "compatibility/pickles.py::handles_of": "its handles are only pickled",
+    "compatibility/test_large_registers.py": "one client, which checks each of its large values",
     "api/test_autostart.py::test_programs_are_tried_until_they_start_or_are_deleted": (
         "its cluster is a stand-in in the same process"
     ),
