@@ -16,7 +16,7 @@ from typing import NamedTuple
 from raycons.buggify import buggify
 from raycons.config import RaftSettings
 from raycons.consensus.configuration import Duty
-from raycons.consensus.contract import NEVER, Entry
+from raycons.consensus.contract import ENTRY_OVERHEAD_BYTES, NEVER, Entry
 from raycons.consensus.paxos.multipaxos.core import OPEN_WINDOWS, UNKNOWN_WINDOW, Start, in_time
 from raycons.consensus.paxos.multipaxos.delegating import Delegating
 from raycons.consensus.paxos.multipaxos.messages import CatchUp, Chosen, Heartbeat
@@ -98,9 +98,9 @@ class Learning(Delegating):
             peer = self.donor.id
         self._ask(peer, now)
 
-    def _ask(self, peer: ReplicaId, now: float) -> None:
+    def _ask(self, peer: ReplicaId, now: float, window_bytes: int = 0) -> None:
         self.source, self.asked_first, self.asked_at = peer, self.commit + 1, now
-        self.reply(peer, CatchUp(self.asked_first))
+        self.reply(peer, CatchUp(self.asked_first, 0, window_bytes))
 
     def receive_chosen(self, sender: ReplicaId, message: Chosen, now: float) -> None:
         """A replica sent chosen values: as an answer, or as the proxy leader that got them
@@ -115,15 +115,19 @@ class Learning(Delegating):
             if entry.index > self.commit and entry.index not in self.chosen:
                 self.learn(entry)
         self.advance(now)
+        more_follows = sender == self.source and not message.decided
         if self.donor is not None and sender == self.donor.id:
-            has_more = self.commit < message.decided
+            has_more = more_follows or self.commit < message.decided
             self.donor = self.donor._replace(advanced_at=now) if has_more else None
         if self.commit > before:
             self.asked_at = -NEVER
             if self.role == "candidate":
                 self.reset_election_timer(now)
-            if self.commit < message.decided:
-                self._ask(sender, now)
+            if more_follows:
+                self.asked_first, self.asked_at = self.commit + 1, now
+            elif self.commit < message.decided:
+                # Only progress opens the window, so that retries do not flood a slow link.
+                self._ask(sender, now, self.settings.max_inflight_bytes)
 
     def apply_kept(self) -> None:
         """On a member without a state machine, mark entries as applied once other members keep
@@ -158,7 +162,20 @@ class Learning(Delegating):
         if message.first <= self.log.base.index and not self.shares_state(asker):
             self._pass_on(CatchUp(message.first, asker))
         else:
-            self.tell_chosen(asker, message.first, now)
+            self.tell_chosen(asker, self._send_ahead(asker, message), now)
+
+    def _send_ahead(self, to: ReplicaId, asked: CatchUp) -> Index:
+        """Send all but the last message of the window; returns the slot at which that begins."""
+        first, max_bytes = asked.first, self.settings.max_append_bytes
+        if first <= self.log.base.index:
+            return first
+        room_bytes = min(asked.window_bytes, self.settings.max_inflight_bytes)
+        while room_bytes >= 2 * max_bytes and first < self.commit:
+            entries = self.log.slice(first, self.commit - 1, max_bytes)
+            self.send(to, Chosen(tuple(entries), 0))
+            first += len(entries)
+            room_bytes -= sum(len(entry.data) + ENTRY_OVERHEAD_BYTES for entry in entries)
+        return first
 
     def position_of(self, peer: ReplicaId) -> Index:
         """See the contract."""

@@ -125,13 +125,14 @@ class CatchUp(Message, frozen=True):
 
     first: Index
     asker: ReplicaId = 0  # the replica that needs the answer, if another one forwards the request
+    window_bytes: int = 0  # the answer may be several messages up to this total; 0: only one
 
 
 class Chosen(Message, frozen=True):
     """The chosen values of consecutive slots; any replica that knows them may send them."""
 
     entries: tuple[Entry, ...]
-    decided: Index  # the slot up to which the sender can send more
+    decided: Index  # the slot up to which the sender can send more; 0: do not ask for more yet
 
 
 class Relay(Message, frozen=True):
