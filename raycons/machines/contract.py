@@ -118,6 +118,9 @@ class Machine(Protocol):
         The question then waits under its ticket. A new question under the same ticket replaces it.
         """
 
+    def delay_poll(self, ticket: Ticket) -> None:
+        """A new question has arrived, for which `long_poll` or `cancel_poll` is called later."""
+
     def cancel_poll(self, ticket: Ticket) -> None:
         """Remove a question whose answer is no longer needed."""
 

@@ -34,6 +34,9 @@ class NullMachine:
         """See `query`."""
         raise NotImplementedError("this replica has no state")
 
+    def delay_poll(self, ticket: Ticket) -> None:
+        """See Machine."""
+
     def cancel_poll(self, ticket: Ticket) -> None:
         """See Machine: no question waits here."""
 

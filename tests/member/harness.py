@@ -76,6 +76,9 @@ class RecordingMachine:
     def long_poll(self, ticket: int, data: bytes) -> bytes | None:
         return None
 
+    def delay_poll(self, ticket: int) -> None:
+        pass
+
     def cancel_poll(self, ticket: int) -> None:
         pass
 

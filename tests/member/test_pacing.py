@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raycons.config import KIB
-from raycons.machines.kv.commands import Compact, Put
+from raycons.machines.kv.commands import Compact, FailureCode, Put
 from raycons.machines.kv.coordination import GetChanges, WaitForLeaseEnd
 from raycons.member.protocol import BOUNDED, LONG_POLL_S, Read, ReadLevel, RefusalCode
 from raycons.member.serving import pacing
@@ -87,6 +87,20 @@ def test_a_delayed_watch_survives_the_compaction_of_changes_to_other_keys() -> N
     member.serve(1.0, 2.0)
     _, request, reply = member.take()[-1]
     assert (request, [change.value for change in reply.changes]) == (9, [b"new"])
+
+
+def test_a_compaction_fails_only_the_watches_that_ask_after_it() -> None:
+    member = woken([CLIENT] * 3)
+    member.watches.serve(0.0)
+    member.ask(CLIENT, 3, GetChanges(b"a", None, 0))
+    member.group.do(Compact(1))
+    member.ask(CLIENT, 4, GetChanges(b"a", None, 0))
+    replies = []
+    for second in range(3):
+        member.serve(second, second + 0.1)
+        replies += [reply for _, _, reply in member.take()]
+    assert [len(reply.changes) for reply in replies[:4]] == [1] * 4
+    assert replies[4].reason is FailureCode.COMPACTED
 
 
 def test_a_delayed_question_still_ends_the_lease_of_a_dead_client() -> None:

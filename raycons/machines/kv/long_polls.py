@@ -76,6 +76,7 @@ class LongPolls:
         self._claiming = claiming
         self._settings = settings
         self._waiting = Waiters()
+        self._delayed: dict[Ticket, int] = {}  # the oldest revision when each question arrived
         self._compacted = 0  # when the last command ended
         # A question that was withdrawn at this revision, and had no answer until then.
         self._quiet: Question | None = None
@@ -93,7 +94,7 @@ class LongPolls:
         deletions = self._versions.deletions
         settled, rescheduled = self._producers.take_finished(), self._schedule_table.take_changed()
         self._quiet = None
-        if waiting:
+        if waiting or self._delayed:  # `recent` keeps more changes while it is asked for them
             waiting.begin_command(before)
             waiting.wake_keys([key for _, key, _ in recent.after(before)])
             for key, end in recent.deferred_ranges_after(before):
@@ -163,12 +164,17 @@ class LongPolls:
             case GetDeletedCount():
                 return self._deleted_count(asked)
 
-    def _changes(self, asked: GetChanges, room_bytes: int) -> ChangesDone | ChangesPart | Failed:
+    def _changes(
+        self, asked: GetChanges, room_bytes: int, oldest: int | None = None
+    ) -> ChangesDone | ChangesPart | Failed:
+        """Changes after `oldest` are returned despite a compaction, if they are still in memory."""
         versions = self._versions
         if asked == self._quiet:
             return ChangesDone(versions.revision, (), False)
-        follows = isinstance(asked, GetEvents) and asked.follows and not asked.place
-        oldest = 0 if follows and versions.recent.has(asked) else versions.compacted
+        if isinstance(asked, GetEvents) and asked.follows:
+            oldest = 0
+        if oldest is None or asked.place or not versions.recent.has(asked):
+            oldest = versions.compacted
         refused = validate_changes(asked, versions.revision, oldest)
         return refused or read_changes(versions, asked, room_bytes, self._settings.part_work)
 
@@ -184,6 +190,7 @@ class LongPolls:
         """See Machine."""
         waited = self._waiting.get(ticket)
         quiet_until = self._waiting.taken.get(ticket, self._waiting.quiet_until)
+        oldest = self._delayed.pop(ticket, None)
         is_hurried = ticket in self._waiting.hurried
         self._waiting.remove(ticket)
         try:
@@ -196,14 +203,24 @@ class LongPolls:
         if isinstance(asked, GetChanges) and asked == waited and asked.after < quiet_until:
             # Earlier changes are not about it. By now they may be compacted.
             since = replace(asked, after=quiet_until)
-        reply = self._reply(since, self._settings.max_queries_bytes)
+        room_bytes = self._settings.max_queries_bytes
+        if type(since) is GetChanges:
+            # A watch that asked in time must not fail because this member answers late.
+            reply: Reply = self._changes(since, room_bytes, 0 if asked == waited else oldest)
+        else:
+            reply = self._reply(since, room_bytes)
         if is_hurried or ends_wait(reply, asked):
             return self._encode((reply,))
         self._waiting.add(ticket, asked)
         return None
 
+    def delay_poll(self, ticket: Ticket) -> None:
+        """See Machine."""
+        self._delayed[ticket] = self._versions.compacted
+
     def cancel_poll(self, ticket: Ticket) -> None:
         """See Machine."""
+        self._delayed.pop(ticket, None)
         if ticket not in self._waiting.woken and ticket not in self._waiting.taken:
             self._quiet = self._waiting.get(ticket)
         self._waiting.remove(ticket)

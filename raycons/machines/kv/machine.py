@@ -267,6 +267,10 @@ class KeyValueMachine:
         """See Machine: questions about changes, claims and leases (`formats.Question`)."""
         return self._questions.long_poll(ticket, data)
 
+    def delay_poll(self, ticket: Ticket) -> None:
+        """See Machine."""
+        self._questions.delay_poll(ticket)
+
     def cancel_poll(self, ticket: Ticket) -> None:
         """See Machine."""
         self._questions.cancel_poll(ticket)
@@ -301,13 +305,14 @@ class KeyValueMachine:
         """See Machine: ends of leases, claims and keys, timers of items, compaction, sweeps."""
         self._statistics.looked_us = time_us
         operations: tuple[AnyOperation, ...] = self._leases.due(time_us, self._may_delete)
-        if not operations:
-            other = self._deferred_due() or self._rate_limits.due(time_us)
-            operations = self._compaction.due(time_us) if other is None else (other,)
+        other = self._deferred_due() or self._rate_limits.due(time_us)
+        if other is not None:
+            operations += (other,)
+        operations += self._compaction.due(time_us)  # all together, so that none starves
         timer_us = self._queues.timers.next_us(time_us)
         is_quiet = self._checkpoints.is_due(self._leases.time_us, time_us)
         if timer_us <= time_us or (is_quiet and timer_us < NEVER_US):
-            operations += (FireTimers(),)  # beside these, so that none starves
+            operations += (FireTimers(),)
         elif is_quiet and not operations and self._leases.any_expires:
             operations = (RenewLeases(()),)  # it only records the time, and is as old as leases
         return self._encoder.encode(operations) if operations else None

@@ -124,6 +124,10 @@ class SessionTable:
         """Pass the question to the inner machine."""
         return self._inner.long_poll(ticket, data)
 
+    def delay_poll(self, ticket: Ticket) -> None:
+        """See Machine."""
+        self._inner.delay_poll(ticket)
+
     def cancel_poll(self, ticket: Ticket) -> None:
         """See Machine."""
         self._inner.cancel_poll(ticket)

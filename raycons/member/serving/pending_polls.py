@@ -29,6 +29,7 @@ REFUSED_S = 0.1  # the pause before a refused command of `due_revocations` is pr
 
 
 class _NewPoll(NamedTuple):
+    ticket: Ticket
     read: Read
     since: float
 
@@ -80,10 +81,14 @@ class PendingPolls:
     def add(self, client: ClientId, read: Read, now: float) -> None:
         """Answer the question, or let it wait if it has no answer yet."""
         self.note_alive(read)
-        if self._pacer.waiting >= MAX_WAITING and not self._pacer.has_room(client):
+        ticket = self._new_ticket()
+        if self._pacer.has_room(client):
+            self._ask(client, ticket, read, now)
+        elif self._pacer.waiting >= MAX_WAITING:
             self._refuse_overloaded(client, read)
         else:
-            self._pacer.submit(client, _NewPoll(read, now), now)
+            self._machine.delay_poll(ticket)
+            self._pacer.submit(client, _NewPoll(ticket, read, now), now)
 
     def _refuse_overloaded(self, client: ClientId, read: Read) -> None:
         text = f"its limit is {MAX_WAITING} pending long polls"
@@ -91,13 +96,14 @@ class PendingPolls:
 
     def _handle(self, client: ClientId, question: _NewPoll | Ticket, now: float) -> None:
         if isinstance(question, _NewPoll):
-            if not self._pacer.sheds(client, question.read, now - question.since):
-                self._ask(client, question.read, now)
+            if self._pacer.sheds(client, question.read, now - question.since):
+                self._machine.cancel_poll(question.ticket)
+            else:
+                self._ask(client, question.ticket, question.read, now)
         elif question in self._asked:
             self._ask_again(question, now)
 
-    def _ask(self, client: ClientId, read: Read, now: float) -> None:
-        ticket = self._new_ticket()
+    def _ask(self, client: ClientId, ticket: Ticket, read: Read, now: float) -> None:
         answer = self._machine.long_poll(ticket, read.payload)
         if answer is not None:
             self._pacer.send(client, Answer(read.request, answer), now)
@@ -121,12 +127,12 @@ class PendingPolls:
             (ticket, self._asked.pop(ticket).read)
             for ticket in sorted(self._of_client.pop(client, ()))
         ]
-        new = [each.read for each in self._pacer.forget(client) if isinstance(each, _NewPoll)]
-        for read in (*new, *reads):
-            if read.level == AWAITED:
-                lost.append((self._new_ticket(), read))
-                self._machine.long_poll(lost[-1][0], read.payload)
-        for ticket, read in lost:
+        delayed = self._pacer.forget(client)
+        new = [(each.ticket, each.read) for each in delayed if isinstance(each, _NewPoll)]
+        new += [(self._new_ticket(), read) for read in reads if read.level == AWAITED]
+        for ticket, read in new:
+            self._machine.long_poll(ticket, read.payload)
+        for ticket, read in (*lost, *new):
             self._woken.discard(ticket)
             death = self._machine.poller_disconnected(ticket)
             if death is not None:
@@ -140,6 +146,7 @@ class PendingPolls:
             self._ports.respond(client, Refused(read.request, RefusalCode.NOT_LEADER, leader))
         for client, new in self._pacer.take_all():
             if isinstance(new, _NewPoll):
+                self._machine.cancel_poll(new.ticket)
                 self._ports.respond(
                     client, Refused(new.read.request, RefusalCode.NOT_LEADER, leader)
                 )

@@ -43,7 +43,7 @@ _ERASED = b"5"
 _WORK_BYTES = 1024
 _DELETED_WORK = 6
 
-_Step = tuple[bytes, list[Event]]  # where the step begins, and what it found
+_Step = tuple[bytes, list[Event], int]  # where it begins, what it found, the bytes of its page
 
 
 def read_part(
@@ -56,10 +56,10 @@ def read_part(
     events: dict[tuple[int, bytes], Event] = {}
     stage, position = place[:1], place[1:]
     while stage:
-        for begin, found in _STAGES[stage](versions, asked, position):
+        for begin, found, page_bytes in _STAGES[stage](versions, asked, position):
             if work <= 0:
                 return _in_order(events), stage + begin
-            work -= 2 + sum(map(_cost, found))
+            work -= 2 + max(sum(map(_cost, found)), page_bytes // _WORK_BYTES)
             for event in found:
                 if asked.after < event[0] <= up_to:
                     events[event[:2]] = event
@@ -85,10 +85,10 @@ def _in_order(events: dict[tuple[int, bytes], Event]) -> list[Event]:
 def _scan_current(versions: MvccStore, asked: GetChanges, position: bytes) -> Iterator[_Step]:
     first = position or asked.key
     if asked.end is None:
-        yield first, _events_of(versions, asked.key, versions.record(asked.key))
+        yield first, _events_of(versions, asked.key, versions.record(asked.key)), 0
         return
     for key, record in versions.scan(first, asked.end):
-        yield key, _events_of(versions, key, record)
+        yield key, _events_of(versions, key, record), 0
 
 
 def _events_of(versions: MvccStore, key: bytes, record: bytes | None) -> list[Event]:
@@ -103,7 +103,7 @@ def _events_of(versions: MvccStore, key: bytes, record: bytes | None) -> list[Ev
 def _scan_hidden(versions: MvccStore, asked: GetChanges, position: bytes) -> Iterator[_Step]:
     last = asked.key + b"\0" if asked.end is None else asked.end
     for until, key, record in versions.deleted_after(position or asked.key, last, asked.after):
-        yield key, [(until, key, None), _put_event(key, record)]
+        yield key, [(until, key, None), _put_event(key, record)], 0
 
 
 def _scan_overwritten(versions: MvccStore, asked: GetChanges, position: bytes) -> Iterator[_Step]:
@@ -118,20 +118,20 @@ def _scan_overwritten(versions: MvccStore, asked: GetChanges, position: bytes) -
                 break
             first = stored_key
     for stored_key, page in state.scan(Table.HISTORY, first, PAIR):
-        yield stored_key, _events_of_items(versions, asked, items_of(page))
+        yield stored_key, _events_of_items(versions, asked, items_of(page)), len(page)
 
 
 def _scan_deleted(versions: MvccStore, asked: GetChanges, position: bytes) -> Iterator[_Step]:
     first = position or ERASED + pack_revision(asked.after + 1)
     for stored_key, items in replaced_key_lists(versions.state, first, REPLACED):
-        yield stored_key, _events_of_items(versions, asked, items)
+        yield stored_key, _events_of_items(versions, asked, items), 0
 
 
 def _scan_replaced(versions: MvccStore, asked: GetChanges, position: bytes) -> Iterator[_Step]:
     first = position or REPLACED + pack_revision(asked.after + 1)
     for stored_key, items in replaced_key_lists(versions.state, first, AFTER_REPLACED):
         found = _events_of_items(versions, asked, items)
-        yield stored_key, [event for event in found if event[2] is not None]
+        yield stored_key, [event for event in found if event[2] is not None], 0
 
 
 def _events_of_items(versions: MvccStore, asked: GetChanges, items: list[Item]) -> list[Event]:
