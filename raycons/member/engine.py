@@ -184,6 +184,7 @@ class Engine:
         self._watches = self._service.watches
         self._bounded = self._service.bounded
         self._read_pacer = self._service.read_pacer
+        self._held_commands = self._service.command_pacer.held
         self._applier = Applier(
             self._storage,
             self._machine,
@@ -309,6 +310,7 @@ class Engine:
             self._linger.until,
             self._bounded.check_at,
             self._read_pacer.resume_at,
+            self._held_commands.resume_at,
         )
         if self._watches.in_use:
             deadline = min(deadline, self._watches.next_deadline())
@@ -326,6 +328,8 @@ class Engine:
 
     def end_of_turn(self, now: float) -> None:
         """See GroupEngine."""
+        if now >= self._held_commands.resume_at:
+            self._service.command_pacer.resume(now)
         gathered = self._service.gathered
         if gathered and not (self.replica.role == "leader" and self._linger.holds(gathered, now)):
             self._propose_gathered(now)
@@ -559,7 +563,7 @@ class Engine:
             "applied_in_store": self.state.applied_in_store[0],
             "log_bytes": self._storage.log_bytes,
             "store_bytes": self._store.size_bytes(),
-            "pending_commands": self._requests.count_commands(),
+            "pending_commands": self._requests.count_commands() + self._held_commands.waiting,
             "pending_reads": len(self._requests.reads) + self._read_pacer.waiting,
             "clients": self._service.clients,
             "snapshots_sent": self._streams.snapshots_sent,

@@ -36,6 +36,7 @@ from raycons.member.opening import open_engine
 from raycons.member.protocol import GROUP, Answer, DiskFull, GetStatus, Refused, StatusReply, Submit
 from raycons.member.protocols import MakeReplica
 from raycons.member.serving.archiving import Archiving
+from raycons.member.serving.command_pacing import cut_to_size
 from raycons.member.storage.kernel_syncer import make_syncer
 from raycons.member.storage.peers import PeerTable
 from raycons.member.storage.syncer import Syncer
@@ -287,6 +288,8 @@ class EngineRunner:
             return
         if type(message) is Submit:
             if self._room.guarded:
+                if self.engine.state is not None:  # reserve no room for operations that are cut
+                    message, _ = cut_to_size(self.engine.state, message)
                 reason = self._room.rejection_reason(message, self.engine.state)
                 if reason is not None:
                     self.respond(client, Refused(message.request, reason[0], 0, reason[1]))

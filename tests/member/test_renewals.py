@@ -22,11 +22,9 @@ KINDS = {
 }
 
 
-@pytest.fixture(params=KINDS)
-def world(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> World:
-    """A group with a lease, of which half of the time has passed."""
-    monkeypatch.setattr(Node, "_make_machine", lambda _, state: KeyValueMachine(state))
-    protocol, roles = KINDS[request.param]
+def started(kind: str) -> tuple[World, int]:
+    """A group with a leader, and a member that serves clients."""
+    protocol, roles = KINDS[kind]
     peers = tuple(
         Peer(id, 100 + id, Role.VOTER if duty.accepts else Role.LEARNER, duty=duty)
         for id, duty in enumerate(duties(roles, 3), 1)
@@ -39,7 +37,14 @@ def world(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Wo
         bootstrap(store, GROUP, peer.id, peer.nonce, configuration, protocol, peer.duty)
         world.open(peer.id, store)
     world.run(5)
-    serving = world.leader() if roles is None else peers[-1].id
+    return world, world.leader() if roles is None else peers[-1].id
+
+
+@pytest.fixture(params=KINDS)
+def world(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> World:
+    """A group with a lease, of which half of the time has passed."""
+    monkeypatch.setattr(Node, "_make_machine", lambda _, state: KeyValueMachine(state))
+    world, serving = started(request.param)
     world.submit(serving, msgspec.msgpack.encode((EtcdLeaseGrant(NAME, TTL_S * 10**6),)))
     world.run(TTL_S / 2)
     return world

@@ -13,6 +13,7 @@ mvcc/             versioned pairs, and their history
 writes            puts and deletions
 transactions      conditional lists of them
 deletion_size     how much a command would delete
+touched_size      how much an operation would read or copy
 leases            leases
 attachments       the keys that end with a lease, or at a time
 owners            the connected clients that hold leases

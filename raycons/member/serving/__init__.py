@@ -1,6 +1,7 @@
 """How a member serves its clients.
 
 service          handles their requests
+command_pacing   when a command that touches large values enters the log
 gathering        which commands share an entry
 linger           when a busy leader waits for more of them
 requests         those that wait for an answer

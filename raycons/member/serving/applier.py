@@ -4,7 +4,7 @@
 
 A full chunk of state is written at once, and an incomplete one after `write_behind_s` at the
 latest. Each turn applies only a slice of the entries and writes only one chunk, so that heartbeats
-and commits need not wait.
+and commits need not wait. A short entry can change large values, so a full chunk ends the slice.
 """
 
 from __future__ import annotations
@@ -120,7 +120,7 @@ class Applier:
             return
         entries = size_bytes = 0
         while committed and entries < SLICE_ENTRIES and size_bytes < SLICE_BYTES:
-            if entries and len(committed[0].data) >= PREPARED_BYTES:
+            if entries and (self._state.full_chunks or len(committed[0].data) >= PREPARED_BYTES):
                 break
             entry = committed.popleft()
             self._apply_entry(entry)

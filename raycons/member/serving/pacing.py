@@ -17,7 +17,7 @@ from typing import Generic, TypeVar
 from raycons.config import MIB
 from raycons.consensus.contract import NEVER
 from raycons.member.ports import EnginePorts
-from raycons.member.protocol import Answer, Read, RefusalCode, Refused
+from raycons.member.protocol import Answer, Read, RefusalCode, Refused, Submit
 from raycons.transport.contract import ClientId
 
 T = TypeVar("T")
@@ -38,12 +38,18 @@ LAST_PAUSE_S = 0.05
 class AnswerPacer(Generic[T]):
     """Decides when to answer requests of type `T`."""
 
-    def __init__(self, ports: EnginePorts, handle: Callable[[ClientId, T, float], None]) -> None:
+    def __init__(
+        self,
+        ports: EnginePorts,
+        handle: Callable[[ClientId, T, float], None],
+        max_client_bytes: int = CLIENT_BYTES,
+    ) -> None:
         """`handle` is called with a request and the time, and passes any answer to `send`."""
         self.waiting = 0  # requests
         self.resume_at = NEVER  # when to call `resume`
         self._ports = ports
         self._handle = handle
+        self._max_client_bytes = max_client_bytes
         self._queues: dict[ClientId, deque[T]] = {}
         self._pause_s = FIRST_PAUSE_S
         self._sent_at: dict[ClientId, float] = {}
@@ -57,9 +63,13 @@ class AnswerPacer(Generic[T]):
         return (
             self._turn_bytes < TURN_BYTES
             and self._total_bytes < TOTAL_BYTES
-            and self._client_bytes.get(client, 0) < CLIENT_BYTES
+            and self._client_bytes.get(client, 0) < self._max_client_bytes
             and client not in self._queues
         )
+
+    def has_waiting(self, client: ClientId) -> bool:
+        """Whether requests of `client` are waiting."""
+        return client in self._queues
 
     def submit(self, client: ClientId, request: T, now: float) -> None:
         """Handle a request as soon as there is room."""
@@ -74,19 +84,22 @@ class AnswerPacer(Generic[T]):
 
     def send(self, client: ClientId, answer: Answer, now: float) -> None:
         """Send an answer, and count its bytes."""
-        size_bytes = len(answer.body)
+        self.count(client, len(answer.body), now)
+        self._ports.respond(client, answer)
+
+    def count(self, client: ClientId, size_bytes: int, now: float) -> None:
+        """Count the bytes of a request that is being handled."""
         self._turn_bytes += size_bytes
         self._total_bytes += size_bytes
         self._client_bytes[client] = self._client_bytes.get(client, 0) + size_bytes
         self._sent_at[client] = now
-        self._ports.respond(client, answer)
 
-    def sheds(self, client: ClientId, read: Read, waited_s: float) -> bool:
-        """Refuse a read if it has waited too long; returns whether it has."""
+    def sheds(self, client: ClientId, asked: Read | Submit, waited_s: float) -> bool:
+        """Refuse a request if it has waited too long; returns whether it has."""
         if waited_s <= MAX_WAIT_S:
             return False
-        text = "its clients have not received their earlier answers yet"
-        self._ports.respond(client, Refused(read.request, RefusalCode.UNAVAILABLE, 0, text))
+        text = "it is still busy with earlier requests for large values"
+        self._ports.respond(client, Refused(asked.request, RefusalCode.UNAVAILABLE, 0, text))
         return True
 
     def resume(self, now: float) -> None:
@@ -96,7 +109,10 @@ class AnswerPacer(Generic[T]):
         clients = deque(self._queues)
         while clients and self._turn_bytes < TURN_BYTES and self._total_bytes < TOTAL_BYTES:
             client = clients.popleft()
-            if client in self._queues and self._client_bytes.get(client, 0) < CLIENT_BYTES:
+            if (
+                client in self._queues
+                and self._client_bytes.get(client, 0) < self._max_client_bytes
+            ):
                 self._handle(client, self._take_next(client), now)
                 clients.append(client)
                 handled = True

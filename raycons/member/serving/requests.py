@@ -105,6 +105,13 @@ class PendingRequests:
         """The number of commands that wait for their entries."""
         return sum(1 + len(waiting.others) for waiting in self.commands.values())
 
+    def has_command(self, client: ClientId, request: int) -> bool:
+        """Whether this command waits for its entry."""
+        return any(
+            (client, request) in ((waiting.client, waiting.request), *waiting.others)
+            for waiting in self.commands.values()
+        )
+
     def answer_command(self, index: Index, term: Term, body: bytes) -> None:
         """Answer the command of an applied entry."""
         waiting = self.commands.pop(index, None)

@@ -91,9 +91,15 @@ class ReplicaService(ClientService):
 
     # --- forwarding -------------------------------------------------------------------------------
 
-    def _submit(self, client: ClientId, message: Submit, now: float) -> None:
-        if self._fits(client, message):
-            self._forward(client, message, now, COMMAND_S)
+    def _paces_commands(self) -> bool:
+        return bool(self._replica.leader)
+
+    def _admit(self, client: ClientId, message: Submit, now: float) -> None:
+        self._forward(client, message, now, COMMAND_S)
+
+    def _is_pending(self, client: ClientId, request: int) -> bool:
+        forwarded = ((each.client, each.request) for each in self._forwarded.values())
+        return (client, request) in forwarded or super()._is_pending(client, request)
 
     def _change_members(self, client: ClientId, message: ChangeMembership, now: float) -> None:
         self._forward(client, message, now, CHANGE_S)
@@ -213,6 +219,9 @@ class ProposerService(ClientService):
         proposer = cast(Delegating, self._replica)
         proposer.note_serving(sender, now + proposer.settings.heartbeat_interval_s)
         return self.handle_request(-sender, message, now)
+
+    def _paces_commands(self) -> bool:
+        return False  # the replicas do
 
     def shares_entries(self, version: int) -> bool:
         """See ClientService: a replica expects the whole answer of an entry for one client."""

@@ -44,6 +44,7 @@ from raycons.member.protocol import (
 )
 from raycons.member.serving.applier import MACHINE
 from raycons.member.serving.bounded_reads import BoundedStalenessReads
+from raycons.member.serving.command_pacing import CommandPacer
 from raycons.member.serving.gathering import MAX_SHARED_BYTES, Arrival, entry_data, in_entries
 from raycons.member.serving.management import CODES, plan_change
 from raycons.member.serving.pacing import AnswerPacer
@@ -88,6 +89,7 @@ class ClientService:
         )
         # Reads have their own limits, so that they do not wait for the answers to many watches.
         self.read_pacer: AnswerPacer[_ReadyRead] = AnswerPacer(ports, self._query)
+        self.command_pacer = CommandPacer(state, ports, self._admit, self._is_pending)
         self.led_until = -NEVER  # if it was the leader before
         self.gathered: list[Arrival] = []  # the commands for `propose_gathered`
         self._clients: set[ClientId] = set()
@@ -111,6 +113,7 @@ class ClientService:
         self._clients.discard(client)
         self.bounded.disconnected(client)
         self.read_pacer.forget(client)
+        self.command_pacer.forget(client)
         self._streams.client_disconnected(client)
         self._machine.note_held_leases(client, b"")
         self.watches.disconnected(client, died, self._requests.forget_client(client))
@@ -141,6 +144,7 @@ class ClientService:
         """Answer the requests that depended on an old leader, whose outcome is unknown."""
         self._requests.leadership_lost(self.leader_hint(leader))
         self.watches.leadership_lost(self.leader_hint(leader))
+        self.command_pacer.leadership_lost(self.leader_hint(leader))
         self.bounded.leader_changed()
 
     def _leader(self, term: Term, leader: ReplicaId) -> LeaderHint:
@@ -223,8 +227,24 @@ class ClientService:
         self._requests.prepare_reads(self._state.applied[0], self._machine.query)
 
     def _submit(self, client: ClientId, message: Submit, now: float) -> None:
-        if self._fits(client, message):
-            self.gathered.append((client, message))
+        if not self._fits(client, message):
+            return
+        if self._paces_commands():
+            self.command_pacer.submit(client, message, now)
+        else:
+            self._admit(client, message, now)
+
+    def _paces_commands(self) -> bool:
+        """Whether this member accepts commands, and has the state to estimate their work."""
+        return bool(self._replica.role == "leader")
+
+    def _admit(self, client: ClientId, message: Submit, now: float) -> None:
+        self.gathered.append((client, message))
+
+    def _is_pending(self, client: ClientId, request: int) -> bool:
+        """Whether an admitted command has no answer yet."""
+        gathered = ((sender, message.request) for sender, message in self.gathered)
+        return (client, request) in gathered or self._requests.has_command(client, request)
 
     def propose_gathered(self, now: float) -> None:
         """Propose the commands that have arrived since the last call."""

@@ -7,11 +7,13 @@ import pytest
 from raycons.consensus.paxos.caspaxos import acceptor, proposer, window
 from raycons.lab.simulation.campaign import simulate
 from raycons.lab.simulation.protocols import GROUP_PROTOCOLS
-from raycons.member.serving import pacing
+from raycons.member.serving import command_pacing, pacing
 
 
 def lower_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pacing, "TURN_BYTES", 1)
+    monkeypatch.setattr(command_pacing, "HEAVY_BYTES", -100)
+    monkeypatch.setattr(command_pacing, "COMMAND_BYTES", 1)
     monkeypatch.setattr(acceptor, "LISTED_BYTES", 100)
     monkeypatch.setattr(window, "WINDOW_BYTES", 300)
     for module in (window, proposer):

@@ -1,0 +1,165 @@
+"""Short commands that touch large values enter the log in bounded steps."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+import pytest
+
+from raycons.config import KIB
+from raycons.machines.kv import KeyValueMachine
+from raycons.machines.kv.commands import Delete, Put, Range, Txn
+from raycons.machines.kv.coordination import DeferredWrite, GrantLease, PutAttached, RevokeLease
+from raycons.machines.kv.etcd.messages import EtcdDelete, EtcdTxn
+from raycons.machines.kv.formats import AnyOperation, AnyResults
+from raycons.machines.sessions import Execute, OpenSession, SessionAnswer, SessionTable
+from raycons.member.protocol import RefusalCode, Refused, Submit
+from raycons.member.serving import command_pacing, pacing
+from tests.member.harness import Node
+from tests.member.test_renewals import KINDS, started
+
+encode, decode = msgspec.msgpack.encode, msgspec.msgpack.decode
+VALUE = bytes(64 * KIB)
+KEYS = [b"%02d" % number for number in range(20)]
+AT_ONCE = 4  # values
+
+
+@pytest.fixture(autouse=True)
+def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(command_pacing, "COMMAND_BYTES", AT_ONCE * len(VALUE))
+    monkeypatch.setattr(pacing, "TURN_BYTES", AT_ONCE * len(VALUE))
+    monkeypatch.setattr(
+        Node, "_make_machine", lambda _, state: SessionTable(KeyValueMachine(state), state)
+    )
+
+
+class Group:
+    """Members with a large value under each key. A command's number is also its request."""
+
+    def __init__(self, kind: str = "raft") -> None:
+        self.world, self.serving = started(kind)
+        self.numbers = itertools.count(2)
+        opening = self.world.submit(self.serving, encode(OpenSession(bytes(16), 60.0)))
+        self.session = self.answer(opening).session
+        self.do(*[Put(key, VALUE) for key in KEYS])
+        self.world.responses.clear()
+
+    def send(self, client: int, *operations: AnyOperation, number: int = 0) -> int:
+        number = number or next(self.numbers)
+        command = Execute(self.session, number, 0, msgspec.Raw(encode(operations)))
+        self.world.run_event(
+            self.serving, "handle_client", client, Submit(number, 0, encode(command))
+        )
+        return number
+
+    def answer(self, request: int) -> Any:
+        self.world.run(0.2)
+        return decode(self.world.answers()[request], type=SessionAnswer)
+
+    def do(self, *operations: AnyOperation, number: int = 0) -> Any:
+        return decode(self.answer(self.send(1, *operations, number=number)).body, type=AnyResults)
+
+    def refusals(self) -> list[RefusalCode]:
+        return [each.code for _, each in self.world.responses if isinstance(each, Refused)]
+
+
+OPERATIONS: dict[str, Callable[[bytes], AnyOperation]] = {
+    "delete": Delete,
+    "prefix": lambda key: DeferredWrite(Delete(key, key + b"\xff")),
+    "overwrite": lambda key: Put(key, b""),
+    "get": lambda key: Txn((), (Range(key),), ()),
+    "etcd": lambda key: EtcdTxn((), (EtcdDelete(key),)),
+}
+
+
+@pytest.mark.parametrize("name", OPERATIONS)
+def test_a_command_is_cut_only_if_its_values_are_large(name: str) -> None:
+    group, operations = Group(), [*map(OPERATIONS[name], KEYS)]
+    assert len(group.do(*operations)) == AT_ONCE
+    group.do(Txn((), tuple(Put(key, b"small") for key in KEYS), ()))
+    assert len(group.do(*operations)) == len(KEYS)
+
+
+def test_the_keys_of_revoked_leases_count() -> None:
+    group = Group()
+    leases = [each.lease for each in group.do(*[GrantLease(10**9)] * 8)]
+    group.do(*[PutAttached(Put(b"%d" % lease, VALUE), lease=lease) for lease in leases])
+    assert len(group.do(*map(RevokeLease, leases))) == AT_ONCE
+
+
+def test_a_retry_does_not_apply_the_operations_that_were_cut() -> None:
+    group = Group()
+    assert group.do(*map(Delete, KEYS), number=99) == group.do(*map(Delete, KEYS), number=99)
+    assert group.do(Range(b"", b"", count_only=True))[0].count == len(KEYS) - AT_ONCE
+
+
+def test_a_failure_is_never_the_only_result_of_several_operations() -> None:
+    invalid = Txn((), (*map(Delete, KEYS), Put(b"", b"")), ())
+    assert len(Group().do(invalid, *map(Delete, KEYS))) == 2
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_heavy_commands_wait_for_earlier_ones_and_other_clients_pass(kind: str) -> None:
+    group = Group(kind)
+    group.world.sync_s = 0.05
+    heavy = [group.send(client, Delete(key)) for client, key in enumerate(KEYS, 1)]
+    same_client = group.send(len(KEYS), Put(b"a", b""))
+    group.world.run(0.04)
+    other_client = group.send(99, Put(b"b", b""))
+    group.world.run(0.5)
+    assert [*group.world.answers()] == [
+        *heavy[:AT_ONCE],
+        other_client,
+        *heavy[AT_ONCE:],
+        same_client,
+    ]
+
+
+def test_heavy_commands_wait_while_answers_fill_the_buffers(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    group = Group()
+    monkeypatch.setattr(Node, "buffered_bytes", lambda *_: pacing.TOTAL_BYTES)
+    for client, key in enumerate(KEYS, 1):
+        group.send(client, OPERATIONS["get"](key))
+    group.world.run(pacing.STALLED_S / 2)
+    assert len(group.world.answers()) == AT_ONCE
+
+
+def test_held_commands_are_bounded_and_end_with_the_leadership(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    group = Group()
+    monkeypatch.setattr(command_pacing, "MAX_HELD_BYTES", 1)
+    monkeypatch.setattr(command_pacing, "LOST_S", 60.0)
+    group.world.loses = lambda _: True
+    for _ in range(3):
+        group.send(1, *map(Delete, KEYS))
+    group.world.run(5)
+    assert group.refusals() == [
+        RefusalCode.OVERLOADED,
+        RefusalCode.LEADERSHIP_LOST,
+        RefusalCode.NOT_LEADER,
+    ]
+
+
+def test_a_member_that_catches_up_applies_one_chunk_of_changes_per_turn(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    group, behind = Group(), []
+    world, away = group.world, group.serving % 3 + 1
+    world.cut = {(group.serving, away)}
+    for key in KEYS:
+        group.send(1, Delete(key))
+    world.run(0.1)
+    state, store = world.nodes[away].engine.state, world.nodes[away].store
+    write = store.write
+    monkeypatch.setattr(state, "_chunk_bytes", len(VALUE))
+    monkeypatch.setattr(store, "write", lambda it: (behind.append(state.full_chunks), write(it)))
+    world.cut = set()
+    world.run(2)
+    assert state.applied == world.nodes[group.serving].engine.state.applied
+    assert max(behind) == 1
