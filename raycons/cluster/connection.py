@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from functools import partial
 
 import msgspec
@@ -290,11 +290,18 @@ class ClusterLocator:
 
 
 async def transport_to(
-    cluster_spec: ClusterSpec, members: Mapping[PeerId, Address]
+    cluster_spec: ClusterSpec, members: Mapping[PeerId, Address], *, independent: bool = False
 ) -> MakeTransport:
-    """What creates the transport that reaches the members from here."""
+    """What creates the transport that reaches the members from here.
+
+    `independent` clients share no actor calls, as if each had its own process.
+    """
     over_sockets = cluster_spec.settings.transport == "tcp" and await _any_port_open(members)
-    return partial(_fallback_transport if over_sockets else _actor_transport, cluster_spec)
+    # A call through a Ray that this process has left may hang, and must not hold up new clients.
+    pool = None if independent else (ray_connection_id(), cluster_spec.name, cluster_spec.secret)
+    return partial(
+        _fallback_transport if over_sockets else _actor_transport, cluster_spec, pool=pool
+    )
 
 
 def local_host() -> str:
@@ -354,11 +361,13 @@ async def reopen_client(
     )
 
 
-def _fallback_transport(cluster_spec: ClusterSpec, handler: ClientHandler) -> ClientTransport:
+def _fallback_transport(
+    cluster_spec: ClusterSpec, handler: ClientHandler, pool: Hashable | None = None
+) -> ClientTransport:
     return FallbackClientTransport(
         handler,
         sockets=lambda way: _tcp_transport(cluster_spec, way),
-        calls=lambda way: _actor_transport(cluster_spec, way),
+        calls=lambda way: _actor_transport(cluster_spec, way, pool),
         takes_connections=lambda at: _probes.run(at, partial(_accepts_connections, at)),
         until_running=lambda id: _member_waits.run(
             (cluster_spec.uuid, id), partial(_until_listening, cluster_spec, id)
@@ -384,7 +393,9 @@ async def _is_listening(cluster_spec: ClusterSpec, id: PeerId) -> bool:
     return any(at.port for at in addresses(found).values())
 
 
-def _actor_transport(cluster_spec: ClusterSpec, handler: ClientHandler) -> ClientTransport:
+def _actor_transport(
+    cluster_spec: ClusterSpec, handler: ClientHandler, pool: Hashable | None = None
+) -> ClientTransport:
     return ActorClientTransport(
         _greeting(cluster_spec),
         handler,
@@ -393,6 +404,7 @@ def _actor_transport(cluster_spec: ClusterSpec, handler: ClientHandler) -> Clien
         random=random.Random(),
         group=GROUP,
         settings=TransportSettings(max_frame_bytes=cluster_spec.settings.member.max_frame_bytes),
+        pool=pool,
     )
 
 

@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from functools import partial
 from random import Random
 from typing import Any, NamedTuple
@@ -32,6 +32,7 @@ from raycons.transport.actor_channel import (
 )
 from raycons.transport.actor_clients import ActorClients
 from raycons.transport.actor_mailbox import LISTEN_S, Mailbox, split_number
+from raycons.transport.actor_streams import Multiplexer, Stream, shared_multiplexer
 from raycons.transport.contract import (
     Address,
     ClientHandler,
@@ -57,6 +58,8 @@ from raycons.transport.wire import encode_frame
 # The actor of a member, or None if there is none. Called in a thread, because it may ask Ray's
 # head.
 Resolve = Callable[[PeerId], Any]
+
+TOKEN_BYTES = 16
 
 _lookups: SingleFlight[Any] = SingleFlight()
 
@@ -124,7 +127,7 @@ class ActorMemberTransport:
             line.send(kind, group, body)
         elif len(body) > settings.max_frame_bytes:
             self.counters["dropped_oversize"] += 1
-        elif peer.mailbox.size_bytes > settings.peer_buffer_bytes:
+        elif peer.mailbox.frames.size_bytes() > settings.peer_buffer_bytes:
             self.counters["dropped_full"] += 1
         else:
             version, incarnation = peer.receiver.version, peer.greeting.incarnation
@@ -327,12 +330,17 @@ class ActorClientTransport:
         group: int = 0,
         gate: NetworkFilter | None = None,
         settings: TransportSettings | None = None,
+        pool: Hashable | None = None,
     ) -> None:
-        """`greeting` names the cluster, with id 0; `group` is the group that messages are for."""
+        """`greeting` names the cluster, with id 0; `group` is the group that messages are for.
+
+        The clients of a loop share their calls if they have an equal `pool`; None: do not share.
+        """
         self.gate = gate or NetworkFilter()
         self._cluster = greeting.cluster
-        self._encoded_greeting = encode_greeting(greeting)
-        self._token = os.urandom(16)
+        self._greeting = greeting
+        self._pool = pool
+        self._token = os.urandom(TOKEN_BYTES)
         self._handler = handler
         self._encode = codec.encode
         self._resolve = resolve
@@ -347,7 +355,7 @@ class ActorClientTransport:
         )
         self.counters = self._common.counters
         self.counters.level = logging.INFO  # the errors of operations give the reason
-        self._lines: dict[PeerId, ActorChannel] = {}
+        self._lines: dict[PeerId, ActorChannel | Stream] = {}
         # why each member that was reported lost is unreachable
         self._reasons: dict[PeerId, str] = {}
 
@@ -372,9 +380,12 @@ class ActorClientTransport:
             self._lines.pop(id).stop()
             self._reasons.pop(id, None)
         for id in addresses.keys() - self._lines.keys():
-            connect = partial(self._connect, id)
-            queue = reconnect_queue((self._cluster, id), self._common.settings, self._random)
-            self._lines[id] = ActorChannel(id, self, connect, self._common, self._random, queue)
+            if self._pool is None:
+                self.open_own_channel(id)
+            else:
+                key = self._pool, self._greeting, self._common.settings, id
+                multiplexer = shared_multiplexer(key, partial(self._new_multiplexer, id))
+                self._lines[id] = Stream(multiplexer, self, self._common)
 
     async def close(self) -> None:
         """Close all channels; the handler is not called after this."""
@@ -386,7 +397,7 @@ class ActorClientTransport:
         """Why the last attempt to reach a member failed; None: it did not fail."""
         return self._reasons.get(member)
 
-    # --- ChannelOwner -----------------------------------------------------------------------------
+    # --- StreamOwner ------------------------------------------------------------------------------
 
     def verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         """Why the actor that answered for `id` is not the expected member; None: it is."""
@@ -416,13 +427,27 @@ class ActorClientTransport:
         if first:
             self._handler.lost(id)
 
-    async def _connect(self, id: PeerId) -> ActorMethods | None:
-        handle = await _lookups.run((self._cluster, id), partial(call_in_thread, self._resolve, id))
-        if handle is None:
-            return None
-        exchange = partial(_remote(handle.exchange), self._token, self._encoded_greeting)
-        collect = partial(_remote(handle.collect), self._token, self._encoded_greeting)
-        return ActorMethods(hello=partial(exchange, b""), push=exchange, listen=collect)
+    def open_own_channel(self, id: PeerId) -> None:
+        """Keep a channel to a member that no other client uses."""
+        connect = partial(_client_methods, self._resolve, id, self._token, self._greeting)
+        queue = reconnect_queue((self._cluster, id), self._common.settings, self._random)
+        self._lines[id] = ActorChannel(id, self, connect, self._common, self._random, queue)
+
+    def _new_multiplexer(self, id: PeerId) -> Multiplexer:
+        greeting = msgspec.structs.replace(self._greeting, multiplexed=True)
+        connect = partial(_client_methods, self._resolve, id, os.urandom(TOKEN_BYTES), greeting)
+        return Multiplexer(id, greeting, connect, self._common.settings, self._random)
+
+
+async def _client_methods(
+    resolve: Resolve, id: PeerId, token: bytes, greeting: Greeting
+) -> ActorMethods | None:
+    handle = await _lookups.run((greeting.cluster, id), partial(call_in_thread, resolve, id))
+    if handle is None:
+        return None
+    exchange = partial(_remote(handle.exchange), token, encode_greeting(greeting))
+    collect = partial(_remote(handle.collect), token, encode_greeting(greeting))
+    return ActorMethods(hello=partial(exchange, b""), push=exchange, listen=collect)
 
 
 def _remote(method: Any) -> Any:

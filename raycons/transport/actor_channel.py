@@ -27,12 +27,13 @@ from ray.exceptions import RayError
 from raycons.backoff import doubled
 from raycons.transport.actor_mailbox import LISTEN_S, MAX_HELD, numbered
 from raycons.transport.contract import Greeting, Malformed, PeerId
+from raycons.transport.fair_queue import FairQueue
 from raycons.transport.frame_receiver import Deliver, FrameReceiver, TransportContext
 from raycons.transport.handshake import RejectionReason
 from raycons.transport.links import same_incarnation
 from raycons.transport.reconnect_queue import ReconnectQueue
 from raycons.transport.versions import common_version, mismatch_reason
-from raycons.transport.wire import HEADER, HEADER_BYTES
+from raycons.transport.wire import encode_frame
 
 MAX_CALLS = MAX_HELD + 2  # in progress on one channel; later frames leave in the next one
 # A distant actor gets up to this many more, or frames would wait for most of a round trip. They are
@@ -119,8 +120,7 @@ class ActorChannel:
         self._calls: ActorMethods | None = None
         self._hurry = asyncio.Event()
         self._broken: asyncio.Future[str] = common.loop.create_future()
-        self._gathered: list[bytes] = []
-        self._gathered_bytes = 0
+        self._gathered = FairQueue()
         self._under_way: set[asyncio.Task[None]] = set()
         self._duplex = False
         self._listening: deque[asyncio.Task[Reply]] = deque()  # in the order of the calls
@@ -129,25 +129,27 @@ class ActorChannel:
         self._pacing: asyncio.TimerHandle | None = None
         self._task = common.loop.create_task(self._run(), name=f"line to member {id}")
 
-    def send(self, kind: int, group: int, body: bytes) -> None:
+    @property
+    def has_stopped(self) -> bool:
+        """Whether the channel will never open again."""
+        return self._task.done() or self._task.cancelling() > 0
+
+    def send(self, kind: int, group: int, body: bytes, stream: int = 0) -> None:
         """Gather one frame, or drop and count it."""
         common = self._common
         if self.greeting is None:
             common.counters["dropped_unreachable"] += 1
             return
-        size = len(body)
-        if size > common.settings.max_frame_bytes:
+        if len(body) > common.settings.max_frame_bytes:
             common.counters["dropped_oversize"] += 1
             return
-        if self._gathered_bytes > common.settings.peer_buffer_bytes:
+        if self._gathered.size_bytes(stream) > common.settings.peer_buffer_bytes:
             common.counters["dropped_full"] += 1
             return
         if not self._gathered:
             common.turn.flush_later(self)
         incarnation = self.greeting.incarnation
-        self._gathered.append(HEADER.pack(size, self.version, kind, group, incarnation))
-        self._gathered.append(body)
-        self._gathered_bytes += size + HEADER_BYTES
+        self._gathered.put(encode_frame(self.version, kind, group, incarnation, body), stream)
 
     def flush(self) -> None:
         """Push the gathered frames.
@@ -155,23 +157,19 @@ class ActorChannel:
         If too many pushes are in progress, this is called again when one of them ends.
         """
         in_progress = self._listening if self._duplex else self._under_way
-        if not self._gathered or self._calls is None:
-            return
-        if len(in_progress) >= MAX_CALLS and not self._may_add_far_call(len(in_progress)):
-            return
-        self._pushed_at = self._common.loop.time()
-        frames = b"".join(self._gathered)
-        counters = self._common.counters
-        counters["frames_sent"] += len(self._gathered) // 2
-        counters["bytes_sent"] += self._gathered_bytes
-        self._gathered.clear()
-        self._gathered_bytes = 0
-        if self._duplex:
-            self._begin_listening(self._calls, frames)
-            return
-        task = self._common.loop.create_task(self._push(self._calls, frames))
-        self._under_way.add(task)
-        task.add_done_callback(self._under_way.discard)
+        while self._gathered and self._calls is not None:
+            if len(in_progress) >= MAX_CALLS and not self._may_add_far_call(len(in_progress)):
+                return
+            self._pushed_at = self._common.loop.time()
+            payload = self._gathered.take()
+            self._common.counters["frames_sent"] += payload.frames
+            self._common.counters["bytes_sent"] += len(payload.data)
+            if self._duplex:
+                self._begin_listening(self._calls, payload.data)
+            else:
+                task = self._common.loop.create_task(self._push(self._calls, payload.data))
+                self._under_way.add(task)
+                task.add_done_callback(self._under_way.discard)
 
     def retry_now(self) -> None:
         """The actor seems to answer again: retry now, without waiting for the pause to end."""
@@ -348,9 +346,7 @@ class ActorChannel:
             task.cancel()
         self._under_way.clear()
         self._listening.clear()
-        self._common.counters["dropped_unreachable"] += len(self._gathered) // 2
-        self._gathered.clear()
-        self._gathered_bytes = 0
+        self._common.counters["dropped_unreachable"] += self._gathered.clear()
 
     @property
     def _describe(self) -> str:

@@ -17,6 +17,7 @@ import asyncio
 import struct
 from collections import deque
 
+from raycons.transport.fair_queue import FairQueue
 from raycons.transport.frame_receiver import TransportContext
 
 MAX_HELD = 2  # open calls of one caller; one more makes the oldest return
@@ -46,30 +47,28 @@ class Mailbox:
     """The frames that wait for a call, or the calls that wait for frames."""
 
     def __init__(self, common: TransportContext) -> None:
-        self.size_bytes = 0
+        self.frames = FairQueue()
         self.in_use = False  # whether the caller has asked for frames since the last `reset`
         self._common = common
-        self._frames: list[bytes] = []
         self._held: deque[asyncio.Future[bytes]] = deque()
         self._newest = 0  # the highest number of any call
-        self._returned_bytes = 0  # by the last call
+        self._returned_bytes: dict[int, int] = {}  # by the last call, for each stream
 
     @property
     def holds_calls(self) -> bool:
         """Whether a call is open."""
         return bool(self._held)
 
-    @property
-    def buffered_bytes(self) -> int:
+    def buffered_bytes(self, stream: int) -> int:
         """The size of the waiting frames, and of the last ones until the caller asks for more."""
-        return self.size_bytes + (0 if self._held else self._returned_bytes)
+        returned_bytes = 0 if self._held else self._returned_bytes.get(stream, 0)
+        return self.frames.size_bytes(stream) + returned_bytes
 
-    def put(self, frame: bytes) -> None:
+    def put(self, frame: bytes, stream: int = 0) -> None:
         """Send a frame at the end of this turn, or with the next call if none is open."""
-        if not self._frames:
+        if not self.frames:
             self._common.turn.flush_later(self)
-        self._frames.append(frame)
-        self.size_bytes += len(frame)
+        self.frames.put(frame, stream)
 
     def hold(self, number: int) -> asyncio.Future[bytes]:
         """Keep the call with this number open; the result is the frames that it returns."""
@@ -88,13 +87,13 @@ class Mailbox:
         return call
 
     def flush(self) -> None:
-        """Let the oldest call return the waiting frames."""
-        if self._frames and self._held:
-            counters = self._common.counters
-            counters["frames_sent"] += len(self._frames)
-            counters["bytes_sent"] += self.size_bytes
-            self._return_oldest(b"".join(self._frames))
-            self._frames, self.size_bytes = [], 0
+        """Let the oldest calls return the waiting frames."""
+        while self.frames and self._held:
+            payload = self.frames.take()
+            self._common.counters["frames_sent"] += payload.frames
+            self._common.counters["bytes_sent"] += len(payload.data)
+            self._return_oldest(payload.data)
+            self._returned_bytes = payload.stream_bytes
 
     def release(self) -> None:
         """Let all calls return without frames, because the caller no longer waits for them."""
@@ -104,8 +103,8 @@ class Mailbox:
     def reset(self) -> None:
         """The caller's channel has ended: release its calls, and drop the frames."""
         self.release()
-        self._common.counters["dropped_unreachable"] += len(self._frames)
-        self._frames, self.size_bytes, self.in_use = [], 0, False
+        self._common.counters["dropped_unreachable"] += self.frames.clear()
+        self.in_use = False
 
     def _expire(self, call: asyncio.Future[bytes]) -> None:
         while call in self._held:
@@ -113,6 +112,6 @@ class Mailbox:
 
     def _return_oldest(self, frames: bytes) -> None:
         call = self._held.popleft()
-        self._returned_bytes = len(frames)
+        self._returned_bytes = {}
         if not call.cancelled():
             call.set_result(frames)

@@ -88,6 +88,7 @@ class Greeting(msgspec.Struct, frozen=True, array_like=True):
     earlier: tuple[int, ...] = ()
     accepts_watches: bool = False  # peers on other hosts may dial the sender with `is_watch`
     is_watch: bool = False  # this connection carries no frames; see `remote_liveness`
+    multiplexed: bool = False  # a client uses `actor_streams`; a member supports them
 
 
 class Admission(Protocol):

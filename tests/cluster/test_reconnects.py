@@ -18,7 +18,7 @@ def test_queues_work_after_the_channel_has_reopened(
     channels, channel_opened = SimpleQueue(), ActorClientTransport.channel_opened
 
     def record(transport: ActorClientTransport, id: int, greeting: Any) -> Any:
-        channels.put(transport._lines[id])
+        channels.put(transport._lines[id]._multiplexer.channel)
         return channel_opened(transport, id, greeting)
 
     monkeypatch.setattr(ActorClientTransport, "channel_opened", record)

@@ -65,7 +65,7 @@ class RayBackend(RayBase):
         self._addresses |= {each.id: Address(*each.address) for each in started if each.address}
 
     async def _connect(self, homes: Iterable[ReplicaId]) -> list[Connection]:
-        self._make_transport = await transport_to(self._cluster, self._addresses)
+        self._make_transport = await transport_to(self._cluster, self._addresses, independent=True)
         return [StoreConnection(self._open_client(home)) for home in homes]
 
     def _open_client(self, home: ReplicaId) -> AsyncClient:

@@ -21,14 +21,14 @@ MAX_OPENING = 32  # at a time, because members limit the number and duration of 
 
 @contextlib.asynccontextmanager
 async def open_connections(cluster: AsyncCluster, count: int) -> AsyncIterator[list[AsyncCluster]]:
-    """`count` handles, each with its own sockets and an open session. The first is `cluster`."""
+    """`count` handles, each with its own connections and session. The first is `cluster`."""
     handles, spec = [cluster], cluster.cluster_spec
     await open_session(cluster)
     async with contextlib.AsyncExitStack() as opened:
         if count > 1:
             raise_file_limit()
             found = await find_live_members(spec)
-            transport = await transport_to(spec, addresses(found))
+            transport = await transport_to(spec, addresses(found), independent=True)
             for first in range(1, count, MAX_OPENING):
                 for _ in range(min(MAX_OPENING, count - first)):
                     handle = AsyncCluster(spec, new_client(spec, None, found, transport))
