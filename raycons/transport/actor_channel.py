@@ -27,7 +27,7 @@ from ray.exceptions import RayError
 from raycons.backoff import doubled
 from raycons.transport.actor_mailbox import LISTEN_S, MAX_HELD, numbered
 from raycons.transport.contract import Greeting, Malformed, PeerId
-from raycons.transport.fair_queue import FairQueue
+from raycons.transport.fair_queue import CALL_BYTES, FairQueue
 from raycons.transport.frame_receiver import Deliver, FrameReceiver, TransportContext
 from raycons.transport.handshake import RejectionReason
 from raycons.transport.links import same_incarnation
@@ -309,6 +309,10 @@ class ActorChannel:
                 raise _ChannelBroken(self._broken.result())
             reply = self._listening.popleft().result()
             self._check(reply)
+            if self._duplex and len(reply.frames) >= CALL_BYTES:
+                # More is probably waiting: let the actor send it while this side reads.
+                while len(self._listening) < MAX_HELD:
+                    self._begin_listening(calls)
             if reply.frames:
                 try:
                     receiver.feed(reply.frames)

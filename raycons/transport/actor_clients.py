@@ -59,10 +59,16 @@ class _Channel:
         self.clients: dict[int, _Client] = {}  # by stream
         self.mailbox = Mailbox(common)
         self.gone_timer: asyncio.TimerHandle | None = None  # runs while no call waits
+        self.reopen_timers: dict[int, asyncio.TimerHandle] = {}  # by stream, since the last hello
 
     def send(self, kind: int, stream: int, body: bytes = b"") -> None:
         """Send a frame of a multiplexed channel."""
         self.mailbox.put(encode_frame(self.version, kind, stream, 0, body), stream)
+
+    def cancel_reopen_timer(self, stream: int) -> None:
+        """The stream is in use again, or has ended."""
+        if timer := self.reopen_timers.pop(stream, None):
+            timer.cancel()
 
     def close(self) -> None:
         """Let the waiting calls return, with the last frames."""
@@ -70,6 +76,8 @@ class _Channel:
         self.mailbox.release()
         if self.gone_timer is not None:
             self.gone_timer.cancel()
+        for timer in self.reopen_timers.values():
+            timer.cancel()
 
 
 class ActorClients:
@@ -193,12 +201,15 @@ class ActorClients:
     def _restart(self, channel: _Channel) -> None:
         """Another hello: the caller has given up its calls, and forgotten this member's news."""
         channel.mailbox.release()
-        for client in [*channel.clients.values()]:
-            if channel.greeting.multiplexed:
-                # If Ray has delayed this hello, the caller may still be using the stream.
-                self._close_stream(client, "the channel was reopened")
-            else:
-                self._report_connected(client)
+        if channel.greeting.multiplexed:
+            # Some clients may have closed while the channel was down.
+            for stream, client in channel.clients.items():
+                if stream not in channel.reopen_timers:
+                    channel.reopen_timers[stream] = self._common.loop.call_later(
+                        GONE_S, self._close_stream, client, "it did not reconnect in time"
+                    )
+        else:
+            self._report_connected(channel.clients[0])
 
     async def _wait_for_frames(self, channel: _Channel, number: int) -> bytes:
         if channel.gone_timer is not None:
@@ -238,20 +249,23 @@ class ActorClients:
     ) -> None:
         """The client's receiver checks the version and the incarnation of the frame in `body`."""
         client = channel.clients.get(stream)
-        if client is None:
-            if kind == OPEN:
-                self._open_stream(channel, stream)
-        elif kind == DATA:
+        channel.cancel_reopen_timer(stream)
+        if kind == OPEN:
+            self._open_stream(channel, stream)
+        elif kind == DATA and client is not None:
             try:
                 client.receiver.feed(bytes(body))
             except Malformed as error:
                 self._reject(client, "rejected_malformed", str(error))
-        elif kind == CLOSE:
+        elif kind == CLOSE and client is not None:
             self._remove_client(client)
 
     def _open_stream(self, channel: _Channel, stream: int) -> None:
         if self._is_cut_off():
             channel.send(CLOSE, stream, CUT_OFF.encode())
+        elif stream in channel.clients:
+            channel.send(OPEN, stream)
+            self._report_connected(channel.clients[stream])
         elif refusal := self._rejection_reason(channel.greeting, len(self._clients)):
             channel.send(CLOSE, stream, refusal.encode())
         else:
@@ -278,6 +292,7 @@ class ActorClients:
         if self._clients.pop(client.id, None) is not None:
             del client.channel.clients[client.stream]
             client.channel.mailbox.frames.discard(client.stream)
+            client.channel.cancel_reopen_timer(client.stream)
             client.receiver.stop()
             self._handler.client_disconnected(client.id)
 

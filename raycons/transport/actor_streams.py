@@ -6,12 +6,15 @@ calls between members. So each client gets a stream, which the member treats as 
 
 In the frames of a multiplexed channel, `group` is the number of a stream, and `kind` is one of:
 
-    OPEN    asks for a stream, with a new number; the member confirms it with OPEN
+    OPEN    asks for a stream; the member confirms it with OPEN
     DATA    contains one frame of the stream
     CLOSE   ends the stream, or refuses it; the member's contains the reason
 
-Streams end with their channel. A member of an earlier release does not confirm `multiplexed` in its
-greeting, and then each client opens its own channel to it.
+After a failed call, the streams reopen with the same numbers. The member then keeps their clients,
+because a disconnect could end their leases.
+
+A member of an earlier release does not have `multiplexed` in its greeting, and each client opens
+its own channel to it.
 """
 
 from __future__ import annotations
@@ -58,10 +61,9 @@ class Stream:
     ) -> None:
         self.owner = owner
         self.common = common
-        self.number = 0  # 0: neither open nor requested
         self.receiver: FrameReceiver | None = None  # while it is open
         self._multiplexer = multiplexer
-        multiplexer.add(self)
+        self.number = multiplexer.add(self)
 
     def send(self, kind: int, group: int, body: bytes) -> None:
         """Gather one frame, or drop and count it."""
@@ -100,8 +102,7 @@ class Multiplexer:
         """`connect` returns calls that carry `greeting`, or None if the member has no actor."""
         self._id = id
         self._random = random
-        self._streams: dict[Stream, None] = {}
-        self._numbered: dict[int, Stream] = {}
+        self._streams: dict[int, Stream] = {}
         self._numbers = itertools.count(1)
         self._retry: asyncio.TimerHandle | None = None
         self._common = TransportContext(
@@ -114,36 +115,36 @@ class Multiplexer:
         self._common.counters.level = logging.INFO  # the errors of operations give the reason
         self.channel = ActorChannel(id, self, connect, self._common, random)
 
-    def add(self, stream: Stream) -> None:
-        """Open a stream as soon as the channel is up."""
-        self._streams[stream] = None
-        self._request(stream)
+    def add(self, stream: Stream) -> int:
+        """Open a stream as soon as the channel is up; returns its number."""
+        number = next(self._numbers)
+        self._streams[number] = stream
+        self.send(OPEN, number)
         self.channel.retry_now()
+        return number
 
     def remove(self, stream: Stream) -> None:
         """Close a stream for good."""
-        del self._streams[stream]
-        if stream.number:
-            self.send(CLOSE, stream.number)
-        self._forget(stream)
+        del self._streams[stream.number]
+        self.send(CLOSE, stream.number)
         if not self._streams:
             self.channel.stop()
 
     def send(self, kind: int, number: int, body: bytes = b"") -> None:
-        """Gather a frame for the stream with this number."""
+        """Gather a frame for the stream with this number; drop it if the channel is down."""
         self.channel.send(kind, number, body, stream=number)
 
     # --- ChannelOwner -----------------------------------------------------------------------------
 
     def verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         """Ask any client, because they all expect the same member."""
-        return next(iter(self._streams)).owner.verify_peer(id, greeting)
+        return next(iter(self._streams.values())).owner.verify_peer(id, greeting)
 
     def channel_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
         """The channel is up."""
-        for stream in [*self._streams]:
+        for stream in [*self._streams.values()]:
             if greeting.multiplexed:
-                self._request(stream)
+                self.send(OPEN, stream.number)
             else:
                 self.remove(stream)
                 stream.owner.open_own_channel(id)
@@ -151,28 +152,22 @@ class Multiplexer:
 
     def channel_closed(self, id: PeerId, reason: str) -> None:
         """The channel broke, or could not be opened."""
-        for stream in [*self._streams]:
-            if stream in self._streams:  # a handler may have stopped it
+        for stream in [*self._streams.values()]:
+            if stream.number in self._streams:  # a handler may have stopped it
                 self._lose(stream, reason)
 
     # --- streams ----------------------------------------------------------------------------------
 
-    def _request(self, stream: Stream) -> None:
-        if not stream.number and self.channel.greeting is not None:
-            stream.number = next(self._numbers)
-            self._numbered[stream.number] = stream
-            self.send(OPEN, stream.number)
-
     def _received(self, number: int, message: tuple[int, bytes]) -> None:
         kind, body = message
-        stream, greeting = self._numbered.get(number), self.channel.greeting
+        stream, greeting = self._streams.get(number), self.channel.greeting
         if stream is None or greeting is None:
             if kind != CLOSE:  # Ray may have let the call with CLOSE overtake the one with OPEN
                 self.send(CLOSE, number)
         elif kind == DATA and stream.receiver is not None:
             with _isolated():
                 stream.receiver.feed(body)
-        elif kind == OPEN:
+        elif kind == OPEN and stream.receiver is None:
             receiver = stream.receiver = FrameReceiver(stream.common)
             with _isolated():
                 deliver = stream.owner.channel_opened(self._id, greeting)
@@ -181,21 +176,18 @@ class Multiplexer:
             self._lose(stream, f"refused: {body.decode(errors='replace')}")
             if self._retry is None:
                 pause_s = self._common.settings.max_backoff_s * self._random.uniform(0.5, 1.0)
-                self._retry = self._common.loop.call_later(pause_s, self._request_again)
+                self._retry = self._common.loop.call_later(pause_s, self._reopen)
 
-    def _request_again(self) -> None:
+    def _reopen(self) -> None:
         self._retry = None
-        for stream in self._streams:
-            self._request(stream)
+        for stream in self._streams.values():
+            if stream.receiver is None:
+                self.send(OPEN, stream.number)
 
     def _lose(self, stream: Stream, reason: str) -> None:
-        self._forget(stream)
+        stream.receiver = None
         with _isolated():
             stream.owner.channel_closed(self._id, reason)
-
-    def _forget(self, stream: Stream) -> None:
-        self._numbered.pop(stream.number, None)
-        stream.number, stream.receiver = 0, None
 
 
 class _RawCodec:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from raycons.config import MIB
 
 CALL_STREAMS = 128
-CALL_BYTES = MIB  # once a call has this size, it takes only small backlogs
+CALL_BYTES = 2 * MIB  # once a call has this size, it takes only small backlogs
 SMALL_BYTES = 4096
 
 

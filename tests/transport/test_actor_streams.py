@@ -132,21 +132,37 @@ def test_the_channel_ends_with_its_last_client(play: Play) -> None:
     play(scenario)
 
 
-@pytest.mark.parametrize("fault", ["a failed call", "a long silence", "a delayed hello"])
-def test_streams_reopen_and_leave_no_clients_behind(play: Play, fault: str) -> None:
+@pytest.mark.slow
+def test_after_a_failed_call_the_member_keeps_only_the_clients_that_return(
+    play: Play, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def scenario(factory: Any) -> None:
         process = Process(factory)
-        (client, _), _ = process.add(), process.add()
+        (leaving, handler), _ = process.add(), process.add()
+        await process.echo()
+        left, stayed = process.member.clients.connected
+        [channel] = process.member.clients._channels.values()
+        handler.lost = lambda _: leaving.update_addresses({})
+        del process.clients[leaving]
+        leaving._lines[1]._multiplexer.channel.reset("a call failed")
+        await process.echo(connections=2)
+        assert process.handler.named("client_connected")[2:] == [(stayed,)]
+        assert len(channel.reopen_timers) == 1
+        assert await process.handler.until_named("client_disconnected") == [(left,)]
+
+    monkeypatch.setattr(actor_clients, "GONE_S", 2.0)
+    play(scenario)
+
+
+def test_clients_reconnect_after_the_member_has_given_up_on_their_process(play: Play) -> None:
+    async def scenario(factory: Any) -> None:
+        process = Process(factory)
+        process.add()
         await process.echo()
         [channel] = process.member.clients._channels.values()
-        if fault == "a failed call":
-            client._lines[1]._multiplexer.channel.reset(fault)
-        elif fault == "a long silence":
-            process.member.clients._drop(channel)
-        else:
-            await process.member.exchange(channel.token, b"", b"")
+        process.member.clients._drop(channel)
         await process.echo(connections=2)
-        assert len(process.member.clients.connected) == 2
+        assert len(process.member.clients.connected) == 1
 
     play(scenario)
 
