@@ -8,14 +8,14 @@ handlers come first, then this work, and then Ray's end.
 from __future__ import annotations
 
 import atexit
-import ctypes
 import signal
 import sys
 import threading
 from collections.abc import Callable
-from types import FrameType, TracebackType
-from typing import Any
+from types import FrameType
 
+from raycons.ray_internals import patches
+from raycons.ray_internals.process import WORKER_MODULE
 from raycons.system.own import skip_destructors
 
 _work: list[Callable[[], None]] = []
@@ -72,7 +72,7 @@ def was_stopped() -> bool:
 def has_sigterm_handler() -> bool:
     """Whether the program itself handles or ignores SIGTERM, and not raycons or Ray for it."""
     handler = signal.getsignal(signal.SIGTERM)
-    is_rays = getattr(handler, "__module__", "") == "ray._private.worker"
+    is_rays = getattr(handler, "__module__", "") == WORKER_MODULE
     return not is_rays and handler not in (signal.SIG_DFL, exit_on_sigterm)
 
 
@@ -83,21 +83,9 @@ def keep_excepthook_from_waiting() -> None:
     waits for the head as long as every other call: for days, in a program that raycons connected.
     """
     global _is_hooked
-    if _is_hooked:
-        return
-    _is_hooked = True
-    worker: Any = sys.modules["ray._private.worker"].global_worker
-    former = sys.excepthook
-
-    def hook(kind: type[BaseException], error: BaseException, at: TracebackType | None) -> None:
-        # Ray's hook cannot be taken out, because that of another library may call it.
-        mode, worker.mode = worker.mode, None
-        try:
-            former(kind, error, at)
-        finally:
-            worker.mode = mode
-
-    sys.excepthook = hook
+    if not _is_hooked:
+        _is_hooked = True
+        patches.skip_exception_report()
 
 
 def skip_ray_shutdown() -> None:
@@ -107,10 +95,8 @@ def skip_ray_shutdown() -> None:
     Python objects, and in those of its C++ library. So the handler is removed, the objects get a
     reference that stays, and the process ends without waiting for the library's destructors.
     """
-    worker, state = sys.modules["ray._private.worker"], sys.modules["ray._private.state"]
-    atexit.unregister(worker.shutdown)
-    for kept in (worker.global_worker, state.state):
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(kept))
+    atexit.unregister(sys.modules["ray"].shutdown)
+    patches.keep_connections()
     skip_destructors()
 
 

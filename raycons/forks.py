@@ -15,6 +15,7 @@ from typing import Any
 
 from raycons.errors import InsideForkedProcess
 from raycons.exit_hooks import exit_on_sigterm, skip_ray_shutdown
+from raycons.ray_internals.process import WORKER_MODULE
 
 _without_ray = False
 _forking = threading.local()  # `mask`: the signals that this thread had blocked before its fork
@@ -67,7 +68,7 @@ def _restore_sigterm() -> None:
     """Give the child the program's own handler, or else none."""
     found: Any = signal.getsignal(signal.SIGTERM)
     handler = getattr(found, "replaced_handler", found)  # while `queue.work` runs
-    if handler is exit_on_sigterm or getattr(handler, "__module__", "") == "ray._private.worker":
+    if handler is exit_on_sigterm or getattr(handler, "__module__", "") == WORKER_MODULE:
         handler = signal.SIG_DFL
     if handler is not found:
         signal.signal(signal.SIGTERM, handler)

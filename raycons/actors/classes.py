@@ -7,24 +7,20 @@ import logging
 from typing import Any
 
 from raycons.actors.attributes import assigned_globals, builtin_base
+from raycons.calling.kinds import is_ray_actor_class
 from raycons.errors import BadArgument
+from raycons.ray_internals.objects import ray_method_options
 
 log = logging.getLogger(__name__)
 
-# What `@ray.method` notes at a method, and the name of the same option of a call.
-_OPTIONS = {
-    "__ray_num_returns__": "num_returns",
-    "__ray_max_task_retries__": "max_task_retries",
-    "__ray_retry_exceptions__": "retry_exceptions",
-    "__ray_enable_task_events__": "enable_task_events",
-}
-
-_IGNORED = ("__ray_concurrency_group__", "__ray_tensor_transport__")
+# Options of `@ray.method`: those that a call also has, and those without an effect here.
+_OPTIONS = ("num_returns", "max_task_retries", "retry_exceptions", "enable_task_events")
+_IGNORED = ("concurrency_group", "tensor_transport")
 
 
 def check_class(kind: Any) -> None:
     """Raise BadArgument if objects of this class cannot be durable actors."""
-    if hasattr(kind, "__ray_metadata__") or type(kind).__name__.startswith("ActorClass"):
+    if is_ray_actor_class(kind):
         raise BadArgument(
             "the class is already a Ray actor: use @raycons.durable instead of @ray.remote"
         )
@@ -43,15 +39,14 @@ def check_class(kind: Any) -> None:
                 f"{kind.__name__}.{name} is a generator, but a durable actor stores a single "
                 "result per call: return a list, or one page per call"
             )
-        for note in _IGNORED:
-            if getattr(method, note, None) is not None:
-                log.warning(
-                    "event=option-ignored method=%s.%s option=%s reason=a durable actor runs one "
-                    "call after the other, and stores its answers",
-                    kind.__name__,
-                    name,
-                    note.removeprefix("__ray_").removesuffix("__"),
-                )
+        for option in ray_method_options(method, *_IGNORED):
+            log.warning(
+                "event=option-ignored method=%s.%s option=%s reason=a durable actor runs one "
+                "call after the other, and stores its answers",
+                kind.__name__,
+                name,
+                option,
+            )
     outside = assigned_globals(kind)
     if outside:
         log.warning(
@@ -84,12 +79,6 @@ def callable_methods(kind: type) -> list[str]:
 def method_options(kind: type) -> dict[str, dict[str, Any]]:
     """The options that `@ray.method` gives to the calls of each method."""
     found = {
-        name: {
-            option: getattr(method, note)
-            for note, option in _OPTIONS.items()
-            if hasattr(method, note)
-        }
-        for name in callable_methods(kind)
-        for method in [getattr(kind, name)]
+        name: ray_method_options(getattr(kind, name), *_OPTIONS) for name in callable_methods(kind)
     }
     return {name: options for name, options in found.items() if options}

@@ -13,6 +13,8 @@ from raycons.actors.methods import MethodThread
 from raycons.actors.waits import AwaitedCall
 from raycons.autostart import NAMESPACE
 from raycons.backoff import doubled
+from raycons.ray_internals.gcs import actor_name
+from raycons.ray_internals.objects import actor_id
 
 log = logging.getLogger(__name__)
 
@@ -125,9 +127,9 @@ def _host_with(id: str) -> Any:
     """The Ray actor with this id if it runs a durable one. May block."""
     import ray
 
-    name = ray._private.state.actors(actor_id=id).get("Name")
+    name = actor_name(id)
     try:
-        found: Any = ray.get_actor(name or "", namespace=NAMESPACE)
+        found: Any = ray.get_actor(name, namespace=NAMESPACE)
     except ValueError:
         return None
-    return found if found._actor_id.hex() == id else None
+    return found if actor_id(found) == id else None

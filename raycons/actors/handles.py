@@ -235,6 +235,14 @@ def _host_class() -> Any:
     return ray.remote(Host)
 
 
+def _is_called_by_kill() -> bool:
+    """Whether `ray.kill` has called the function that calls this one."""
+    caller = sys._getframe(1).f_back
+    if caller is None or caller.f_code.co_name != "kill":
+        return False
+    return bool(caller.f_globals.get("__name__", "").startswith("ray."))
+
+
 class DurableActor:
     """A handle to a durable actor. You can store it, or pass it to tasks and other actors."""
 
@@ -270,6 +278,8 @@ class DurableActor:
         if name in ("__ray_ready__", "__ray_terminate__"):  # methods of every Ray actor
             self._find_call()
             return getattr(self._host, name)
+        if name.startswith("_") and _is_called_by_kill():  # it asks for the actor's id
+            return getattr(self._host_to_kill(), name)
         if name.startswith("_") or (name not in self._methods and not self._is_stored):
             raise AttributeError(
                 f"{self._label} has no method {name!r}; it has {', '.join(self._methods)}"
@@ -287,18 +297,15 @@ class DurableActor:
         """
         import ray
 
-        caller = sys._getframe().f_back
-        is_kill = caller is not None and caller.f_code.co_name == "kill"
-        return ray.actor.ActorHandle if is_kill else DurableActor
+        return ray.actor.ActorHandle if _is_called_by_kill() else DurableActor
 
-    @property
-    def _ray_actor_id(self) -> Any:
-        """The id of the actor that `ray.kill` ends."""
+    def _host_to_kill(self) -> Any:
+        """The actor that `ray.kill` ends."""
         host = self._current_host or running_host(self._cluster, self._name)
         if host is None:
             raise BadArgument(f"durable actor {self._name!r} is not running")
         self._may_end = True  # and the next call must not go to a process that is about to
-        return host._ray_actor_id
+        return host
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Ray's own handle ends with that Ray, so it is only for messages.

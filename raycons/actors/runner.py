@@ -33,6 +33,7 @@ from raycons.actors.results import CallId
 from raycons.actors.start import RunOnMethodThread
 from raycons.actors.storage import ActorStorage, Superseded
 from raycons.errors import NotApplied
+from raycons.member.runtime.death_notices import claim_worker
 from raycons.serialization.pickles import loads
 
 log = logging.getLogger(__name__)
@@ -80,6 +81,7 @@ class ActorRunner:
 
     def start(self, open_actor: Opening) -> None:
         """Start the thread and open the actor. Raises the same as `open_actor`."""
+        claim_worker()
         threading.Thread(target=self._run_loop, name="raycons-runner", daemon=True).start()
         opening = open_actor(self._methods.run_setup)
         self._actor, self._storage = asyncio.run_coroutine_threadsafe(opening, self._loop).result()

@@ -13,7 +13,7 @@ import threading
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-_NO_TIMEOUT_S = 10**6  # what `ray.wait` uses instead of None
+from raycons.ray_internals.objects import awaited_references, future_reference
 
 
 class AwaitedCall(NamedTuple):
@@ -32,15 +32,7 @@ def awaited_calls(thread: threading.Thread, method: asyncio.Task[Any] | None) ->
 
 def _awaited_by_thread(thread: threading.Thread) -> list[Any]:
     frame = sys._current_frames().get(thread.ident or 0)
-    if frame is None or frame.f_globals.get("__name__") != "ray._private.worker":
-        return []
-    found = frame.f_locals
-    if frame.f_code.co_name == "get_objects" and found.get("timeout") in (None, -1):
-        return list(found["object_refs"])
-    if frame.f_code.co_name == "wait" and found.get("timeout") == _NO_TIMEOUT_S:
-        references = list(found["ray_waitables"])
-        return references if len(references) == found["num_returns"] else []  # others may suffice
-    return []
+    return list(awaited_references(frame)) if frame else []
 
 
 def _awaited_by_future(future: Any) -> Iterator[Any]:
@@ -52,6 +44,6 @@ def _awaited_by_future(future: Any) -> Iterator[Any]:
         yield from _awaited_by_future(part)
     for callback, _ in future._callbacks or ():
         for cell in getattr(callback, "__closure__", None) or ():
-            reference = getattr(cell.cell_contents, "object_ref", None)  # Ray's future has it
+            reference = future_reference(cell.cell_contents)
             if reference is not None:
                 yield reference

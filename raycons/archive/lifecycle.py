@@ -43,6 +43,7 @@ from raycons.member.runtime.lookup import (
 )
 from raycons.member.runtime.rediscovery import REST_S
 from raycons.member.serving.archiving import Link
+from raycons.ray_internals.process import session_directory
 from raycons.store import directory
 from raycons.store.host import make_directory
 
@@ -62,9 +63,8 @@ async def start(name: str, request: StartRequest) -> None:
     """Create, resume or continue the cluster, and say which on stderr; see `core.takeover`."""
     import ray
 
-    node: Any = ray._private.worker._global_node  # None with Ray Client
-    if node is not None:
-        check_outlives_ray(request.archive.url, node.get_session_dir_path())
+    if directory := session_directory():  # None with Ray Client
+        check_outlives_ray(request.archive.url, directory)
     archiver = await call_in_thread(run_archiver, name)
     try:
         if not await _called(name, lambda: has_method(request.supervisor, "found")):
@@ -102,8 +102,7 @@ async def _offer_credentials(name: str, url: str) -> None:
         return
     of_job = await call_in_thread(lambda: ray.get_runtime_context().runtime_env.get("env_vars"))
     credentials = secrets_for(url, of_job or {})
-    node: Any = ray._private.worker._global_node
-    if not credentials and node is not None:
+    if not credentials and ray_connection_id():
         credentials = secrets_for(url, os.environ)  # those of a Ray Client stay on its host
     # The archiver of an earlier release lacks the method.
     if credentials and hasattr(await call_in_thread(run_archiver, name), "offer"):

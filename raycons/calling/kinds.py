@@ -11,6 +11,12 @@ from typing import Any
 
 from raycons.calling.loops import SharedEventLoop
 from raycons.errors import BadArgument
+from raycons.ray_internals.objects import (
+    ray_method_options,
+    unwrap_actor_class,
+    unwrap_options,
+    unwrap_task,
+)
 
 
 def is_callable_class(code: Any) -> bool:
@@ -69,40 +75,39 @@ def is_ray_task(function: Any) -> bool:
     return module is not None and isinstance(function, module.RemoteFunction)
 
 
+def is_ray_actor_class(kind: Any) -> bool:
+    """Whether `ray.remote` has made this of a class."""
+    module = sys.modules.get("ray.actor")
+    return module is not None and isinstance(kind, module.ActorClass)
+
+
 def without_remote(function: Any) -> tuple[Any, dict[str, Any]]:
     """The function or class in a `ray.remote`, and its options; all else as it is, without any.
 
     It also looks into a `partial`. Raises BadArgument for an actor class without `__call__`.
     """
-    kind = type(function)
     if isinstance(function, partial):
         code, options = without_remote(function.func)
         is_plain = code is function.func
         code = function if is_plain else partial(code, *function.args, **function.keywords)
     elif is_ray_task(function):
-        code, options = function._function, function._default_options
-    elif not any(each.__module__.startswith("ray.") for each in kind.__mro__):
-        code, options = function, {}
-    elif kind.__name__ in ("FuncWrapper", "ActorOptionWrapper"):  # what `options` returns
-        node = function.bind()
-        code, options = node._body, node.get_options()
-        # Ray leaves this one out of them, and still applies that of the decorator.
-        for task in inspect.getclosurevars(function.remote).nonlocals.values():
-            if max_calls := getattr(task, "_max_calls", None):
-                options = options | {"max_calls": max_calls}
-    elif hasattr(function, "__ray_metadata__"):
-        code, options = function.__ray_metadata__.modified_class, function._default_options
+        code, options = unwrap_task(function)
+    elif is_ray_actor_class(function):
+        code, options = unwrap_actor_class(function)
+    elif type(function).__module__.startswith("ray.") and (found := unwrap_options(function)):
+        code, options = found
     else:
-        code, options = function, {}
-    if isinstance(code, type) and hasattr(code, "__ray_actor_class__"):
-        code = code.__ray_actor_class__
+        return function, {}
+    if isinstance(code, type):
         if not is_callable_class(code):
             raise BadArgument(f"{code.__name__} needs a __call__ method that takes one input")
-        options = options | {
-            name: value
-            for name in ("max_task_retries", "retry_exceptions", "num_returns", "concurrency_group")
-            if (value := getattr(code.__call__, f"__ray_{name}__", None)) is not None
-        }
+        options = options | ray_method_options(
+            code.__call__,
+            "max_task_retries",
+            "retry_exceptions",
+            "num_returns",
+            "concurrency_group",
+        )
     return code, {name: value for name, value in options.items() if value is not None}
 
 

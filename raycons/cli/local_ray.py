@@ -14,7 +14,6 @@ import re
 import signal
 import socket
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -25,6 +24,7 @@ from raycons.cluster.runtime.connecting import ENVIRONMENT
 from raycons.cluster.runtime.ray_record import RECORD, LocalRay, remove_ray_record
 from raycons.cluster.runtime.tokens import MODE, make_token
 from raycons.errors import ClusterError
+from raycons.ray_internals.host import address_file, ray_command
 from raycons.store.host import default_root, make_directory, replace_file
 from raycons.store.permissions import FILE, restrict_root
 from raycons.system.processes import start_time
@@ -46,11 +46,10 @@ def start() -> LocalRay:
     Raises ClusterError, with the reason from its log, if it does not start.
     """
     import ray
-    from ray._common.utils import get_ray_address_file
 
     log = writable_data_root(default_root()) / LOG
     host: str = ray.util.get_node_ip_address()  # type: ignore[no-untyped-call]
-    port = _free_port()
+    port, note = _free_port(), address_file()
     environment = head_environment()
     if environment[MODE].lower() == "token":
         make_token()
@@ -58,7 +57,7 @@ def start() -> LocalRay:
     with log.open("wb") as output:
         process = subprocess.Popen(
             [
-                *(sys.executable, "-m", "ray.scripts.scripts", "start", "--head", "--block"),
+                *(*ray_command(), "start", "--head", "--block"),
                 *(f"--port={port}", f"--node-ip-address={host}", "--include-dashboard=false"),
                 "--disable-usage-stats",
                 "--dashboard-agent-listen-port=0",  # its fixed one may be among those drawn
@@ -73,7 +72,6 @@ def start() -> LocalRay:
         )
     started = start_time(process.pid)
     address = str(Address(host, port))
-    note = get_ray_address_file(None)
     record = LocalRay(process.pid, started or 0, address, note)
     replace_file(log.parent / RECORD, msgspec.json.encode(record))
     try:

@@ -12,21 +12,23 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import warnings
-from typing import Any
 
 from raycons.client.shell import AsyncClient
 from raycons.cluster.eligibility import exclusion_notes
 from raycons.cluster.hosts import HostReport, inspect_hosts, usable, why_unusable
 from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.naming import running_members
+from raycons.cluster.runtime.heads import joined_head
 from raycons.cluster.runtime.nodes import excluded_nodes, ray_nodes
 from raycons.cluster.runtime.ray_record import read_ray_record
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.start_notice import waits_for
 from raycons.cluster.status import configuration_of, machine_count, shared_host_warning
 from raycons.errors import BadArgument, MembersMissing, RayconsError
-from raycons.member.runtime.lookup import call_in_thread
+from raycons.member.runtime.lookup import call_in_thread, started_ray_here
 from raycons.numeric import whole_number
+from raycons.ray_internals import gcs
+from raycons.ray_internals.host import started_address
 
 POLL_S = 1.0  # between two checks
 INSPECT_S = 1.0  # a start does not wait longer for a warning
@@ -107,29 +109,14 @@ async def head_warnings() -> tuple[str, ...]:
 
 def _head_lacks_persistence() -> bool:
     """Whether Ray has several hosts, and its head keeps their names in memory."""
-    import ray
-
-    if sum(node["Alive"] for node in ray_nodes()) < 2:
-        return False
-    try:
-        from ray._common.usage import usage_lib
-
-        worker: Any = ray._private.worker.global_worker
-        tags = usage_lib.get_extra_usage_tags_to_report(worker.gcs_client)
-    except (ImportError, AttributeError):  # another version of Ray, or Ray Client
-        return False
-    return tags.get("gcs_storage") == "memory"
+    return sum(node["Alive"] for node in ray_nodes()) > 1 and gcs.is_in_memory()
 
 
 def _is_single_host_ray() -> bool:
     """Whether a program started this Ray for itself, or `raycons up` did for this host."""
-    import ray
-    from ray._private.services import find_bootstrap_address
-
-    node: Any = ray._private.worker._global_node
-    if node is None:
+    if not (head := joined_head()):
         return False  # this process uses Ray Client
     record = read_ray_record()
-    if record is not None and record.address == node.gcs_address:
+    if record is not None and record.address == head:
         return True
-    return bool(node.head) or node.gcs_address != find_bootstrap_address(None)  # of `ray start`
+    return started_ray_here() or head != started_address()

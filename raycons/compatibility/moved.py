@@ -915,7 +915,7 @@ MOVED: dict[str, str] = {
     "cluster.survey:survey": "cluster.member_statuses:collect_statuses",
     "cluster.tokens": "cluster.runtime.tokens",
     "cluster.tokens:agree": "cluster.runtime.tokens:match_auth_mode",
-    "cluster.tokens:read_settings_again": "cluster.runtime.tokens:reload_ray_settings",
+    "cluster.tokens:read_settings_again": "ray_internals.process:reload_ray_settings",
     "cluster.tokens:restore_mode": "cluster.runtime.tokens:restore_auth_mode",
     "cluster.tokens:unwritable": "cluster.runtime.tokens:unwritable_token_error",
     "cluster.unfinished": "cluster.supervision.interrupted_start",

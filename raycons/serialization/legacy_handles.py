@@ -11,6 +11,7 @@ import io
 from typing import Any
 from urllib.parse import unquote
 
+from raycons.ray_internals.objects import pickled_actor_name
 from raycons.serialization import classes
 
 
@@ -40,11 +41,7 @@ class _RayHandle:
     @staticmethod
     def _deserialization_helper(state: bytes, *_: Any) -> str:
         """The actor's name in Ray."""
-        from ray.core.generated import core_worker_pb2
-
-        generated: Any = core_worker_pb2
-        name: str = generated.ActorHandle.FromString(state).name
-        return name
+        return pickled_actor_name(state)
 
 
 def _upgrade_handle(kind: Any, *stored: Any) -> Any:

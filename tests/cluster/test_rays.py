@@ -48,18 +48,22 @@ def alone(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connecting, "_log_worker_deaths", lambda: None)
 
 
-def test_notices_of_dead_workers_are_logged_and_not_shown(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("is_command", [False, True])
+def test_only_commands_hide_notices_that_are_not_about_raycons(
+    monkeypatch: pytest.MonkeyPatch, is_command: bool
+) -> None:
     from ray._private import worker
 
-    shown: list[Any] = []
-    monkeypatch.setattr(connecting, "_output", {})  # as before any command ran in this process
-    monkeypatch.setattr(worker, "print_to_stdstream", lambda data, *_: shown.append(data["lines"]))
+    shown: list[str] = []
+    monkeypatch.setattr(connecting, "_output", {"log_to_driver": False} if is_command else {})
+    monkeypatch.setattr(worker, "print_to_stdstream", lambda data, *_: shown.extend(data["lines"]))
     connecting._log_worker_deaths()
-    died = "A worker died or was killed while executing a task"
-    worker.print_to_stdstream({"pid": "raylet", "lines": [died]}, False)
-    worker.print_to_stdstream({"pid": "raylet", "lines": ["Out of memory"]}, False)
+    retried = "Task {} failed. There are infinite retries remaining".format
+    others = ["A worker died or was killed", retried("Model.call"), "Out of memory"]
+    for notice in (*others, retried("Host.call")):
+        worker.print_to_stdstream({"pid": "raylet", "lines": [notice]}, False)
     worker.print_to_stdstream({"pid": 7, "lines": ["what a worker prints"]}, False)
-    assert shown == [["Out of memory"], ["what a worker prints"]]
+    assert shown == [*([] if is_command else others), "what a worker prints"]
 
 
 def test_without_a_ray_a_local_one_is_started(alone: None, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -190,6 +194,7 @@ def test_only_a_ray_that_was_started_to_last_is_for_several_hosts(
 ) -> None:
     node = SimpleNamespace(head=False, gcs_address="192.0.2.7:6379")
     monkeypatch.setattr(ray._private.worker, "_global_node", node)
+    monkeypatch.setattr(host_count, "joined_head", lambda: node.gcs_address)
     monkeypatch.setattr(host_count, "read_ray_record", lambda: None)
     monkeypatch.setattr(services, "find_bootstrap_address", lambda _: "192.0.2.7:6379")
     assert not host_count._is_single_host_ray()

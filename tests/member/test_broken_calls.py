@@ -57,6 +57,7 @@ def test_members_have_the_setting_and_the_driver_does_not(cluster_factory: Clust
 def test_a_ray_without_these_internals_only_causes_a_warning(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
+    monkeypatch.setenv(DEATH_INFO_WAIT, "0")
     monkeypatch.delattr("ray._raylet.Config")
     fail_broken_calls_at_once()
     assert "slow-failure-detection" in caplog.text

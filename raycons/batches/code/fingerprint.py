@@ -53,6 +53,7 @@ from raycons.batches.code.side_effects import (
     functions_of,
 )
 from raycons.compatibility.classes import released_name
+from raycons.ray_internals.objects import unwrap_actor_class, unwrap_task
 from raycons.serialization.origins import MAIN, main_file, module_of
 
 DIGEST_BYTES = 16
@@ -249,9 +250,9 @@ class Hasher:
         if isinstance(value, Enum):
             return [kind, value.name, value.value]
         if is_instance(value, "ray.remote_function", "RemoteFunction"):
-            return [value._function]
+            return [unwrap_task(value)[0]]
         if is_instance(value, "ray.actor", "ActorClass"):
-            return [value.__ray_metadata__.modified_class.__ray_actor_class__]
+            return [unwrap_actor_class(value)[0]]
         if is_instance(value, "numba.core.dispatcher", "Dispatcher"):  # has a random id
             return [value.py_func]
         if any(is_instance(value, module, *names) for module, names in _VOLATILE.items()):

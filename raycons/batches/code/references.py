@@ -12,6 +12,8 @@ from concurrent.futures import wait
 from contextlib import suppress
 from typing import Any
 
+from raycons.ray_internals.objects import actor_state, objects_exist
+
 OWNER_S = 10.0  # an owner that is silent for longer may have gone with its host
 
 
@@ -30,24 +32,20 @@ def describe_lost_reference(references: Sequence[Any], *, wait_s: float = 0.0) -
     if not references:
         return ""
     import ray
-    from ray.core.generated import gcs_pb2
-    from ray.experimental import get_object_locations
 
     objects = [each for each in references if isinstance(each, ray.ObjectRef)]
     actors = [each for each in references if not isinstance(each, ray.ObjectRef)]
-    try:  # asks the owners, without loading the objects
-        found = get_object_locations(objects, int(1000 * OWNER_S)) if objects else {}
+    try:
+        exist = not objects or objects_exist(objects, OWNER_S)
     except ray.exceptions.RayError:
-        found = {}
-    if any(each not in found for each in objects):
+        exist = False
+    if not exist:
         return "an ObjectRef whose program has exited"
     calls = []
     for actor in actors if wait_s else ():
         with suppress(ray.exceptions.PendingCallsLimitExceeded):  # so it lives
             calls.append(actor.__ray_ready__.remote().future())
-    generated: Any = gcs_pb2
-    absent = generated.ActorTableData.DEAD, generated.ActorTableData.RESTARTING
     has_failed = any(call.exception() for call in wait(calls, wait_s).done)
-    if has_failed or any(actor._get_local_state() in absent for actor in actors):
+    if has_failed or any(actor_state(actor) in ("DEAD", "RESTARTING") for actor in actors):
         return "the handle of an actor that has died"
     return ""

@@ -32,6 +32,7 @@ from raycons.client.shell import AsyncClient
 from raycons.cluster.joining import open_connection
 from raycons.cluster.runtime.shipping import lacks_raycons
 from raycons.errors import RayconsError
+from raycons.member.runtime.death_notices import claim_tasks
 from raycons.transport.threads import call_in_thread
 
 log = logging.getLogger(__name__)
@@ -48,6 +49,7 @@ class CoordinatorLoop:
     """What the coordinator's actor runs on its event loop."""
 
     def __init__(self, cluster: str, job: str) -> None:
+        claim_tasks()
         """`job` is "" for the cluster's coordinator."""
         self._cluster = cluster
         self._job = job

@@ -9,7 +9,6 @@ moment does none of this.
 from __future__ import annotations
 
 import asyncio
-import functools
 import select
 import threading
 import time
@@ -22,6 +21,7 @@ from raycons.batches.running.checkpoints import running
 from raycons.batches.running.cpu_loans import CpuLender
 from raycons.client.background import background
 from raycons.green_threads import Mailbox
+from raycons.ray_internals.objects import pending_reference
 
 GRACE_S = 0.25  # a shorter wait keeps the CPU
 # An idle event loop stands still until it has I/O, or for so long: its timers may be that late.
@@ -115,44 +115,19 @@ def _wait_for_io(loop: Any) -> None:
 
 
 def _without_cpu(wait: Callable[[], None]) -> None:
-    """Be in `ray.wait` until another thread has returned from `wait`.
-
-    Ray has no future that a program can complete. But a reference that arrives without the status
-    of its object is pending, until it arrives again with one.
-    """
+    """Be in `ray.wait` until another thread has returned from `wait`."""
     import ray
 
-    untyped: Any = ray
-    try:
-        reference = untyped.ObjectRef(untyped.ObjectRef.from_random().binary())
-        owner, status = _own_object()
-        register = (
-            untyped._private.worker.global_worker.core_worker.deserialize_and_register_object_ref
-        )
-        arrive = functools.partial(register, reference.binary(), None, owner)
-        arrive(b"")
-    except (AttributeError, TypeError, ValueError):  # a later Ray has changed these private calls
+    if (pending := pending_reference()) is None:
         wait()
         return
+    reference, complete = pending
 
-    def wake(_kept: object) -> None:  # the reference must outlive its second arrival
+    def wake() -> None:
         try:
             wait()
         finally:
-            arrive(status)
+            complete()
 
-    threading.Thread(target=wake, args=(reference,), name="raycons-wait", daemon=True).start()
+    threading.Thread(target=wake, name="raycons-wait", daemon=True).start()
     ray.wait([reference], fetch_local=False)
-
-
-@functools.cache
-def _own_object() -> tuple[bytes, bytes]:
-    """The owner's address and the status of an object of this process.
-
-    The object is not kept: Ray does not end an idle worker that owns one.
-    """
-    import ray
-
-    worker: Any = ray._private.worker.global_worker
-    _, owner, status = worker.core_worker.serialize_object_ref(ray.put(None))
-    return owner, status

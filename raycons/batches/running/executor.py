@@ -25,7 +25,7 @@ from raycons.batches.running.contract import UnattributedDeath, WorkerDied, Work
 from raycons.batches.running.cpu_loans import NO_CPU, CpuLoan
 from raycons.batches.running.demand import AutoscalerDemand
 from raycons.batches.running.instances import MAX_RUNS, ActorPool
-from raycons.batches.running.nodes import AvoidedNodes, draining_nodes, is_gone
+from raycons.batches.running.nodes import AvoidedNodes, is_gone
 from raycons.batches.running.pending_workers import PendingWorkers
 from raycons.batches.running.permits import recall_permits
 from raycons.batches.running.ray_options import (
@@ -53,6 +53,7 @@ from raycons.batches.storage.row_records import Ending
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
 from raycons.formatting import printable
+from raycons.ray_internals.gcs import draining_nodes
 from raycons.transport.threads import call_in_thread
 
 POLL_S = 5.0  # between two looks at the resources of the Ray cluster

@@ -11,6 +11,8 @@ from hashlib import blake2b
 from typing import Any
 
 from raycons.forks import without_ray
+from raycons.ray_internals.objects import actor_id
+from raycons.ray_internals.process import cluster_id
 
 
 def this_job() -> str:
@@ -19,13 +21,12 @@ def this_job() -> str:
 
     if without_ray() or not ray.is_initialized():
         return ""
-    node: Any = ray._private.worker._global_node  # None with Ray Client
-    return f"{node.cluster_id.hex() if node else ''}/{ray.get_runtime_context().get_job_id()}"
+    return f"{cluster_id()}/{ray.get_runtime_context().get_job_id()}"
 
 
 def has_started(job: str, actor: Any) -> bool:
     """Whether an actor of this Ray belongs to a job: its id ends with the job's."""
-    return bool(actor._actor_id.hex().endswith(job.partition("/")[2]))
+    return actor_id(actor).endswith(job.partition("/")[2])
 
 
 def coordinator_number(job: str) -> int:

@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import Any
 
 from raycons.backoff import doubled
+from raycons.ray_internals.gcs import draining_nodes
 from raycons.transport.resolving import probe
 
 ANSWER_S = 3.0  # for Ray's head, and for a raylet
@@ -46,14 +47,6 @@ def _inspect_node(node: str) -> tuple[dict[str, Any], bool]:
     untyped: Any = ray
     (found,) = (each for each in untyped.nodes() if each["NodeID"] == node)
     return found, node in draining_nodes()
-
-
-def draining_nodes() -> frozenset[str]:
-    """Return the ids of the nodes that Ray is about to remove. It blocks."""
-    import ray
-
-    untyped: Any = ray
-    return frozenset(untyped._private.state.state.get_draining_nodes())
 
 
 class AvoidedNodes:

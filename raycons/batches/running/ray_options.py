@@ -21,6 +21,7 @@ from raycons.batches.running.variables import ID_VARIABLE
 from raycons.batches.storage.spec import BatchSpec
 from raycons.cluster.runtime.shipping import worker_runtime_env
 from raycons.forks import without_ray
+from raycons.ray_internals.gcs import has_package
 from raycons.serialization.pickles import dumps
 
 # The parts of a job's runtime environment that Ray can make again at any time.
@@ -125,10 +126,8 @@ def for_last_step(spec: BatchSpec) -> BatchSpec:
 
 def lost_upload(options: Mapping[str, Any]) -> str:
     """The field of their runtime environment whose files Ray no longer has; "": none. May block."""
-    from ray._private.runtime_env.packaging import package_exists
-
     for field, uri in uploads(options):
-        if not package_exists(uri):
+        if not has_package(uri):
             return field
     return ""
 

@@ -122,6 +122,9 @@ def remote_instance(name: str = "") -> Any:
 
         def process(self) -> WorkerProcess:
             check_version()  # this is the first call
+            from raycons.member.runtime.death_notices import claim_worker
+
+            claim_worker()
             return ray.get_runtime_context().get_node_id(), socket.gethostname(), os.getpid()
 
     Named.__name__ = Named.__qualname__ = name or Instance.__name__
@@ -142,13 +145,14 @@ def remote_task(function: Callable[..., Any], max_calls: int, name: str = "") ->
 
     def task(arguments: bytes, replaced: Collection[tuple[str, int]] = ()) -> Iterator[Any]:
         check_version()
+        from raycons.ray_internals.process import is_task_retry  # which other versions may lack
+
         node = ray.get_runtime_context().get_node_id()
         yield node, socket.gethostname(), os.getpid()
         if (node, os.getpid()) in replaced:
             time.sleep(KILL_S)
             os._exit(1)
-        worker: Any = ray._private.worker.global_worker
-        is_retry = getattr(worker.core_worker, "get_current_task_attempt_number", int)() > 0
+        is_retry = is_task_retry()
         yield is_retry, None if is_retry else function(*pickle.loads(arguments))
 
     # Workers know a function by its name and code, and keep the first `max_calls` for it.

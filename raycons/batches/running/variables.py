@@ -18,6 +18,7 @@ from typing import Any
 from raycons.calling.masking import register_secrets
 from raycons.errors import BadArgument
 from raycons.forks import without_ray
+from raycons.ray_internals.gcs import kv_get, kv_put_if_absent
 
 ID_VARIABLE = "RAYCONS_ENV"  # of workers; Ray starts new processes for another id
 
@@ -45,25 +46,22 @@ def read_variables(names: object) -> dict[str, str]:
 def share_variables(values: Mapping[str, str]) -> str:
     """Give the values to Ray, and return their id. In one Ray, equal values get the same id."""
     import ray
-    from ray.experimental.internal_kv import _internal_kv_get, _internal_kv_put
 
     if without_ray() or not ray.is_initialized():
         raise BadArgument("env needs a process that is connected to Ray and was not forked")
     # Without the salt, the stored id would let its reader test guesses of a password.
-    _internal_kv_put(_SALT, secrets.token_bytes(32), overwrite=False, namespace=_NAMESPACE)
-    salt = _internal_kv_get(_SALT, namespace=_NAMESPACE)
+    kv_put_if_absent(_NAMESPACE, _SALT, secrets.token_bytes(32))
+    salt = kv_get(_NAMESPACE, _SALT)
     data = json.dumps(values, sort_keys=True).encode()
     id = blake2b(data, key=salt, digest_size=16).hexdigest()
-    _internal_kv_put(id, data, namespace=_NAMESPACE)
+    kv_put_if_absent(_NAMESPACE, id, data)
     return id
 
 
 def receive_variables() -> bool:
     """In a worker: set the program's variables, once. Returns False if Ray no longer has them."""
     if id := os.environ.get(ID_VARIABLE):
-        from ray.experimental.internal_kv import _internal_kv_get
-
-        if not (data := _internal_kv_get(id, namespace=_NAMESPACE)):
+        if not (data := kv_get(_NAMESPACE, id)):
             return False
         os.environ.update(values := json.loads(data))
         register_secrets(values.values())

@@ -13,6 +13,7 @@ import logging
 import re
 from collections.abc import Callable
 
+from raycons.ray_internals.process import TASK_LOGGER
 from raycons.version import __version__
 
 
@@ -32,7 +33,7 @@ def version_check(*, accepts_newer: bool = False) -> Callable[[], None]:
             # `lacks_raycons` looks for these words, which are Ray's.
             why = f"raycons {wanted} failed to import on the worker, which has {found}"
             # Ray would print the traceback of an actor's start, although the caller handles it.
-            logging.getLogger("ray._raylet").addFilter(lambda line: why not in line.getMessage())
+            logging.getLogger(TASK_LOGGER).addFilter(lambda line: why not in line.getMessage())
             raise ImportError(why)
 
     return check

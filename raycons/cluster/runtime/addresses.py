@@ -10,13 +10,14 @@ import contextlib
 import os
 import socket
 import time
-from typing import Any
 
 from raycons.cluster.runtime.heads import ProbeResult, accepts_connections
 from raycons.cluster.runtime.ray_record import read_ray_record
 from raycons.cluster.runtime.tokens import match_auth_mode, restore_auth_mode
 from raycons.cluster.store_holders import holding_ray_address
 from raycons.errors import ClusterError
+from raycons.ray_internals.host import has_node, running_addresses, started_address
+from raycons.ray_internals.process import head_address, raylet_socket
 
 NODE_S = 5.0  # enough for a node that is just starting
 POLL_S = 0.2
@@ -52,27 +53,21 @@ def is_head_down() -> bool:
 
     Ray itself notices this after a minute. With Ray Client it is not known, so this is False.
     """
-    import ray
-
-    worker: Any = ray._private.worker.global_worker
-    if not hasattr(worker, "core_worker"):
+    if (head := head_address()) is None:
         return False
-    node = worker.node  # None during `ray.shutdown`, which waits long for a head that is down
-    return node is None or not accepts_connections(*_split_address(node.gcs_address))
+    # It is empty during `ray.shutdown`, which waits long for a head that is down.
+    return not head or not accepts_connections(*_split_address(head))
 
 
 def is_node_gone() -> bool:
     """Whether the Ray node through which this process has joined has ended, and with it the
     connection. With Ray Client it is not known, so this is False.
     """
-    import ray
-
-    worker: Any = ray._private.worker.global_worker
-    if not hasattr(worker, "core_worker"):
+    if (path := raylet_socket()) is None:
         return False
     with socket.socket(socket.AF_UNIX) as raylet:
         try:
-            raylet.connect(worker.node.raylet_socket_name)
+            raylet.connect(path)
         except (ConnectionRefusedError, FileNotFoundError):
             return True
     return False
@@ -85,19 +80,14 @@ def _preferred_local_ray(preferred: str) -> str | None:
 
 def _long_lived_addresses() -> tuple[str | None, str | None]:
     """The addresses of the Rays that `raycons up` and `ray start` have started here."""
-    from ray._private.services import find_bootstrap_address
-
     record = read_ray_record()
-    return record.address if record else None, find_bootstrap_address(None)
+    return record.address if record else None, started_address()
 
 
 def _any_local_ray(preferred: str) -> str:
     """The first Ray on this host that accepts this process."""
-    from ray._private.services import find_gcs_addresses
-
     refusals: list[str] = []
-    found_here = find_gcs_addresses()  # type: ignore[no-untyped-call]
-    for address in dict.fromkeys((preferred, *_long_lived_addresses(), *found_here)):
+    for address in dict.fromkeys((preferred, *_long_lived_addresses(), *running_addresses())):
         try:
             if (found := _first_head(address)) is not None:
                 return found
@@ -178,12 +168,8 @@ def _not_a_head_message(answer: ProbeResult, host: str, port: int) -> str:
 
 def _await_node(named: str, host: str) -> None:
     """Raise ClusterError if no Ray node runs here: a driver joins through one."""
-    try:
-        from ray._private.services import find_node_ids
-    except ImportError:  # a Ray version that finds the node in another way
-        return
     deadline = time.monotonic() + NODE_S
-    while not find_node_ids():  # type: ignore[no-untyped-call]
+    while not has_node():
         if time.monotonic() >= deadline:
             raise ClusterError(
                 f"{named} is a Ray cluster that has no node on this host, and a program can only "

@@ -12,7 +12,6 @@ import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from functools import cache
 from typing import Any
 
 from raycons.cluster.naming import running_clusters, running_members
@@ -27,7 +26,6 @@ from raycons.cluster.runtime.sigterm import (
 from raycons.cluster.runtime.tokens import (
     REMEDY,
     private_token,
-    reload_ray_settings,
     unwritable_token_error,
 )
 from raycons.cluster.start_notice import waits_for
@@ -35,7 +33,11 @@ from raycons.errors import ClusterError, ClusterNotFound, InsideRayWorker, Unava
 from raycons.exit_hooks import before_ray_ends, keep_excepthook_from_waiting, skip_ray_shutdown
 from raycons.forks import without_ray
 from raycons.green_threads import refuse_green_threads
+from raycons.member.runtime.death_notices import is_own_death
 from raycons.member.runtime.lookup import ray_connection_id, started_ray_here
+from raycons.ray_internals import patches
+from raycons.ray_internals.objects import actor_state
+from raycons.ray_internals.process import is_pickling_message, is_worker, reload_ray_settings
 from raycons.transport.files import raise_file_limit
 
 log = logging.getLogger(__name__)
@@ -57,9 +59,6 @@ JOIN_S = 60.0  # for `ray.init`, which can wait for days if the head dies meanwh
 EXIT_S = 3.0  # how long a program that ends waits for an answer of Ray's head
 
 _output: dict[str, Any] = {}  # arguments of `ray.init`
-
-# In Ray's notices; the second is about calls of raycons, which are repeated without a limit.
-_DEATHS = ("A worker died or was killed", "There are infinite retries remaining")
 
 _connecting = threading.Lock()  # `ray.init` fails if two threads call it at once
 _started = b""  # the connection to the Ray that this process has started
@@ -95,33 +94,22 @@ def in_worker() -> bool:
     """Whether this process runs a task or an actor."""
     import ray
 
-    return bool(ray.is_initialized() and ray._private.worker.global_worker.mode == ray.WORKER_MODE)
+    return bool(ray.is_initialized() and is_worker())
 
 
 def is_ray_pickling() -> bool:
     """Whether this thread pickles a message of Ray, such as an argument, and nothing to store."""
     import ray
 
-    if not ray.is_initialized():
-        return False
-    worker: Any = ray._private.worker.global_worker
-    return bool(worker.get_serialization_context().is_in_band_serialization())
+    return bool(ray.is_initialized() and is_pickling_message())
 
 
 def is_actor_dead(actor: Any) -> bool:
     """Whether this process knows that a Ray actor has ended for good. Takes a few microseconds."""
-    handles, dead = _dead_state()
-    return isinstance(actor, handles) and actor._get_local_state() == dead
+    import ray
 
-
-@cache
-def _dead_state() -> tuple[Any, int]:
-    """The type of actors' handles, but for those of Ray Client, and the state after their end."""
-    from ray.actor import ActorHandle
-    from ray.core.generated import gcs_pb2
-
-    generated: Any = gcs_pb2
-    return ActorHandle, generated.ActorTableData.ActorState.DEAD
+    # The handles of Ray Client have another class, and no state.
+    return isinstance(actor, ray.actor.ActorHandle) and actor_state(actor) == "DEAD"
 
 
 def join_or_start_ray(name: str = "", path: str | None = None) -> None:
@@ -339,7 +327,6 @@ def _init(address: str, **settings: Any) -> None:
     Everything else is as after the user's own `ray.init()`: what tasks print appears here.
     """
     import ray
-    from ray._private.ray_constants import LOGGER_LEVEL
 
     _make_command_line_valid_text()
     _ensure_stderr_fileno()
@@ -350,7 +337,7 @@ def _init(address: str, **settings: Any) -> None:
         with sigterm_kept_from_init():
             ray.init(address=address, logging_level=logging.ERROR, **_output, **settings)
     finally:
-        logger.setLevel(chosen or LOGGER_LEVEL.upper())
+        logger.setLevel(chosen or os.environ.get("RAY_LOGGER_LEVEL", "info").upper())
 
 
 def _make_command_line_valid_text() -> None:
@@ -361,9 +348,7 @@ def _make_command_line_valid_text() -> None:
     line = " ".join(sys.orig_argv)
     valid = line.encode("utf-8", "backslashreplace").decode()
     if valid != line:
-        from ray._private import utils
-
-        utils.get_entrypoint_name = lambda: valid
+        patches.set_command_line(valid)
 
 
 def _ensure_stderr_fileno() -> None:
@@ -390,26 +375,19 @@ def explain_refusal(error: BaseException) -> ClusterError:
 
 
 def _log_worker_deaths() -> None:
-    """Log Ray's notices of dead workers, instead of printing them on the user's screen.
+    """Log Ray's notices about raycons's dead workers, instead of printing them.
 
-    They do not say whose worker it was. raycons expects its processes to die, and reports itself
-    what that means; a dead worker of the user raises an exception in `ray.get`. This applies only
-    if raycons connected this process to Ray; a user who called ray.init sees all of them.
+    This applies only if raycons connected this process to Ray; a user who called ray.init sees all
+    of them.
     """
-    worker = sys.modules.get("ray._private.worker")
-    printing = getattr(worker, "print_to_stdstream", None)
-    if printing is None:
-        return
 
-    def log_notices(data: dict[str, Any], *arguments: Any, **named: Any) -> None:
-        lines = data.get("lines") or ()
-        expected = any(death in line for line in lines for death in _DEATHS)
-        if data.get("pid") == "raylet" and (expected or _output):  # of commands, others read it
-            log.debug("event=ray-notice text=%r", lines)
-        else:
-            printing(data, *arguments, **named)
+    def is_shown(notice: str) -> bool:
+        if _output or is_own_death(notice):  # other programs read the output of commands
+            log.debug("event=ray-notice text=%r", notice)
+            return False
+        return True
 
-    worker.print_to_stdstream = log_notices  # type: ignore[union-attr]
+    patches.filter_notices(is_shown)
 
 
 def unwrap_ray_error(error: BaseException) -> BaseException:

@@ -17,9 +17,10 @@ import re
 import socket
 import struct
 import time
-from typing import Any
 
 from raycons.cluster.runtime.ray_record import read_ray_record
+from raycons.ray_internals.host import started_address
+from raycons.ray_internals.process import ray_connection_id
 from raycons.transport.contract import Address
 from raycons.transport.tls import ray_tls_contexts
 
@@ -63,18 +64,16 @@ def joined_head() -> str:
     """The address of the head of the Ray that this process has joined; "" if it is not known."""
     import ray
 
-    worker: Any = ray._private.worker.global_worker
-    return str(worker.node.gcs_address) if hasattr(worker, "core_worker") else ""
+    has_node = ray.is_initialized() and ray_connection_id()
+    return str(ray.get_runtime_context().gcs_address) if has_node else ""
 
 
 def unreachable_head() -> str | None:
     """The head of the Ray that this process would join, if nothing accepts a connection there."""
-    from ray._private.services import find_bootstrap_address
-
     chosen = os.environ.get("RAY_ADDRESS", "").strip()
     if chosen in ("", "auto"):
         record = read_ray_record()
-        heads = [record.address if record else None, find_bootstrap_address(None)]
+        heads = [record.address if record else None, started_address()]
     else:
         heads = [chosen if chosen != "local" and "://" not in chosen else None]
     known = [head for head in heads if head]

@@ -16,13 +16,14 @@ from raycons.cluster.eligibility import GROUP, Autoscaler, Node, Selector, autos
 from raycons.cluster.runtime import shipping
 from raycons.cluster.runtime.connecting import in_worker
 from raycons.member.runtime.lookup import actor_names, call_in_thread
+from raycons.ray_internals import gcs
+from raycons.ray_internals.process import log_directory
 from raycons.system import processes
 
 ON_HEAD = "node:__internal_head__"  # a resource that Ray gives only to the node of its head
 HEAD_S = 30.0  # for a task on the head
 
 _FILE = "--autoscaling-config="
-_ANY_AUTOSCALER = b"AutoscalerMetricsAddress"  # each one stores this key when it starts
 
 
 def ray_nodes() -> list[dict[str, Any]]:
@@ -61,23 +62,18 @@ async def excluded_nodes(selector: Selector | None) -> dict[str, str]:
 
 
 def _exclusions_on_head(nodes: list[Node], selector: Selector | None) -> dict[str, str]:
-    import ray
-
-    untyped: Any = ray
     # A node has the label only if its type was known to the process that started it.
-    known = untyped._private.worker.global_worker.gcs_client.get_all_node_info().values()
-    types = {it.node_id.hex(): {GROUP: it.node_type_name} for it in known if it.node_type_name}
+    types = {id: {GROUP: name} for id, name in gcs.node_types().items()}
     nodes = [node._replace(labels={**types.get(node.id, {}), **node.labels}) for node in nodes]
-    draining = untyped._private.state.state.get_draining_nodes()
+    draining = gcs.draining_nodes()
     return exclusions(nodes, selector, draining, _autoscaler() if selector is None else None)
 
 
 def _autoscaler() -> Autoscaler | None:
-    import ray
     import yaml
 
-    worker: Any = ray._private.worker.global_worker
-    monitors = processes.with_argument(f"--logs-dir={worker.node.get_logs_dir_path()}")
+    logs = log_directory()
+    monitors = processes.with_argument(f"--logs-dir={logs}") if logs else []
     for arguments in map(processes.arguments, monitors):
         if not any(each.endswith("/monitor.py") for each in arguments):
             continue
@@ -87,4 +83,4 @@ def _autoscaler() -> Autoscaler | None:
         with contextlib.suppress(OSError, LookupError, TypeError, yaml.YAMLError):
             return autoscaler_of(yaml.safe_load(Path(file).expanduser().read_text()))
         return Autoscaler()
-    return Autoscaler() if worker.gcs_client.internal_kv_get(_ANY_AUTOSCALER, None) else None
+    return Autoscaler() if gcs.has_autoscaler() else None

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import contextlib
 import socket
-from typing import Any
 
 from raycons.errors import Unreachable
 from raycons.member.runtime.lookup import ray_connection_id
+from raycons.ray_internals.process import raylet_socket
 from raycons.system.processes import start_time
 from raycons.system.sockets import peer_process
 
@@ -28,13 +28,10 @@ _raylet_started: int | None = None  # another process may get the same number
 def note_private_ray() -> None:
     """Remember that the Ray which this process has just joined is another program's."""
     global _joined, _raylet, _raylet_started
-    import ray
-
-    worker: Any = ray._private.worker.global_worker
-    if not ray_connection_id():
+    if (path := raylet_socket()) is None:
         return
     with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as raylet:
-        raylet.connect(worker.node.raylet_socket_name)
+        raylet.connect(path)
         _raylet = peer_process(raylet)
         _raylet_started = start_time(_raylet)
         if _raylet_started is not None:  # it may be invisible, in another container

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 import raycons
 from raycons.errors import ClusterError
+from raycons.ray_internals.gcs import upload_package
 
 PACKAGE = Path(raycons.__file__).parent
 KEPT_S = 300.0  # Ray keeps an unused package for 600 s
@@ -74,14 +75,11 @@ def noop_task() -> Callable[[str], bool]:
 def upload_raycons(*, with_packages: bool) -> Environment:
     """Upload raycons to Ray, for `environment`. Raises ClusterError if Ray refuses it."""
     import ray
-    from ray._private.runtime_env.packaging import pin_runtime_env_uri, upload_package_to_gcs
 
     global _sent
     content = _zipped()
-    uri = f"gcs://_ray_pkg_{sha256(content).hexdigest()[:16]}.zip"
     try:
-        upload_package_to_gcs(uri, content)
-        pin_runtime_env_uri(uri)
+        uri = upload_package(sha256(content).hexdigest()[:16], content)
     except (RuntimeError, ValueError) as error:
         raise ClusterError(
             f"the Ray workers cannot import raycons, and Ray refused a copy: {error}; call "

@@ -11,9 +11,9 @@ import ctypes
 import signal
 import threading
 from collections.abc import Iterator
-from typing import Any
 
 from raycons.exit_hooks import exit_on_sigterm
+from raycons.ray_internals import patches
 
 # Unlike the module `signal`, these see native handlers, and work in every thread.
 _Handler = ctypes.c_void_p
@@ -31,15 +31,10 @@ def handle_sigterm_by_default() -> None:
 @contextlib.contextmanager
 def sigterm_kept_from_init() -> Iterator[None]:
     """Around `ray.init`. A program without a handler gets one that exits in order, as with Ray."""
-    from ray._private import ray_constants, utils
-
     handle_sigterm_by_default()
-    with (
-        _replaced(utils, "set_sigterm_handler", lambda handler: None),
-        # Python's `faulthandler`, which Ray enables, still reports a crash.
-        _replaced(ray_constants, "RAY_DISABLE_FAILURE_SIGNAL_HANDLER", True),
-        native_handler_restored(),
-    ):
+    with contextlib.ExitStack() as undo, native_handler_restored():
+        patches.skip_sigterm_handler(undo)
+        patches.skip_crash_handler(undo)  # `faulthandler`, which Ray enables, still reports a crash
         yield
 
 
@@ -53,13 +48,3 @@ def native_handler_restored() -> Iterator[None]:
         # The main thread may have set another handler meanwhile.
         if signal.getsignal(signal.SIGTERM) is handler and _get_native(signal.SIGTERM) != native:
             _set_native(signal.SIGTERM, native)
-
-
-@contextlib.contextmanager
-def _replaced(module: Any, name: str, value: object) -> Iterator[None]:
-    former = getattr(module, name, False)
-    setattr(module, name, value)
-    try:
-        yield
-    finally:
-        setattr(module, name, former)

@@ -11,12 +11,13 @@ import contextlib
 import os
 import stat
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 from raycons.cluster.runtime.heads import ProbeResult, probe
 from raycons.errors import ClusterError
+from raycons.ray_internals.host import ray_command
+from raycons.ray_internals.process import reload_token, sends_token
 from raycons.store.host import make_directory
 from raycons.store.permissions import FILE
 from raycons.transport.contract import Address
@@ -81,7 +82,7 @@ def restore_auth_mode() -> None:
     global _given_mode
     if _given_mode and os.environ.get(MODE) == _given_mode:
         del os.environ[MODE]
-        _apply_to_ray()
+        reload_token()
     _given_mode = ""
 
 
@@ -140,7 +141,7 @@ def make_token() -> None:
         if own_token() is not None or _asks_kubernetes():
             return
         made = subprocess.run(
-            [sys.executable, "-m", "ray.scripts.scripts", "get-auth-token", "--generate"],
+            [*ray_command(), "get-auth-token", "--generate"],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -188,26 +189,6 @@ def _source() -> str:
 def _set_auth_mode(mode: str) -> None:
     """Let Ray, and all processes that this one starts, send tokens or not."""
     global _given_mode
-    with contextlib.suppress(ImportError):  # a Ray version without tokens
-        from ray._raylet import (  # type: ignore[attr-defined]
-            AuthenticationMode,
-            get_authentication_mode,
-        )
-
-        if (get_authentication_mode() == AuthenticationMode.TOKEN) != (mode == "token"):
-            os.environ[MODE] = _given_mode = mode
-            _apply_to_ray()
-
-
-def _apply_to_ray() -> None:
-    from ray._raylet import AuthenticationTokenLoader  # type: ignore[attr-defined]
-
-    reload_ray_settings()
-    AuthenticationTokenLoader.instance().reset_cache()
-
-
-def reload_ray_settings() -> None:
-    """Let Ray use the present RAY_ variables of this process, not those at its import."""
-    from ray._raylet import Config  # type: ignore[attr-defined]
-
-    Config.initialize("")
+    if sends_token() not in (None, mode == "token"):
+        os.environ[MODE] = _given_mode = mode
+        reload_token()

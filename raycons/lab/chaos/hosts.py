@@ -16,7 +16,6 @@ import re
 import shutil
 import socket
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -24,11 +23,12 @@ from pathlib import Path
 from typing import Protocol, Self
 
 from raycons.cluster.runtime.connecting import ENVIRONMENT, join_local_cluster
-from raycons.cluster.runtime.tokens import reload_ray_settings
 from raycons.errors import ClusterError
 from raycons.lab.chaos.faults import Fault
 from raycons.lab.chaos.namespaces import BOTH_WAYS, SUBNET, Chain, Namespaces
 from raycons.lab.chaos.nodes import STORE_BYTES
+from raycons.ray_internals.host import ray_command
+from raycons.ray_internals.process import reload_ray_settings
 from raycons.transport.contract import Address
 
 PORT = 6379
@@ -195,7 +195,7 @@ class LocalHosts:
         number = _host_number(address)
         files = self._logs / number
         (files / "ray_current_cluster").unlink(missing_ok=True)  # of an earlier start
-        ray = (sys.executable, "-m", "ray.scripts.scripts", "start", "--block")
+        ray = (*ray_command(), "start", "--block")
         node = (
             *(f"--node-ip-address={address}", "--num-cpus=1", "--disable-usage-stats"),
             *(f"--object-store-memory={STORE_BYTES}", f"--temp-dir={files}"),

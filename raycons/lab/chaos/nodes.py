@@ -19,6 +19,7 @@ from uuid import uuid4
 from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.cluster.runtime.connecting import ENVIRONMENT, join_local_cluster
+from raycons.ray_internals import local_nodes
 from raycons.system.processes import descendants
 
 STORE_BYTES = 80 * 1024 * 1024  # for Ray's objects, which are not used
@@ -95,24 +96,17 @@ class LocalNodes:
 
     def __enter__(self) -> Self:
         os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
-        from ray.cluster_utils import Cluster
-
         head = self.empty_root()
         os.environ["RAYCONS_HOME"] = str(head)
         try:
-            self._cluster = Cluster(
-                initialize_head=True,
-                head_node_args={
-                    "include_dashboard": False,
-                    "_system_config": _durable_gcs(self._root / "gcs"),
-                    **_arguments(head),
-                },
+            self._cluster = local_nodes.start_head(
+                _durable_gcs(self._root / "gcs"), include_dashboard=False, **_arguments(head)
             )
             for _ in range(1, self._count):
                 self._add(self.empty_root())
             # Another thread adds later nodes, and Ray cannot install its signal handlers there. So
             # nodes end with the `with` block, or a minute after the head.
-            self._cluster._shutdown_at_exit = False
+            local_nodes.skip_signal_handlers(self._cluster)
             join_local_cluster(self._cluster.address)
         except BaseException:
             self.__exit__()
@@ -144,7 +138,7 @@ class LocalNodes:
         """See Nodes."""
         ended, root = self._nodes.pop(node)
         # Ray kills only the raylet, and the workers would end up to half a second later.
-        raylet = ended.all_processes["raylet"][0].process.pid
+        raylet = local_nodes.node_process(ended, "raylet").pid
         for process in [raylet, *descendants(raylet)]:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(process, signal.SIGKILL)
@@ -157,15 +151,13 @@ class LocalNodes:
 
     async def kill_gcs(self) -> None:
         """See Nodes."""
-        process = self._cluster.head_node.all_processes["gcs_server"][0].process
+        process = local_nodes.node_process(self._cluster.head_node, "gcs_server")
         process.kill()
         await asyncio.to_thread(process.wait)
 
     async def start_gcs(self) -> None:
         """See Nodes: it has the same port, so the other processes reconnect."""
-        head = self._cluster.head_node
-        head.kill_gcs_server(check_alive=False)  # removes Ray's record of the old process
-        await asyncio.to_thread(head.start_gcs_server)
+        await asyncio.to_thread(local_nodes.restart_gcs, self._cluster.head_node)
 
     def _add(self, root: Path) -> None:
         node = self._cluster.add_node(**_arguments(root))

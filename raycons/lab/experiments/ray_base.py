@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from itertools import cycle
 from signal import SIGCONT, SIGKILL, SIGSTOP, Signals
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import ray
 
@@ -33,6 +33,7 @@ from raycons.errors import ClusterError, Unsupported
 from raycons.exit_hooks import before_ray_ends
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.hosts import HostReservation
+from raycons.lab.bench.harness.ray_client import uses_ray_client
 from raycons.lab.bench.harness.reaper import Cancel, remove_after_driver
 from raycons.lab.bench.harness.scratch import store_root
 from raycons.lab.experiments.actor import Observation
@@ -138,9 +139,7 @@ class RayBase(ABC):
     async def _spawn_members(self, ids: Collection[ReplicaId], hosts: int = 1) -> None:
         """Start each on the node with the fewest members, and last on that of the clients."""
         nodes = await self._reservation.acquire(hosts, len(self._members) + len(ids) + 1)
-        untyped: Any = ray
-        is_remote = untyped.util.client.ray.is_connected()
-        here = "" if is_remote else ray.get_runtime_context().get_node_id()
+        here = "" if uses_ray_client() else ray.get_runtime_context().get_node_id()
         addresses = {
             it["NodeID"]: it["NodeManagerAddress"] for it in await call_in_thread(ray_nodes)
         }

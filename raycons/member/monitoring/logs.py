@@ -13,6 +13,9 @@ import threading
 import traceback
 from pathlib import Path
 
+from raycons.member.runtime.death_notices import claim_worker
+from raycons.ray_internals.process import log_directory
+
 FORMAT = "%(asctime)s %(levelname)s %(name)s pid=%(process)d %(message)s"
 LASTS_S = 60.0  # between two equal lines about the same condition, at most
 
@@ -43,6 +46,7 @@ def log_to_file(name: str) -> Path | None:
 
     Returns the file, or None if Ray's directory is unknown and the log goes to stderr.
     """
+    claim_worker()  # the notice of its death does not belong on the user's terminal either
     logger = logging.getLogger("raycons")
     logger.setLevel(logging.INFO)
     logger.propagate = False
@@ -64,7 +68,4 @@ def log_to_file(name: str) -> Path | None:
 
 def ray_log_directory() -> Path | None:
     """Ray's log directory on this node, or None if unknown."""
-    import ray
-
-    node = getattr(ray._private.worker.global_worker, "node", None)
-    return Path(node.get_logs_dir_path()) if node is not None else None
+    return Path(directory) if (directory := log_directory()) else None

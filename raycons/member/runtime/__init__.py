@@ -7,4 +7,5 @@ portable         actor classes that other releases can call
 local_endpoints  shows a member to programs on its host
 raylet           ends a member with its Ray node
 broken_calls     makes calls to a dead actor fail at once
+death_notices    recognizes Ray's notices about raycons's dead processes
 """

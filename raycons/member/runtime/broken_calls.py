@@ -6,9 +6,10 @@ call may raise ActorUnavailableError in place of ActorDiedError. Members treat b
 
 from __future__ import annotations
 
-import json
 import logging
 import os
+
+from raycons.ray_internals.process import reload_worker_settings
 
 log = logging.getLogger(__name__)
 
@@ -21,13 +22,8 @@ def fail_broken_calls_at_once() -> None:
     A `runtime_env` could set the variable too, but its worker imports Ray twice, and is never
     started ahead. If a future Ray lacks these internals, failovers wait for the election timeout.
     """
+    os.environ.setdefault(DEATH_INFO_WAIT, "0")
     try:
-        from ray._private.state import state
-        from ray._raylet import Config  # type: ignore[attr-defined]
-
-        # Reloading resets all settings, so it needs the cluster's `_system_config` again.
-        system_config = json.dumps(state.get_system_config())  # type: ignore[no-untyped-call]
-        os.environ.setdefault(DEATH_INFO_WAIT, "0")
-        Config.initialize(system_config)
+        reload_worker_settings()
     except Exception as error:  # noqa: BLE001  the member works without it
         log.warning("event=slow-failure-detection reason=%r", error)

@@ -13,6 +13,7 @@ from typing import Any
 
 from raycons.errors import Unavailable
 from raycons.member.runtime.naming import NAMESPACE, member_name
+from raycons.ray_internals.process import ray_connection_id, started_ray_here
 from raycons.transport.contract import PeerId
 from raycons.transport.threads import call_in_thread
 
@@ -48,28 +49,6 @@ def actor_named(name: str) -> Any:
         return None
     except (ray.exceptions.RayError, ConnectionError) as error:
         raise translate_ray_error(error) from error
-
-
-def ray_connection_id() -> bytes:
-    """Identifies this process's connection to Ray, which handles of actors belong to.
-
-    Empty if there is none, and with Ray Client.
-    """
-    import ray
-
-    worker: Any = ray._private.worker.global_worker
-    try:  # both ids, because a later connection may reuse either
-        return bytes(worker.node.cluster_id.binary() + worker.worker_id)
-    except AttributeError:  # not connected, or another thread is joining or leaving Ray
-        return b""
-
-
-def started_ray_here() -> bool:
-    """Whether this process has started its Ray, which then ends when the process leaves it."""
-    import ray
-
-    node: Any = ray._private.worker._global_node
-    return node is not None and bool(node.head)
 
 
 def member_resolver(cluster: str) -> Callable[[PeerId], Any]:

@@ -23,6 +23,8 @@ from raycons.cluster.runtime.shipping import noop_task
 from raycons.errors import BadArgument, ClusterError, Unavailable
 from raycons.member.runtime.lookup import call_in_thread, ray_connection_id
 from raycons.numeric import whole_number
+from raycons.ray_internals.gcs import implicit_resource
+from raycons.ray_internals.process import client_connection
 
 T = TypeVar("T")
 
@@ -88,8 +90,7 @@ def driver_id() -> object:
 
     if not ray.is_initialized():
         return None
-    untyped: Any = ray
-    return ray_connection_id() or untyped.util.client.ray.get_context().client_worker
+    return ray_connection_id() or client_connection()
 
 
 def check_hosts(hosts: object) -> int:
@@ -156,7 +157,7 @@ def _demand_for(hosts: int) -> Iterator[None]:
     request = untyped.remote(
         num_cpus=0,
         max_restarts=-1,
-        resources={f"{untyped._raylet.IMPLICIT_RESOURCE_PREFIX}{uuid.uuid4().hex}": 1},
+        resources={implicit_resource(uuid.uuid4().hex): 1},
         label_selector={MARKET: "!in(spot,Spot,SPOT)"},
     )(HostRequest)
     actors = [request.remote() for _ in range(hosts)]

@@ -6,6 +6,7 @@ import logging
 from concurrent.futures import InvalidStateError
 
 from raycons.member.runtime.lookup import ray_connection_id
+from raycons.ray_internals.process import CLIENT_LOGGER
 
 
 def uses_ray_client() -> bool:
@@ -20,7 +21,7 @@ def ignore_late_replies() -> None:
 
     Closing a connection cancels its calls. Their replies can arrive after the benchmark has ended.
     """
-    logging.getLogger("ray.util.client.dataclient").addFilter(_is_not_late_reply)
+    logging.getLogger(CLIENT_LOGGER).addFilter(_is_not_late_reply)
 
 
 def _is_not_late_reply(record: logging.LogRecord) -> bool:
