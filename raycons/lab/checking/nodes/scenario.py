@@ -12,6 +12,7 @@ from raycons.errors import BadArgument
 from raycons.lab.checking.nodes.cluster import MAX_TIMER_CALLS, Action
 from raycons.lab.checking.nodes.faults import Faults
 from raycons.lab.checking.nodes.fields import fields_of
+from raycons.lab.checking.nodes.prints import captured_prints
 from raycons.lab.checking.nodes.progress import INCONCLUSIVE, settle
 from raycons.lab.checking.nodes.specification import Predicates, Specification
 from raycons.lab.checking.nodes.transcript import Transcript
@@ -177,6 +178,24 @@ class Scenario:
             return self._transcript.html(self.check().explanation)
         except TimeoutError as error:
             return self._transcript.html(f"No verdict: {error}.")
+
+    @captured_prints()
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        if "_transcript" in state:
+            vars(self).update(state)
+            return
+        # 0.5.0 and 0.6.0 recorded too little for the player, so take their steps again.
+        old = state["_cluster"]
+        spec = old.spec if hasattr(old, "spec") else Specification(old.protocol)
+        self._transcript = Transcript(spec, len(old.members), old.seed)
+        self._cluster = cluster = self._transcript.cluster
+        self._skipped = state.get("_skipped", [])
+        for step in old.steps:
+            cluster.now = max(cluster.now, step.at_s)
+            self._step(step.action, step.member, step.detail)
+        cluster.now, cluster.violation = old.now, old.violation
+        if state.get("_has_settled"):
+            cluster.settled_at = self._transcript.count
 
     def _remarks(self) -> Iterator[str]:
         cluster = self._cluster
