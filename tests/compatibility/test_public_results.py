@@ -6,6 +6,7 @@ import pickle
 import shutil
 from pathlib import Path
 
+import cloudpickle
 import pytest
 
 from raycons.lab import Scenario
@@ -43,7 +44,7 @@ def test_the_results_of_a_release_load_and_work(commit: str, tmp_path: Path) -> 
     releases.run(release, "tests.compatibility.public_results", str(tmp_path))
     missing = public_classes()
     for pickled, expected in pickle.loads((tmp_path / "results.pickle").read_bytes()):
-        result = pickle.loads(pickled)
+        result = pickle.loads(cloudpickle.dumps(pickle.loads(pickled)))  # it can be passed on
         use(result)
         found = values(result)
         assert {path: found.get(path) for path in expected} == expected, type(result)

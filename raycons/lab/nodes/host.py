@@ -198,6 +198,12 @@ class Host:
         del self.timers[timer]
         return self._call(now, "on_" + timer_name(timer), (), self._timer_fields.pop(timer, {}))
 
+    def recover(self, disk: Sequence[Change]) -> None:
+        """Read the persistent fields from the disk again, as an unpickled host must."""
+        remarks, (initial, _) = self.journal.remarks, _class_fields(self._protocol)
+        self.journal = Journal(vars(self.node), initial, disk)
+        self.journal.remarks = remarks
+
     def remarks(self) -> dict[str, str]:
         """The changes that persistent fields have missed since the start, by topic.
 

@@ -188,6 +188,11 @@ class Journal:
             if not are_equal(self._attributes[field], earlier._attributes[field]):
                 raise _bypassed(field)
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        # Containers are pickled as plain ones, so the copy tracks none. See `Host.recover`.
+        self.audit()
+        return Journal, (dict(self._assigned), {}, ()), {"remarks": self.remarks}
+
     def _check_stored(self) -> None:
         while self._stored:
             _, (original, items, _) = self._stored.popitem()

@@ -5,6 +5,7 @@ import re
 from random import Random
 from types import SimpleNamespace
 
+import cloudpickle
 import pytest
 
 from raycons.lab import Experiment, Faults, Node, NodeError, Scenario, check, persistent
@@ -259,3 +260,21 @@ def test_an_original_is_watched_only_while_the_node_refers_to_it():
     run(host, "self.kept = [1]; self.log += [self.kept, {'acks': []}]")
     host.remarks()
     assert [each.value for each in host.journal._copies._originals.values()] == [[1]]
+
+
+def test_the_fields_of_a_pickled_scenario_stay_persistent():
+    class Logs(Node):
+        count, log = persistent(0), persistent([[]])
+
+        def on_request(self, request):
+            self.count += 1
+            self.log[0].append(self.count)
+
+    x = Scenario(Logs)
+    x.request("m1", "put")
+    copy = pickle.loads(cloudpickle.dumps(x))
+    for each in (x, copy):
+        each.request("m1", "put")
+        each.restart("m1")
+        assert each.nodes["m1"].log == [[1, 2]] and each.check().remarks == ()
+    assert str(copy) == str(x)

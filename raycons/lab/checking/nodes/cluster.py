@@ -203,6 +203,12 @@ class Cluster:
         self.steps.append(step)
         return self._fire(step, at_s) if action == "fire" else self._call(step, at_s)
 
+    def recover(self) -> None:
+        """Prepare an unpickled cluster for further steps, if it can take any."""
+        if not self.violation:
+            for member, host in self.hosts.items():
+                host.recover(self._disks[member])
+
     def fail(self, error: NodeError) -> None:
         """End the run with an error in the user's code."""
         self.violation = Violation(error.invariant, str(error), error)

@@ -183,6 +183,7 @@ class Scenario:
     def __setstate__(self, state: dict[str, Any]) -> None:
         if "_transcript" in state:
             vars(self).update(state)
+            self._cluster.recover()
             return
         # 0.5.0 and 0.6.0 recorded too little for the player, so take their steps again.
         old = state["_cluster"]
