@@ -17,7 +17,8 @@
 #
 # `ray up` returns when the head node is ready; `raycons up` waits for the others. `ray down` stops the
 # hosts and keeps their disks. The next `ray up` restarts the same hosts, as long as nothing under
-# `node_config` has changed, and `raycons up` resumes the cluster from their disks.
+# `node_config` has changed, and `raycons up` resumes the cluster from their disks. The same two
+# commands recover from a crash of the head node; see docs/guides/failures.md.
 # For existing hosts, use deploy/machines.yaml. See docs/guides/deployment.md for details.
 cluster_name: raycons
 
@@ -47,6 +48,7 @@ available_node_types:
     min_workers: 2                    # equal to max_workers, so Ray keeps them and they can hold replicas
     max_workers: 2
     resources: {}
+    labels: {ray.io/node-group: worker}   # autoscaler v1 doesn't tell a host its type
     node_config: *machine
   # To keep benchmark clients off the members' hosts, uncomment this fourth host, and call
   # sweep(hosts=4, processes=4). Any of the four may get the clients, so they are of one type.

@@ -43,8 +43,9 @@ setup_commands:
 
 head_start_ray_commands:
   - ~/raycons-venv/bin/ray stop
+  # With a list of hosts, autoscaler v2 starts one worker too few, and never restarts any.
   - >-
-    . ~/raycons/deploy/ray.env; ulimit -n 65536;
+    export RAY_enable_autoscaler_v2=0; . ~/raycons/deploy/ray.env; ulimit -n 65536;
     ray start --head --port=6379 --node-manager-port=6380 --object-manager-port=6381
     --min-worker-port=10002 --max-worker-port=10999 --metrics-export-port=8080
     --autoscaling-config=~/ray_bootstrap_config.yaml

@@ -27,7 +27,8 @@ if ! cmp -s "${key/#\\~/$HOME}" "$MACHINES/key"; then
 fi
 [ -d "$MACHINES/$host" ] || appear "$host"
 cd "$MACHINES/$host" || exit 255
-exec env -i HOME="$PWD" MACHINES="$MACHINES" PATH=/usr/bin:/bin bash -c "$*"
+[ -x enter ] && enter=./enter  # into a virtual host
+exec env -i HOME="$PWD" MACHINES="$MACHINES" PATH=/usr/bin:/bin $enter bash -c "$*"
 """
 _RSYNC = """#!/bin/bash
 # rsync OPTIONS SOURCE USER@HOST:TARGET

@@ -97,6 +97,26 @@ def test_the_environment_is_of_names_that_are_read() -> None:
 
 
 @pytest.mark.usefixtures("processes")
+@pytest.mark.parametrize(
+    ("file", "is_v2", "expected"),
+    [(FILES[0], True, "1 memory"), (FILES[0], False, "0 rocksdb"), (FILES[1], True, "0 rocksdb")],
+)
+def test_a_head_under_autoscaler_v2_forgets_its_dead_nodes(
+    tmp_path: Path, file: str, is_v2: bool, expected: str
+) -> None:
+    (tmp_path / "raycons").symlink_to(ROOT)
+    *_, start = yaml.safe_load((ROOT / file).read_text())["head_start_ray_commands"]
+    script = [
+        ". ~/raycons/deploy/ray.env",  # in ~/.bashrc, before the variables of `ray up`
+        "export RAY_enable_autoscaler_v2=1 RAY_CLOUD_INSTANCE_ID=head" * is_v2,
+        start.rpartition(";")[0],
+        "echo -n ${RAY_enable_autoscaler_v2:-0} ${RAY_gcs_storage:-memory}",
+    ]
+    command = ["/bin/bash", "-c", "\n".join(script)]
+    assert subprocess.check_output(command, env={"HOME": str(tmp_path)}, text=True) == expected
+
+
+@pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("found", [1, 0, 127], ids=["down", "running", "unknown"])
 def test_rays_database_moves_out_of_a_cluster_s_place_while_ray_is_down(
     tmp_path: Path, found: int
