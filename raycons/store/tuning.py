@@ -22,6 +22,7 @@ BLOCK_CACHE_BYTES = 16 * MIB  # shared by all families; also holds indexes and f
 WRITE_BUFFER_BYTES = 16 * MIB
 WRITE_BUFFERS = 4  # with two, a slow flush would stop writers, and with them the event loop
 OPEN_FILES = 256
+MANIFEST_BYTES = 8 * MIB  # the list of tables grows with each flush, by default up to 1 GiB
 
 
 def buffer_bytes(disk_bytes: int) -> int:
@@ -102,6 +103,7 @@ def _set_database_options(options: Options) -> None:
     options.set_stats_persist_period_sec(0)
     options.set_keep_log_file_num(2)
     options.set_max_log_file_size(MIB)
+    options.set_max_manifest_file_size(MANIFEST_BYTES)
     options.set_manifest_preallocation_size(64 * 1024)
     environment = Env()
     environment.lower_thread_pool_cpu_priority()  # the event loop has priority over compaction

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from raycons.errors import StoreCorrupt, StoreError, StoreFull, StoreLocked, StoreReadOnly
+from raycons.store import tuning
 from raycons.store.contract import Batch, Space
 from raycons.store.failures import store_error
 from raycons.store.rocks import RocksStore
@@ -41,6 +42,22 @@ def test_each_failure_has_its_kind_path_and_remedy(
     assert type(told) is kind
     assert "/data/prod/replica-1" in str(told)
     assert ";" in str(told)
+
+
+def test_a_full_manifest_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tuning, "MANIFEST_BYTES", 16_000)
+    store, key = RocksStore(tmp_path), bytes(8000)
+    first = (tmp_path / "CURRENT").read_text().strip()
+    for value in b"1", b"2", b"3":
+        batch = Batch()
+        batch.put(Space.CURRENT, key, value)
+        store.write(batch)
+        store.flush()
+    store.close()
+    assert not (tmp_path / first).exists()
+    store = RocksStore(tmp_path)
+    assert store.get(Space.CURRENT, key) == b"3"
+    store.close()
 
 
 def fill_until_it_fails(path: Path) -> str:
