@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import warnings
 
 from raycons.client.shell import AsyncClient
@@ -101,6 +102,10 @@ async def warn_of_shared_hosts(spec: ClusterSpec, client: AsyncClient) -> None:
 
 async def head_warnings() -> tuple[str, ...]:
     """What to tell the user if Ray's head would not know the other hosts after a restart."""
+    # The supervisor has the head's environment. See deploy/ray.env for why this head must forget.
+    is_v2 = os.environ.get("RAY_enable_autoscaler_v2") == "1"  # noqa: SIM112 (Ray's spelling)
+    if is_v2 and os.environ.get("RAY_CLOUD_INSTANCE_ID"):
+        return ()
     with contextlib.suppress(RayconsError, TimeoutError):
         if await asyncio.wait_for(call_in_thread(_head_lacks_persistence), INSPECT_S):
             return (NO_PERSISTENCE_WARNING,)

@@ -38,6 +38,16 @@ def test_a_head_that_forgets_is_named_while_there_is_time(
     assert asyncio.run(host_count.head_warnings()) == (host_count.NO_PERSISTENCE_WARNING,) * warned
 
 
+@pytest.mark.parametrize("is_v2", [False, True])
+def test_persistence_is_not_recommended_where_it_would_stop_the_head(
+    is_v2: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(host_count, "_head_lacks_persistence", lambda: True)
+    monkeypatch.setenv("RAY_CLOUD_INSTANCE_ID", "head")
+    monkeypatch.setenv("RAY_enable_autoscaler_v2", str(int(is_v2)))
+    assert bool(asyncio.run(host_count.head_warnings())) is not is_v2
+
+
 @pytest.mark.usefixtures("ray_session")
 def test_the_status_warns_when_hosts_have_joined_since_the_start(
     monkeypatch: pytest.MonkeyPatch,

@@ -34,6 +34,7 @@ deadline = time.monotonic() + 120
 while len(serving := [it for it in cluster.status().replicas if it.state == "serving"]) < 3:
     assert time.monotonic() < deadline, cluster.status()
     time.sleep(1)
+assert "RAY_gcs_storage" not in str(cluster.status().notes)
 pids = {it.address.partition(":")[0]: it.pid for it in serving}
 print(json.dumps([cluster.kv().add("starts", 1), pids]))
 """
