@@ -167,6 +167,7 @@ class Client:
 
     def die(self) -> None:
         self.alive = False
+        self.world.group.machine.note_held_leases(self.id, b"")
         self.world.watches.disconnected(self.id)
         self.world.after(0.0, lambda: None)  # the member's turn ends
 

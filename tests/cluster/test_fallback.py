@@ -79,6 +79,32 @@ def test_members_out_of_reach_are_called_until_their_ports_answer_again(
     asyncio.run(story())
 
 
+@pytest.mark.slow
+def test_a_lock_survives_the_return_to_sockets(
+    cluster_factory: ClusterFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(fallback_client, "GRACE_S", 0.3)
+    firewall = Firewall(monkeypatch)
+    cluster_factory.start(storage="memory")
+
+    async def story() -> None:
+        holder = await raycons.aio.connect(cluster_factory.name)
+        await holder.kv().put("a", b"1")
+        firewall.shut_out(holder.client, {1, 2, 3})
+        called = holder.client._transport._chosen._by_call
+        await wait_until(lambda: len(called) == 3, "all are called")
+        other = await raycons.aio.connect(cluster_factory.name)  # keeps the shared channels open
+        await other.kv().put("a", b"2")
+        async with holder.lock("lock"):
+            firewall.shut = set()
+            await wait_until(lambda: not called, "sockets again")
+            assert not await other.lock("lock").acquire(timeout=2)
+        await other.close()
+        await holder.close()
+
+    asyncio.run(story())
+
+
 def test_a_probe_can_be_cancelled_just_as_it_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the transport would act on a member that it has already forgotten."""
 

@@ -122,6 +122,18 @@ def test_an_owner_that_comes_back_within_the_grace_lives(member: Member) -> None
     assert member.take() == [(OTHER, 1, LeasesRenewed((lease,)))]
 
 
+def test_an_owner_that_reconnects_before_its_old_connection_ends_lives(member: Member) -> None:
+    lease, report = member.group.lease(), member.group.machine.note_held_leases
+    for client in (CLIENT, OTHER):
+        report(client, msgspec.msgpack.encode((lease,)))
+        member.ask(client, 1, WaitForLeaseEnd(lease, grace_us=250_000))
+    for client, revocations in ((CLIENT, 0), (OTHER, 1)):
+        report(client, b"")
+        member.watches.disconnected(client)
+        member.watches.serve(3.0)
+        assert len(member.watches.due_revocations(9.0)) == revocations
+
+
 def test_too_many_questions_are_refused(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pending_polls, "MAX_WAITING", 1)
     member.ask(CLIENT, 1, GetChanges(b"a", None, 0))

@@ -231,6 +231,8 @@ class LongPolls:
         self._waiting.remove(ticket)
         if not isinstance(asked, WaitForLeaseEnd):
             return None
+        if asked.lease in self._leases.owners:  # it has already moved to another connection
+            return None
         end = self._leases.revocation_command(asked.lease)
         return None if end is None else (asked.grace_us, self._encode((end,)))
 

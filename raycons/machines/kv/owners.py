@@ -20,6 +20,9 @@ class LeaseOwners:
         self._leases: dict[Client, LeaseIds] = {}
         self._owners: dict[int, Client] = {}  # by lease
 
+    def __contains__(self, lease: int) -> bool:
+        return lease in self._owners
+
     def update(self, client: Client, leases: LeaseIds) -> None:
         """The client holds exactly these leases; none: also after its connection has ended."""
         for lease in self._leases.pop(client, ()):
