@@ -12,8 +12,14 @@ import pytest
 from raycons.config import KIB
 from raycons.machines.kv import KeyValueMachine
 from raycons.machines.kv.commands import Delete, Put, Range, Txn
-from raycons.machines.kv.coordination import DeferredWrite, GrantLease, PutAttached, RevokeLease
-from raycons.machines.kv.etcd.messages import EtcdDelete, EtcdTxn
+from raycons.machines.kv.coordination import (
+    DeferredWrite,
+    GrantLease,
+    PutAttached,
+    RenewLeases,
+    RevokeLease,
+)
+from raycons.machines.kv.etcd.messages import EtcdDelete, EtcdLeaseRenew, EtcdTxn
 from raycons.machines.kv.formats import AnyOperation, AnyResults
 from raycons.machines.sessions import Execute, OpenSession, SessionAnswer, SessionTable
 from raycons.member.protocol import RefusalCode, Refused, Submit
@@ -83,6 +89,11 @@ def test_a_command_is_cut_only_if_its_values_are_large(name: str) -> None:
     assert len(group.do(*operations)) == len(KEYS)
 
 
+def test_concurrent_puts_that_replace_one_large_value_keep_their_order() -> None:
+    puts = [Put(KEYS[0], b"%d" % number) for number in range(20)]
+    assert len(Group().do(*puts)) == len(puts)  # the next command would overtake the rest
+
+
 def test_the_keys_of_revoked_leases_count() -> None:
     group = Group()
     leases = [each.lease for each in group.do(*[GrantLease(10**9)] * 8)]
@@ -116,6 +127,28 @@ def test_heavy_commands_wait_for_earlier_ones_and_other_clients_pass(kind: str) 
         *heavy[AT_ONCE:],
         same_client,
     ]
+
+
+@pytest.mark.parametrize("renewal", [RenewLeases((1,)), EtcdLeaseRenew(1, 0)])
+def test_a_renewal_passes_the_held_commands_of_its_client(renewal: AnyOperation) -> None:
+    group = Group()
+    group.world.sync_s = 0.05
+    for key in KEYS:
+        group.send(1, Delete(key))
+    request = group.send(1, renewal)
+    group.world.run(0.5)
+    assert [*group.world.answers()].index(request) == AT_ONCE
+
+
+def test_held_commands_do_not_wait_for_later_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    group, read = Group(), OPERATIONS["get"]
+    monkeypatch.setattr(pacing, "TURN_BYTES", 8 * AT_ONCE * len(VALUE))
+    group.world.sync_s = 0.05
+    burst = {group.send(1, *map(read, KEYS[:AT_ONCE])) for _ in range(24)}
+    for _ in range(15):  # one of these is always in flight
+        group.world.run(0.04)
+        group.send(2, read(KEYS[0]))
+    assert burst <= group.world.answers().keys()
 
 
 def test_heavy_commands_wait_while_answers_fill_the_buffers(

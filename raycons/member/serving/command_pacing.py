@@ -7,7 +7,7 @@ estimates this work before the command enters the log:
 - It drops the operations after `COMMAND_BYTES`. They get no result, and clients of every release
   send those again. A retry may be cut elsewhere, but the session applies only one version.
 - It holds a heavy command until the earlier ones are applied, and the clients' buffers have room
-  for its answer. Light commands of other clients pass.
+  for its answer. Light commands of other clients pass, and so do all renewals of leases.
 
 The estimate never changes the effect of an entry, so a wrong one costs only time and memory.
 """
@@ -24,7 +24,9 @@ from raycons.consensus.contract import NEVER
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import State
 from raycons.machines.kv.commands import Put
+from raycons.machines.kv.coordination import RenewLeases
 from raycons.machines.kv.decoding import MALFORMED
+from raycons.machines.kv.etcd.messages import EtcdLeaseRenew
 from raycons.machines.kv.formats import AnyOperation, AnyOperations
 from raycons.machines.kv.touched_size import touched_bytes
 from raycons.machines.sessions.commands import EXECUTE_TAG, SharedExecute
@@ -54,6 +56,7 @@ class _Execute(msgspec.Struct, tag=EXECUTE_TAG, array_like=True, gc=False):
 
 _decode = msgspec.msgpack.Decoder(_Execute).decode
 _ONLY_PUTS = {Put}
+_RENEWALS = {RenewLeases, EtcdLeaseRenew}
 
 
 class CommandPacer:
@@ -83,14 +86,18 @@ class CommandPacer:
     def submit(self, client: ClientId, message: Submit, now: float) -> None:
         """Admit a command as soon as there is room."""
         held = self.held
-        if not ((held.waiting and held.has_waiting(client)) or self._is_heavy(message, now)):
+        is_behind = held.waiting and held.has_waiting(client) and not _only_renews(message)
+        if not (is_behind or self._is_heavy(message, now)):
             self._admit(client, message, now)
         elif self._held_bytes >= MAX_HELD_BYTES:
             text = "earlier operations on large values are still waiting"
             self._ports.respond(client, Refused(message.request, RefusalCode.OVERLOADED, 0, text))
         else:
             self._held_bytes += len(message.payload)
+            awaited = self._last_heavy
             held.submit(client, (message, now), now)
+            if held.waiting:  # they must not also wait for each command that passes them
+                self._last_heavy = awaited
 
     def resume(self, now: float) -> None:
         """Admit the next commands once the earlier ones are applied; due at `held.resume_at`."""
@@ -142,11 +149,21 @@ class CommandPacer:
 def cut_to_size(state: State, message: Submit) -> tuple[Submit, int]:
     """The command up to the operation that reaches `COMMAND_BYTES`, and the bytes it touches."""
     size_bytes = 0
+    replaced: set[bytes] = set()
     for count, operation in enumerate(_operations(message.payload)):
+        if type(operation) is Put:
+            if operation.key in replaced:  # it copies only a value of this command
+                continue
+            replaced.add(operation.key)
         if size_bytes >= COMMAND_BYTES and count >= MIN_OPERATIONS:
             return _shortened(message, count), size_bytes
         size_bytes += touched_bytes(state, operation, COMMAND_BYTES)
     return message, size_bytes
+
+
+def _only_renews(message: Submit) -> bool:
+    kinds = {*map(type, _operations(message.payload))}
+    return bool(kinds) and kinds <= _RENEWALS
 
 
 def _operations(payload: bytes) -> Sequence[AnyOperation]:
