@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raycons.consensus.paxos.caspaxos import acceptor, proposer, window
+from raycons.consensus.paxos.caspaxos import acceptor, proposer, rounds, window
 from raycons.lab.simulation.campaign import simulate
 from raycons.lab.simulation.protocols import GROUP_PROTOCOLS
 from raycons.member.serving import command_pacing, pacing
@@ -16,7 +16,7 @@ def lower_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(command_pacing, "COMMAND_BYTES", 1)
     monkeypatch.setattr(acceptor, "LISTED_BYTES", 100)
     monkeypatch.setattr(window, "WINDOW_BYTES", 300)
-    for module in (window, proposer):
+    for module in (acceptor, proposer, rounds):
         monkeypatch.setattr(module, "SMALL_BYTES", 50)
 
 
