@@ -25,12 +25,6 @@ TIMEOUT_S = 120
 SETTLE_S = 3
 
 
-async def first_change(client: aio.AsyncCluster, revision: int) -> None:
-    """Wait for a write after `revision`."""
-    async for _ in client.kv().watch("key", after=revision):
-        return
-
-
 async def restart_s(path: Path, transport: Transport, count: int) -> float:
     """Start a cluster with `count` watching clients, and time its restart."""
     cluster = await aio.start(path.name, path=path, transport=transport, timeout=TIMEOUT_S)
@@ -40,14 +34,16 @@ async def restart_s(path: Path, transport: Transport, count: int) -> float:
         pids = [replica.pid for replica in (await cluster.status()).replicas]
         while len(clients) < count:
             clients += await asyncio.gather(*(aio.connect(path.name) for _ in range(10)))
-        watches = asyncio.gather(*(first_change(client, revision) for client in clients))
+        watches = [client.kv().watch("key", after=revision) for client in clients]
+        await asyncio.gather(*(watch.begin() for watch in watches))
+        changes = asyncio.gather(*map(anext, watches))
         await asyncio.sleep(SETTLE_S)
         began, cpu_s = time.monotonic(), time.process_time()
         for pid in pids:
             os.kill(pid, signal.SIGKILL)
         await cluster.kv().put("key", b"after", timeout=TIMEOUT_S)
         write_s = time.monotonic() - began
-        await asyncio.wait_for(watches, TIMEOUT_S)
+        await asyncio.wait_for(changes, TIMEOUT_S)
         seconds, cpu_s = time.monotonic() - began, time.process_time() - cpu_s
         print(
             f"{transport}, {count} clients: the write after {write_s:.1f} s, "
