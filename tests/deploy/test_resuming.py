@@ -36,7 +36,7 @@ while len(serving := [it for it in cluster.status().replicas if it.state == "ser
     time.sleep(1)
 assert "RAY_gcs_storage" not in str(cluster.status().notes)
 pids = {it.address.partition(":")[0]: it.pid for it in serving}
-print(json.dumps([cluster.kv().add("starts", 1), pids]))
+print("RESULT " + json.dumps([cluster.kv().add("starts", 1), pids]))
 """
 
 
@@ -77,7 +77,8 @@ def machines(space: Namespaces) -> Iterator[VirtualMachines]:
 def up(machines: VirtualMachines, file: str, starts: int) -> dict[str, int]:
     """Start Ray and the cluster, and check its data; returns the members' processes."""
     machines.ray("up", file, "--yes", "--no-config-cache")
-    count, pids = json.loads(machines.python(machines.addresses[0], RESUME))
+    output = machines.python(machines.addresses[0], RESUME)  # with Ray's notices of dead nodes
+    (count, pids), _ = json.JSONDecoder().raw_decode(output.partition("RESULT ")[2])
     assert (count, set(pids)) == (starts, set(machines.addresses))
     return pids
 
