@@ -71,6 +71,22 @@ def test_many_paused_clients_do_not_block_the_rest() -> None:
     assert len(member.told) == 70
 
 
+def test_a_slow_process_with_many_clients_builds_no_backlog() -> None:
+    member = woken([*range(200)])
+    for tenth in range(50):
+        member.serve(tenth / 10, (tenth + 1) / 10)
+        assert len(member.told) * len(VALUE) == pacing.TOTAL_BYTES
+        del member.told[0]
+
+
+def test_later_readers_do_not_keep_the_buffers_of_paused_clients_counted() -> None:
+    member = woken([*range(120)])
+    for tenth in range(13):
+        member.serve(tenth / 10, (tenth + 1) / 10)
+        del member.told[63:]
+    assert not member.watches.in_use
+
+
 def test_a_delayed_watch_survives_the_compaction_of_changes_to_other_keys() -> None:
     member = woken([CLIENT] * 3)
     member.ask(CLIENT, 9, GetChanges(b"b", None, 0))

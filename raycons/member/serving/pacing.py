@@ -25,8 +25,9 @@ T = TypeVar("T")
 TURN_BYTES = 2 * MIB  # for the requests that have waited, and the same again for new ones
 CLIENT_BYTES = MIB  # buffered for one client
 TOTAL_BYTES = 32 * MIB  # buffered for all clients
-# After this time, a client's buffer no longer counts toward the total. Otherwise a few dozen paused
-# processes would block all other clients.
+# After this time without progress, a client's buffer no longer counts toward the total. Otherwise a
+# few dozen paused processes would block all other clients. The progress of an earlier buffer also
+# counts, because a process with many clients reads them one after the other.
 STALLED_S = 1.0
 # A read that has waited this long is refused, and its client retries. Otherwise a long queue would
 # spend all its bytes on answers for which nobody waits any more.
@@ -52,7 +53,7 @@ class AnswerPacer(Generic[T]):
         self._max_client_bytes = max_client_bytes
         self._queues: dict[ClientId, deque[T]] = {}
         self._pause_s = FIRST_PAUSE_S
-        self._sent_at: dict[ClientId, float] = {}
+        self._progress_at: dict[ClientId, float] = {}  # in the order of their last answers
         # These only grow until a limit is reached. Then `resume` asks the transport.
         self._client_bytes: dict[ClientId, int] = {}
         self._total_bytes = 0
@@ -92,7 +93,8 @@ class AnswerPacer(Generic[T]):
         self._turn_bytes += size_bytes
         self._total_bytes += size_bytes
         self._client_bytes[client] = self._client_bytes.get(client, 0) + size_bytes
-        self._sent_at[client] = now
+        self._progress_at.pop(client, None)
+        self._progress_at[client] = now
 
     def sheds(self, client: ClientId, asked: Read | Submit, waited_s: float) -> bool:
         """Refuse a request if it has waited too long; returns whether it has."""
@@ -123,7 +125,7 @@ class AnswerPacer(Generic[T]):
     def forget(self, client: ClientId) -> Sequence[T]:
         """Remove a disconnected client; returns its waiting requests."""
         self._client_bytes.pop(client, None)
-        self._sent_at.pop(client, None)
+        self._progress_at.pop(client, None)
         requests = self._queues.pop(client, ())
         self.waiting -= len(requests)
         return requests
@@ -141,10 +143,14 @@ class AnswerPacer(Generic[T]):
         return request
 
     def _measure_buffers(self, now: float) -> None:
-        self._total_bytes = 0
-        for client, sent_at in [*self._sent_at.items()]:
-            size_bytes = self._client_bytes[client] = self._ports.buffered_bytes(client)
+        self._total_bytes, has_progress = 0, False
+        for client, progress_at in [*self._progress_at.items()]:
+            size_bytes = self._ports.buffered_bytes(client)
+            has_progress |= size_bytes < self._client_bytes[client]
+            self._client_bytes[client] = size_bytes
             if not size_bytes:
-                del self._client_bytes[client], self._sent_at[client]
-            elif now < sent_at + STALLED_S:
+                del self._client_bytes[client], self._progress_at[client]
+            elif now < progress_at + STALLED_S:
                 self._total_bytes += size_bytes
+                if has_progress:
+                    self._progress_at[client] = now
