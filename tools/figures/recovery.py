@@ -1,4 +1,4 @@
-"""The tables of a member that catches up, from `benchmarks/catch_up.py`."""
+"""The tables of members with much data or many clients."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 import math
 from typing import Any
 
-from tools.figures.cells import Bench, Rows, number
+from tools.figures.cells import Bench, Rows, number, printed
 
 SIZES_MIB = SMALL_MIB, LARGE_MIB = 100, 1024
 NAMES = {"etcd": "etcd", "raft": "Raft", "multipaxos": "MultiPaxos"}
@@ -54,7 +54,8 @@ def catch_up_targets(bench: Bench) -> Rows:
         (mib / time_s[mib, "distant", system], min(30, 0.8 * mib / seconds))
         for (mib, system), seconds in steady.items()
     ]
-    speed, wanted = min(speeds, key=lambda pair: pair[0] - pair[1])
+    # A timeout is the worst result.
+    speed, wanted = min(speeds, key=lambda pair: (pair[0] > 0, pair[0] - pair[1]))
     yield "measure", "target", "worst result", "met"
     for measure, target, worst, is_met in (
         ("steady: time, relative to etcd", "at most 2", of_etcd, of_etcd <= 2),
@@ -72,3 +73,15 @@ def catch_up_targets(bench: Bench) -> Rows:
         ),
     ):
         yield measure, target, number(worst), "yes" if is_met else "no"
+
+
+def restart(bench: Bench) -> Rows:
+    """The time until waiting clients are served again."""
+    output = bench(str, "pytest -qs benchmarks/restart.py")
+    yield "transport", "10 clients, s", "1,000 clients, s", "ratio"
+    for transport, name in {"tcp": "TCP", "actor": "actor calls"}.items():
+        [few], [many] = (
+            printed(f"{transport}, {count} clients: .* served after # s", output)
+            for count in (10, 1000)
+        )
+        yield name, few, many, *printed(f"{transport}: # times", output)
