@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable
+from itertools import compress
 from typing import Any, NamedTuple
 
 import msgspec
@@ -83,11 +84,13 @@ class Oracle:
         """
         index = command.index
         operations = self._decode_operations(command.data)
-        if any(isinstance(operation, Compact | Sweep | ApplyDeferred) for operation in operations):
-            return  # housekeeping, whose effects no client sees
+        # No client sees the effects of housekeeping, but it may share an entry with expiries.
+        visible = [not isinstance(each, Compact | Sweep | ApplyDeferred) for each in operations]
+        if not any(visible):
+            return
         self.index = index
         expected: list[Result] = []
-        for operation in operations:
+        for operation in compress(operations, visible):
             result = self._execute(operation)
             expected.append(result)
             unique = operation_token(operation)
@@ -100,7 +103,8 @@ class Oracle:
                     f"{unique!r} took effect in entry {earlier.entry} and again in {index}",
                 )
             self.effects[unique] = LinearizationPoint(index, self.revision, result)
-        got = tuple(map(self.with_expected_count, self._decode_results(answer), expected))
+        results = compress(self._decode_results(answer), visible)
+        got = tuple(map(self.with_expected_count, results, expected))
         if got != tuple(expected):
             raise Violation(
                 "machine-answers", f"entry {index}: the answer is {got}, not {tuple(expected)}"
