@@ -171,6 +171,9 @@ UNRECORDED = {
         "a transaction"
     ),
     "compatibility/pickles.py::handles_of": "its handles are only pickled",
+    "cluster/test_fallback.py::test_a_lock_survives_the_return_to_sockets": "it checks a lock",
+    "deploy/test_resuming.py": "a program on another host, which checks its own data",
+    "ray_internals": "programs that check how raycons uses Ray",
     "compatibility/test_large_registers.py": "one client, which checks each of its large values",
     "api/test_autostart.py::test_programs_are_tried_until_they_start_or_are_deleted": (
         "its cluster is a stand-in in the same process"
