@@ -46,6 +46,7 @@ from raycons.store.permissions import DIRECTORY
 from raycons.store.tuning import (
     BLOCK_CACHE_BYTES,
     MIB,
+    READAHEAD_BYTES,
     WRITE_BUFFER_BYTES,
     buffer_bytes,
     common_options,
@@ -458,6 +459,7 @@ class RocksView:
         self._store: RocksStore | None = store
         once = ReadOptions()  # a view is read once from start to end, and must not empty the cache
         once.fill_cache(False)  # type: ignore[call-arg]  # the stub lacks the argument
+        once.set_readahead_size(READAHEAD_BYTES)
         self._cursors: list[RdictIter] = [store._families[space].iter(once) for space in Space]
         self._readers: list[object] = [None for _ in Space]
 

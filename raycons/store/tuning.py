@@ -22,6 +22,8 @@ BLOCK_CACHE_BYTES = 16 * MIB  # shared by all families; also holds indexes and f
 WRITE_BUFFER_BYTES = 16 * MIB
 WRITE_BUFFERS = 4  # with two, a slow flush would stop writers, and with them the event loop
 OPEN_FILES = 256
+READAHEAD_BYTES = MIB // 4  # for each table that a view reads
+LOG_BLOCK_BYTES = MIB // 16  # entries are read in long runs, if at all
 MANIFEST_BYTES = 8 * MIB  # the list of tables grows with each flush, by default up to 1 GiB
 
 
@@ -67,6 +69,8 @@ def family_options(
         options.add_compact_on_deletion_collector_factory(4096, 2048, 0.5)
     else:
         options.set_compression_type(DBCompressionType.none())
+    if space is Space.LOG:
+        tables.set_block_size(LOG_BLOCK_BYTES)
     options.set_block_based_table_factory(tables)
     if space is Space.META:
         _set_database_options(options)
@@ -94,6 +98,9 @@ def _set_database_options(options: Options) -> None:
     options.set_wal_recovery_mode(DBRecoveryMode.absolute_consistency())  # the log is empty
     options.set_paranoid_checks(True)
     options.set_max_open_files(OPEN_FILES)
+    # Let the kernel read ahead when keys are read in order. Otherwise the event loop waits for the
+    # disk once for each block that is not cached.
+    options.set_advise_random_on_open(False)
     options.set_max_background_jobs(2)
     options.set_bytes_per_sync(MIB // 2)  # otherwise the flush of a table delays the log's sync
     # Otherwise closing a view deletes the tables that only it still used, on the event loop.

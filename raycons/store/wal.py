@@ -40,6 +40,7 @@ import threading
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
+from mmap import PAGESIZE
 from pathlib import Path
 from struct import Struct
 from typing import NamedTuple
@@ -210,12 +211,14 @@ class _Segment:
         self.last = last
         self.is_new = not path.exists()  # its directory entry may not be durable yet
         self._path = path
+        self._old_bytes = 0  # of the content that is being overwritten
         self.descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE)
 
     def rewind(self) -> None:
         complete_plain_syncs(self.descriptor)
         self.end = 0
         self.trim()
+        self._old_bytes = os.fstat(self.descriptor).st_size
 
     def trim(self) -> None:
         if os.fstat(self.descriptor).st_size > 2 * SEGMENT_BYTES:  # one batch made it this large
@@ -223,13 +226,17 @@ class _Segment:
             os.ftruncate(self.descriptor, SEGMENT_BYTES)
 
     def append(self, record: bytearray, sequence: int) -> None:
+        offset, end = self.end, self.end + len(record)
+        if len(record) > -offset % PAGESIZE and end < self._old_bytes:
+            # Fill the new page. Otherwise the kernel first reads it, unless it is still cached.
+            record += bytes(min(-end % PAGESIZE, self._old_bytes - end))
         left = memoryview(record)
         # a disk that becomes full writes a part, and reports the error at the next call
         while left:
-            written = os.pwrite(self.descriptor, left, self.end)
-            self.end += written
+            written = os.pwrite(self.descriptor, left, offset)
+            offset += written
             left = left[written:]
-        self.last = sequence
+        self.end, self.last = end, sequence
 
     def sync(self) -> None:
         sync_data(self.descriptor)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import zlib
 from collections.abc import Iterator
+from mmap import PAGESIZE
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -407,3 +408,18 @@ def test_a_segment_that_only_begins_with_zeros_is_not_blank(
         segment.write(bytes(100))
     with pytest.raises(StoreCorrupt, match="record 1 cannot be read"):
         machine.open()
+
+
+def test_the_first_write_to_an_old_page_covers_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(wal, "SEGMENT_BYTES", 4 * PAGESIZE)
+    (tmp_path / "1").write_bytes(b"\xff" * wal.SEGMENT_BYTES)
+    start = WalPosition(1, 0, 1)
+    log = WriteAheadLog(tmp_path, start, lambda: 0)
+    batches = [batch(number, PAGESIZE // 3) for number in range(4)]
+    for each in batches:
+        log.append(each)
+    log.close()
+    assert len((tmp_path / "1").read_bytes().rstrip(b"\xff")) == 2 * PAGESIZE
+    assert [record.operations() for record in wal.read(tmp_path, start)] == batches
