@@ -175,6 +175,26 @@ def test_a_snapshot_moves_30_mib_per_second_over_a_round_trip_of_40_ms() -> None
     assert has_all(world, follower)
 
 
+def test_a_long_log_is_read_in_many_turns_and_still_fills_the_window() -> None:
+    world, follower, store = far_behind(40, log_limit_bytes=64 * MIB)
+    replica, read_bytes = world.nodes[world.leader()].engine.replica, []
+    drain = replica.drain
+
+    def weigh(now: float) -> Any:
+        effects = drain(now)
+        appends = [it.message for it in effects if type(getattr(it, "message", None)) is Append]
+        stored = [it for each in appends for it in each.entries if it.index < 500]
+        read_bytes.append(sum(len(entry.data) for entry in stored))
+        return effects
+
+    assert not replica.log.is_recent(500)
+    replica.drain, world.delay_s = weigh, 0.02
+    world.open(follower, store)
+    world.run(0.7)
+    assert has_all(world, follower)
+    assert MIB < max(read_bytes) <= 2 * MIB
+
+
 def test_heartbeats_do_not_queue_behind_a_snapshot_on_a_slow_link() -> None:
     world, follower, store = far_behind(16)
     leader, queued_s, free_at = world.nodes[world.leader()], [], 0.0

@@ -86,6 +86,10 @@ class Log:
         """Whether the log has the entry with this index and term."""
         return self.term(id[0]) == id[1]
 
+    def is_recent(self, first: Index) -> bool:
+        """Whether the entries from `first` on are in memory."""
+        return first >= self._tail_first
+
     def up_to_date(self, last: tuple[Index, Term]) -> bool:
         """Whether a log that ends with `last` is at least as up to date as this one.
 

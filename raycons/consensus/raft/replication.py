@@ -88,13 +88,19 @@ class Replication(Idleness):
         return EntryId(index, self.term)
 
     def broadcast_appends(self, now: float) -> None:
-        """Send each follower the entries it lacks, within its limits, unless it is deferred."""
+        """Send each follower the entries it lacks, within its limits, unless it is deferred.
+
+        Reading a whole window from the disk would delay the heartbeats. So a follower that is far
+        behind gets about two Appends for each event, which doubles its window in a round trip.
+        """
         last = self.log.last_index
         waiting = self.deferral.deferred_followers(last, self.commit, now)
         for peer, progress in self.progress.items():
             if peer not in waiting:
+                enough = progress.inflight_bytes + self.settings.max_append_bytes
                 while progress.next <= last and self.send_append(peer, progress, now):
-                    pass
+                    if progress.inflight_bytes > enough and not self.log.is_recent(progress.next):
+                        break
 
     @buggify("early-snapshot", "minimal-quorum")
     def send_append(self, peer: ReplicaId, progress: Progress, now: float) -> bool:

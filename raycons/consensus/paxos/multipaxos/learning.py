@@ -34,7 +34,8 @@ class Donor(NamedTuple):
 class Learning(Delegating):
     """Learns the chosen values."""
 
-    __slots__ = ("asked_at", "asked_first", "donor", "fetched", "source", "stuck_at")  # see `Core`
+    # see `Core`
+    __slots__ = ("answers", "asked_at", "asked_first", "donor", "fetched", "source", "stuck_at")
 
     incoming = 0  # the snapshot that is being received; 0: none
 
@@ -49,6 +50,8 @@ class Learning(Delegating):
         self.stuck_at: Index = -1
         self.donor: Donor | None = None
         self.fetched: dict[ReplicaId, Index] = {}  # what each peer had when it last asked this one
+        # of each window that is being sent: the next slot, and the bytes that are left
+        self.answers: dict[ReplicaId, tuple[Index, int]] = {}
 
     # --- asking -----------------------------------------------------------------------------------
 
@@ -162,20 +165,28 @@ class Learning(Delegating):
         if message.first <= self.log.base.index and not self.shares_state(asker):
             self._pass_on(CatchUp(message.first, asker))
         else:
-            self.tell_chosen(asker, self._send_ahead(asker, message), now)
+            room_bytes = min(message.window_bytes, self.settings.max_inflight_bytes)
+            self._answer(asker, message.first, room_bytes, now)
 
-    def _send_ahead(self, to: ReplicaId, asked: CatchUp) -> Index:
-        """Send all but the last message of the window; returns the slot at which that begins."""
-        first, max_bytes = asked.first, self.settings.max_append_bytes
-        if first <= self.log.base.index:
-            return first
-        room_bytes = min(asked.window_bytes, self.settings.max_inflight_bytes)
-        while room_bytes >= 2 * max_bytes and first < self.commit:
-            entries = self.log.slice(first, self.commit - 1, max_bytes)
-            self.send(to, Chosen(tuple(entries), 0))
-            first += len(entries)
+    def continue_answers(self, now: float) -> None:
+        """Send one more message of each window, which would take too long to read at once."""
+        answers, self.answers = self.answers, {}
+        for to, (first, room_bytes) in answers.items():
+            if first > self.log.base.index:  # otherwise the peer asks again
+                self._answer(to, first, room_bytes, now)
+
+    def _answer(self, to: ReplicaId, first: Index, room_bytes: int, now: float) -> None:
+        """Send the next message of a window. Only the last one says how much is decided."""
+        max_bytes = self.settings.max_append_bytes
+        if room_bytes < 2 * max_bytes or not self.log.base.index < first < self.commit:
+            self.tell_chosen(to, first, now)
+            return
+        entries = self.log.slice(first, self.commit, max_bytes)
+        has_more = entries[-1].index < self.commit
+        self.send(to, Chosen(tuple(entries), 0 if has_more else self.commit))
+        if has_more:
             room_bytes -= sum(len(entry.data) + ENTRY_OVERHEAD_BYTES for entry in entries)
-        return first
+            self.answers[to] = first + len(entries), room_bytes
 
     def position_of(self, peer: ReplicaId) -> Index:
         """See the contract."""

@@ -116,9 +116,13 @@ class MultiPaxosReplica(ReplicaEvents, Reconfiguration):
         if self.role == "candidate" and self.prepare_due <= now < self.election_deadline:
             self.prepare_again(now)
         super().tick(now)
+        if self.answers and not self.halted:
+            self.continue_answers(now)
 
     def next_deadline(self) -> float:
         """When `tick` should be called next, if nothing else happens before."""
+        if self.answers and not self.halted:
+            return 0.0
         deadline = super().next_deadline()
         if self.role == "candidate" and not self.halted:
             return min(deadline, self.prepare_due)

@@ -33,5 +33,10 @@ def test_only_a_request_after_progress_gets_a_full_window(monkeypatch: pytest.Mo
     group.lost = lost
     group[3].catch_up_from(2, group.now)
     group.run()
+    for _ in range(3 * (WINDOW - 1)):  # the first message of a window needs no turn of its own
+        assert group[2].next_deadline() <= group.now
+        group[2].tick(group.now)
+        group.run()
+    assert group[2].next_deadline() > group.now
     assert group[3].commit == group[2].commit
     assert answers == [1, WINDOW, WINDOW, WINDOW]
