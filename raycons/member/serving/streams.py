@@ -19,13 +19,14 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import Machine, Table
 from raycons.member.ports import EnginePorts
 from raycons.member.protocol import BackupChunk, GetStatus, Read, StatusReply
-from raycons.member.serving.send_window import MIN_PIECES, EncodedChunk, SendWindow
+from raycons.member.serving.send_window import EncodedChunk, SendWindow
 from raycons.member.storage.log_retention import LogRetention
 from raycons.member.storage.state import WriteBehindState
 from raycons.member.storage.state_view import SLICE_RECORDS, SnapshotEncoder, StateDigest, StateView
 from raycons.transport.contract import ClientId
 
 READ_PAUSE_S = 0.01  # between slices that are read ahead, because commits have priority
+PIECES_PER_TURN = 4  # of full size
 COPY_IDLE_S = 60.0  # a copy that its client has not continued for longer is closed
 WITH_HISTORY = b"history"  # the payload of the read that begins such a copy
 
@@ -247,7 +248,7 @@ class StateStreams:
         """Send as many pieces as the window and one turn of the loop allow."""
         stream, window, stored_bytes = transfer
         max_records = stream.pieces.records_taken + SLICE_RECORDS
-        max_bytes = self.bytes_moved + MIN_PIECES * self._chunk_bytes
+        max_bytes = self.bytes_moved + PIECES_PER_TURN * self._chunk_bytes
         while (
             window.is_open
             and stream.pieces.records_taken < max_records

@@ -122,16 +122,18 @@ class SnapshotInstaller:
         store.write(batch)
 
     def add(self, data: bytes, pause: Callable[[], None] = lambda: None) -> int:
-        """Write a piece without a sync, in slices with a `pause` before each; returns its records.
+        """Write a piece without a sync, and return the number of its records.
 
-        Raises msgspec.MsgspecError, without writing anything, for invalid bytes.
+        Many records are written in slices, with a `pause` before each. Raises
+        msgspec.MsgspecError, without writing anything, for invalid bytes.
         """
         prefix = self._prefix
         operations: list[Operation] = [
             (PUT, SPACES[table], prefix + key, value) for table, key, value in decode_chunk(data)
         ]
         for first in range(0, len(operations), STAGED_PER_BATCH):
-            pause()
+            if len(operations) >= STAGED_PER_BATCH:
+                pause()
             batch = Batch()
             batch.operations += operations[first : first + STAGED_PER_BATCH]
             self._write(batch)
