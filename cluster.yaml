@@ -56,6 +56,7 @@ available_node_types:
   #   min_workers: 1
   #   max_workers: 1
   #   resources: {}
+  #   labels: {ray.io/node-group: clients}
   #   node_config: *machine
   spot:                               # for maps and other work; they don't hold replicas
     min_workers: 0

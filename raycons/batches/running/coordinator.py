@@ -49,8 +49,8 @@ class CoordinatorLoop:
     """What the coordinator's actor runs on its event loop."""
 
     def __init__(self, cluster: str, job: str) -> None:
-        claim_tasks()
         """`job` is "" for the cluster's coordinator."""
+        claim_tasks()
         self._cluster = cluster
         self._job = job
         self._dispatcher: Dispatcher | None = None

@@ -20,7 +20,7 @@ import time
 
 from raycons.cluster.runtime.ray_record import read_ray_record
 from raycons.ray_internals.host import started_address
-from raycons.ray_internals.process import ray_connection_id
+from raycons.ray_internals.process import head_address, ray_connection_id
 from raycons.transport.contract import Address
 from raycons.transport.tls import ray_tls_contexts
 
@@ -64,6 +64,8 @@ def joined_head() -> str:
     """The address of the head of the Ray that this process has joined; "" if it is not known."""
     import ray
 
+    if (head := head_address()) is not None:
+        return head  # the public way would start Ray if another thread has just left it
     has_node = ray.is_initialized() and ray_connection_id()
     return str(ray.get_runtime_context().gcs_address) if has_node else ""
 

@@ -26,6 +26,7 @@ from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.chaos.proofs import Proof
 from raycons.member.clock import boottime
+from raycons.member.runtime.death_notices import claim_worker
 
 LOCK = "handover"
 KEY = "handover/holder"
@@ -44,6 +45,7 @@ class LockWaiter:
     """A process that waits for the lock, and then writes its token until it is killed."""
 
     def __init__(self, name: str) -> None:
+        claim_worker()
         cluster = raycons.connect(name)
         self._kv = cluster.kv()
         self._lock = cluster.lock(LOCK)

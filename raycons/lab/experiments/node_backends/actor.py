@@ -28,6 +28,7 @@ from raycons.lab.variants.links import Links
 from raycons.lab.variants.runner import MessageCounts, apply_cuts
 from raycons.member.clock import boottime, time_of_day
 from raycons.member.monitoring.trace_recorder import MAX_MESSAGES_PER_POLL, member_label
+from raycons.member.runtime.death_notices import claim_worker
 from raycons.member.storage.syncer import ThreadSyncer
 from raycons.system import disks
 from raycons.transport.contract import Address, ClientId, Greeting
@@ -59,6 +60,7 @@ class MemberNode:
     """The actor for `RayMember`. An agent only signals actors whose name starts with "Member"."""
 
     def __init__(self, spec: NodeSpec) -> None:
+        claim_worker()
         self._spec = spec
 
     async def introduce(self) -> NodeInfo:
