@@ -7,6 +7,7 @@ Nothing from the network is ever unpickled.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 from typing import Any
 
 import msgspec
@@ -27,15 +28,18 @@ def _all_kinds() -> dict[type[msgspec.Struct], int]:
     return kinds
 
 
+@cache  # a thousand clients with their own decoders would slow down garbage collection
+def _decoder(type_: type[msgspec.Struct]) -> Callable[[memoryview | bytes], Any]:
+    return msgspec.msgpack.Decoder(type_).decode
+
+
 class MemberCodec:
     """Implements `transport.contract.Codec` for replicas' messages and the clients' protocol."""
 
     def __init__(self) -> None:
         self._kinds = _all_kinds()
         self._encode = msgspec.msgpack.Encoder().encode
-        self._decoders: dict[int, Callable[[memoryview | bytes], Any]] = {
-            kind: msgspec.msgpack.Decoder(type_).decode for type_, kind in self._kinds.items()
-        }
+        self._decoders = {kind: _decoder(type_) for type_, kind in self._kinds.items()}
 
     def encode(self, message: Any) -> tuple[int, bytes]:
         """The kind and the body; raises KeyError for a type that is not a message."""
