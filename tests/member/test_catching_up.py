@@ -195,8 +195,10 @@ def test_a_long_log_is_read_in_many_turns_and_still_fills_the_window() -> None:
     assert MIB < max(read_bytes) <= 2 * MIB
 
 
-def test_heartbeats_do_not_queue_behind_a_snapshot_on_a_slow_link() -> None:
+@pytest.mark.parametrize("rtt_s", [0.001, 0.04])
+def test_heartbeats_do_not_queue_behind_a_snapshot_on_a_slow_link(rtt_s: float) -> None:
     world, follower, store = far_behind(16)
+    world.delay_s = rtt_s / 2
     leader, queued_s, free_at = world.nodes[world.leader()], [], 0.0
 
     def send(to: int, message: Any) -> None:
@@ -212,7 +214,7 @@ def test_heartbeats_do_not_queue_behind_a_snapshot_on_a_slow_link() -> None:
     world.open(follower, store)
     world.run(2.0)
     assert has_all(world, follower)
-    assert max(queued_s) < world.raft.election_timeout_s
+    assert rtt_s + max(queued_s) < world.raft.election_timeout_s
 
 
 def test_a_follower_that_offers_no_window_gets_one_piece_at_a_time() -> None:

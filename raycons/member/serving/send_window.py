@@ -5,7 +5,7 @@ loss, the sender repeats everything from the lost piece on (go-back-N).
 
 Heartbeats share the connection, so pieces must not queue up in it for long. The window therefore
 grows only while the round trip stays near its minimum, and shrinks otherwise. It tolerates a delay
-of one heartbeat interval, or two busy members would take turns waiting for each other.
+of half a heartbeat interval, or two busy members would take turns waiting for each other.
 """
 
 from __future__ import annotations
@@ -107,6 +107,6 @@ class SendWindow:
         """Double or halve the window in the course of a round trip."""
         self._rtt_s, self._min_rtt_s = rtt_s, min(rtt_s, self._min_rtt_s)
         queued_s = rtt_s - self._min_rtt_s
-        tolerated_s = max(self._min_rtt_s / 2, self._settings.heartbeat_interval_s)
+        tolerated_s = max(self._min_rtt_s, self._settings.heartbeat_interval_s) / 2
         step = 1 if queued_s < tolerated_s else -0.5
         self._pieces = min(max(self._pieces + step, MIN_PIECES), MAX_PIECES)

@@ -196,13 +196,18 @@ class Deciding(Leadership):
             self.uncommitted_bytes -= len(own.data) + ENTRY_OVERHEAD_BYTES
 
     def broadcast_accepts(self, now: float) -> None:
-        """Send each peer what it lacks, within its limits, unless it is deferred."""
+        """Send each peer what it lacks, within its limits, unless it is deferred.
+
+        Reading a whole window from the disk would delay the heartbeats, so that takes many drains.
+        """
         last = self.last_proposed
         waiting = self.deferral.deferred_followers(last, self.commit, now)
         for peer, progress in self.progress.items():
             if peer not in waiting:
+                enough = progress.inflight_bytes + self.settings.max_append_bytes
                 while progress.next <= last and self.send_accept(peer, progress, now):
-                    pass
+                    if progress.inflight_bytes > enough and not self.log.is_recent(progress.next):
+                        break
 
     @buggify("minimal-quorum")
     def send_accept(self, peer: ReplicaId, progress: Progress, now: float) -> bool:

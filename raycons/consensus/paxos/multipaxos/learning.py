@@ -158,6 +158,7 @@ class Learning(Delegating):
     def receive_catch_up(self, sender: ReplicaId, message: CatchUp, now: float) -> None:
         """Another replica lacks chosen values."""
         asker = message.asker or sender
+        self.answers.pop(asker, None)
         if message.first > self.commit:
             return
         self.fetched[asker] = message.first - 1

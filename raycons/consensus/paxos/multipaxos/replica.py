@@ -116,13 +116,11 @@ class MultiPaxosReplica(ReplicaEvents, Reconfiguration):
         if self.role == "candidate" and self.prepare_due <= now < self.election_deadline:
             self.prepare_again(now)
         super().tick(now)
-        if self.answers and not self.halted:
-            self.continue_answers(now)
 
     def next_deadline(self) -> float:
         """When `tick` should be called next, if nothing else happens before."""
         if self.answers and not self.halted:
-            return 0.0
+            return 0.0  # the next drain continues them
         deadline = super().next_deadline()
         if self.role == "candidate" and not self.halted:
             return min(deadline, self.prepare_due)
@@ -144,6 +142,8 @@ class MultiPaxosReplica(ReplicaEvents, Reconfiguration):
                 self.send_acknowledgement()
             if self.unasked_reads:
                 self.ask_leader(now)
+        if self.answers and not self.halted:
+            self.continue_answers(now)
         if self.outgoing:
             self.give_up_old_streams(now)
         self.flush_writes(now)
