@@ -47,6 +47,10 @@ class PeerRoundTrips:
         link.measured_at = now
         link.slow_since = min(link.slow_since, now) if now - sent_at > self._limit_s else math.inf
 
+    def note_catching_up(self, peer: ReplicaId) -> None:
+        """`peer` is far behind. Its answers queue behind that work, and don't show its distance."""
+        self._links[peer].slow_since = math.inf
+
     def timeout_s(self, now: float, unknown_s: float) -> float:
         """How long the slowest peer may take to answer; `unknown_s` without a measurement.
 

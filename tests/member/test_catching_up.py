@@ -217,6 +217,21 @@ def test_heartbeats_do_not_queue_behind_a_snapshot_on_a_slow_link(rtt_s: float) 
     assert rtt_s + max(queued_s) < world.raft.election_timeout_s
 
 
+def test_late_answers_during_a_snapshot_are_not_mistaken_for_distance() -> None:
+    world, leader, follower = led(log_limit_bytes=20_000, snapshot_chunk_bytes=2000)
+    node = world.open(follower, behind_the_log(world, leader, follower))
+
+    def send_late(to: int, message: Any) -> None:
+        world.after(0.08, lambda: world.deliver(follower, to, message))
+
+    node.send, world.loses = send_late, from_piece(3)  # type: ignore[method-assign]
+    write(world, 30, 0.1)
+    assert not world.nodes[leader].engine.status(world.now)["timeout_warning"]
+    world.loses = lambda message: False
+    write(world, 50, 0.1)
+    assert world.nodes[leader].engine.status(world.now)["timeout_warning"]
+
+
 def test_a_follower_that_offers_no_window_gets_one_piece_at_a_time() -> None:
     world, follower, store = far_behind(8)
     node, order = world.open(follower, store), []

@@ -324,6 +324,8 @@ class Replication(Idleness):
             return  # check for lost messages once a heartbeat
         progress.checked_round = self.beat_round
         self.measure_round_trip(sender, message.round, now)
+        if not self.log.is_recent(progress.match + 1):
+            self.round_trips.note_catching_up(sender)
         if message.round <= max(progress.sent_round, progress.match_round):
             return  # an answer is overdue only when the echo of a later heartbeat has arrived
         if progress.mode is Mode.SNAPSHOT:

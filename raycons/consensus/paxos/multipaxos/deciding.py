@@ -460,6 +460,8 @@ class Deciding(Leadership):
             return  # check for lost messages once a heartbeat
         progress.checked_round = self.beat_round
         self.measure_round_trip(sender, message.round, now)
+        if self.duty.logs and not self.log.is_recent(progress.known + 1):
+            self.round_trips.note_catching_up(sender)
         if progress.checked_accepted != progress.accepted:
             progress.checked_accepted, progress.sent_round = progress.accepted, self.round
         elif progress.next > progress.accepted + 1 and message.round > progress.sent_round:
