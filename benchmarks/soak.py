@@ -98,6 +98,9 @@ async def soak(path: Path, protocol: Protocol) -> list[Usage]:
 def test_memory_and_disk_level_off(protocol: Protocol, tmp_path: Path) -> None:
     """The first third of the rounds fills the caches and buffers."""
     rounds, third = asyncio.run(soak(tmp_path, protocol)), ROUNDS // 3
-    earlier, last = peak(rounds[third:-third]), peak(rounds[-third:])
+    thirds = [peak(rounds[first : first + third]) for first in range(0, ROUNDS, third)]
+    for name, sizes in zip(Usage._fields, zip(*thirds, strict=True), strict=True):
+        print(f"{name} in each third:", *(size // MIB for size in sizes))
+    _, earlier, last = thirds
     assert 0 < last.memory <= MEMORY_GROWTH * earlier.memory
     assert 0 < last.disk <= DISK_GROWTH * earlier.disk

@@ -80,8 +80,15 @@ def restart(bench: Bench) -> Rows:
     output = bench(str, "pytest -qs benchmarks/restart.py")
     yield "transport", "10 clients, s", "1,000 clients, s", "ratio"
     for transport, name in {"tcp": "TCP", "actor": "actor calls"}.items():
-        [few], [many] = (
-            printed(f"{transport}, {count} clients: .* served after # s", output)
-            for count in (10, 1000)
-        )
+        patterns = (f"{transport}, {it} clients: served after # s, # to #" for it in (10, 1000))
+        few, many = ("{} ({} to {})".format(*printed(it, output)) for it in patterns)
         yield name, few, many, *printed(f"{transport}: # times", output)
+
+
+def soak(bench: Bench) -> Rows:
+    """The peaks of a long run on the same keys."""
+    yield "protocol", "peak of any member, MiB", "first third", "second third", "last third"
+    for protocol in "raft", "multipaxos":
+        output = bench(str, f"pytest -qs benchmarks/soak.py -k {protocol}")
+        for what in "memory", "disk":
+            yield NAMES[protocol], what, *printed(f"{what} in each third: # # #", output)

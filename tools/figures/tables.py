@@ -13,7 +13,7 @@ TABLES: dict[str, Callable[[Bench], Rows]] = {
         *(comparisons.processes, comparisons.gateway),
         *(comparisons.protocols, comparisons.cpu, comparisons.etcd, comparisons.elections),
         *(comparisons.experiments, comparisons.agreement),
-        *(recovery.catch_up, recovery.catch_up_targets, recovery.restart),
+        *(recovery.catch_up, recovery.catch_up_targets, recovery.restart, recovery.soak),
         *(features.partition, features.queues, features.actors, features.transactions),
         *(features.files, features.maps, features.overhead, features.footprint),
     )
