@@ -6,6 +6,7 @@ Besides the checks that all protocols share (`phases`), all members must end wit
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
 from functools import partial
 from typing import Any
 from zlib import crc32
@@ -13,6 +14,8 @@ from zlib import crc32
 import msgspec
 
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role, duties
+from raycons.consensus.contract import EntryKind
+from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.lab.simulation.checks.contract import invariants_for
 from raycons.lab.simulation.checks.history import SESSIONS
@@ -190,9 +193,10 @@ class LogRun(PhasedRun):
         super()._recover_quorum()
 
     def _configurations(self) -> list[Configuration]:
-        """The newest committed configuration, and all later ones in any log."""
+        """The newest committed configuration, and all later ones in any log or on their way."""
         return [
             self.invariants.committed_configuration,
+            *self._waiting_configurations(),
             *(
                 configuration
                 for id, member in self.members.items()
@@ -200,6 +204,15 @@ class LogRun(PhasedRun):
                 for _, configuration in member.logged_configurations
             ),
         ]
+
+    def _waiting_configurations(self) -> Iterator[Configuration]:
+        """The changes that wait for a MultiPaxos leader's window, possibly beyond their order."""
+        for member in self.members.values():
+            replica = member.replica if isinstance(member, VirtualMember) else None
+            if isinstance(replica, MultiPaxosReplica):
+                for entry in replica.assigned.values():
+                    if entry.kind == EntryKind.CONFIGURATION:
+                        yield msgspec.msgpack.decode(entry.data, type=Configuration)
 
     def _await_catch_up(self) -> None:
         missed = self.invariants.committed_index

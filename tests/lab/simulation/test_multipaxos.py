@@ -109,3 +109,10 @@ def test_a_lost_replica_is_succeeded_though_the_rest_are_no_majority() -> None:
     _, configuration = run.operator.latest_configuration()
     assert configuration.peer(8) is None
     assert len(configuration.playing(Duty.REPLICA)) == 2
+
+
+@pytest.mark.slow
+def test_the_healed_quorum_covers_a_removal_that_waits_for_the_window() -> None:
+    found = simulate("multipaxos", 1, 1_798_851_709, seconds=5.0)
+    assert not found.violations
+    assert found.coverage["core healed"] and found.coverage["order RemoveReplica OutcomeUnknown"]
