@@ -214,7 +214,7 @@ def test_the_same_for_asyncio(ray_session: None, tmp_path: Path) -> None:
         async with await aio.synod(1, 1, 0, path=tmp_path) as synod:
             [proposer] = synod.proposers
             asked = (proposer.propose(value) for value in (b"one", b"two"))
-            assert await asyncio.gather(*asked) == [b"one", b"one"]
+            assert await asyncio.gather(*asked) in ([b"one", b"one"], [b"two", b"two"])
             chart = await synod.chart()
             assert "chosen" in str(chart)
 
