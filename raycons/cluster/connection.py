@@ -376,7 +376,7 @@ def _fallback_transport(
 
 
 async def _until_listening(cluster_spec: ClusterSpec, id: PeerId) -> None:
-    """Wait until a member reports through Ray that its port is open."""
+    """Wait until a member reports through Ray that its port is open, or that it uses none."""
     failures = 0
     while not await _is_listening(cluster_spec, id):
         failures += 1
@@ -390,7 +390,11 @@ async def _is_listening(cluster_spec: ClusterSpec, id: PeerId) -> bool:
         found = await find_members(cluster_spec.name, cluster_spec.uuid, [id])
     except (ConnectionError, RuntimeError):  # Ray Client has disconnected, or Python is exiting
         return False
-    return any(at.port for at in addresses(found).values())
+    if any(at.port for at in addresses(found).values()):
+        return True
+    # The cluster may have resumed with another transport.
+    specs = (cluster_spec_of(cluster_spec.name, each.introduction) for each in found.values())
+    return any(spec.settings.transport == "actor" for spec in specs)
 
 
 def _actor_transport(

@@ -117,6 +117,16 @@ def test_a_handle_finds_its_cluster_again_after_a_stop_elsewhere(
     assert len(lines) == len(set(lines))
 
 
+def test_a_handle_follows_a_cluster_that_resumes_without_ports(
+    cluster_factory: ClusterFactory,
+) -> None:
+    kv = cluster_factory.start(replicas=1).kv()
+    kv.put("a", b"1")
+    stop_elsewhere(cluster_factory.name, cluster_factory.root)
+    cluster_factory.start(replicas=1, transport="actor")
+    assert kv.get("a", timeout=60) == b"1"
+
+
 def stop_elsewhere(name: str, root: Path) -> None:
     """`raycons.stop` in a process of its own."""
     script = """
