@@ -110,3 +110,9 @@ def test_the_status_is_looked_at_now_and_then(published: Published) -> None:
     assert asked == [0, STATUS_EVERY, 2 * STATUS_EVERY]
     assert published.values["raycons_commits"] == 2 * STATUS_EVERY
     assert published.values["raycons_proposals"] == 2 * STATUS_EVERY + 1
+
+
+def test_commits_before_the_first_publication_are_counted(published: Published) -> None:
+    exporter = MetricsExporter("c", 1, commit=40)
+    exporter.publish(MetricCounters(), lambda: {"commit": 140}, None)
+    assert published.values["raycons_commits"] == 100

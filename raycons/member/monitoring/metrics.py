@@ -83,8 +83,8 @@ class MetricCounters:
 class MetricsExporter:
     """Publishes one member's metrics in Ray, tagged with cluster and replica."""
 
-    def __init__(self, cluster: str, replica: int) -> None:
-        """Register the metrics; needs a connection to Ray."""
+    def __init__(self, cluster: str, replica: int, commit: int = 0) -> None:
+        """Register the metrics in Ray. Entries up to index `commit` don't count as new commits."""
         from ray.util import metrics
 
         tags = ("cluster", "replica")
@@ -109,7 +109,7 @@ class MetricsExporter:
                 ),
             )
         }
-        self._last_commit: int | None = None
+        self._last_commit = commit
         self._last_totals = dict.fromkeys(TOTALS, 0)
         self._publications = 0
 
@@ -141,8 +141,7 @@ class MetricsExporter:
             self._count(name, description, total - self._last_totals[field])
             self._last_totals[field] = total
         commit = int(status.get("commit", 0))
-        if self._last_commit is not None:
-            self._count("raycons_commits", "Entries committed", max(0, commit - self._last_commit))
+        self._count("raycons_commits", "Entries committed", max(0, commit - self._last_commit))
         self._last_commit = commit
 
     def _publish_gauges(self, status: Mapping[str, Any], transport: MemberTransport | None) -> None:

@@ -254,7 +254,8 @@ class MemberProcess:
 
     async def _maintain(self, shell: EngineRunner, pause: float) -> None:
         """Publish metrics and look for unreachable peers, after `pause` and then every second."""
-        exporter = MetricsExporter(self.spec.cluster, self.spec.id)
+        commit = shell.engine.status(boottime()).get("commit", 0)
+        exporter = MetricsExporter(self.spec.cluster, self.spec.id, commit)
         while self.state is MemberState.SERVING:
             await asyncio.sleep(pause)
             pause = MAINTENANCE_S
