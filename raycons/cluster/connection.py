@@ -393,8 +393,7 @@ async def _is_listening(cluster_spec: ClusterSpec, id: PeerId) -> bool:
     if any(at.port for at in addresses(found).values()):
         return True
     # The cluster may have resumed with another transport.
-    specs = (cluster_spec_of(cluster_spec.name, each.introduction) for each in found.values())
-    return any(spec.settings.transport == "actor" for spec in specs)
+    return any(each.introduction.transport == "actor" for each in found.values())
 
 
 def _actor_transport(
