@@ -118,9 +118,9 @@ def test_a_handle_finds_its_cluster_again_after_a_stop_elsewhere(
 
 
 def test_a_handle_follows_a_cluster_that_resumes_without_ports(
-    cluster_factory: ClusterFactory,
+    cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:
-    kv = cluster_factory.start(replicas=1).kv()
+    kv = recordings.wrap(cluster_factory.start(replicas=1).kv())
     kv.put("a", b"1")
     stop_elsewhere(cluster_factory.name, cluster_factory.root)
     cluster_factory.start(replicas=1, transport="actor")
