@@ -388,7 +388,7 @@ async def _until_listening(cluster_spec: ClusterSpec, id: PeerId) -> None:
 async def _is_listening(cluster_spec: ClusterSpec, id: PeerId) -> bool:
     try:
         found = await find_members(cluster_spec.name, cluster_spec.uuid, [id])
-    except (ConnectionError, RuntimeError):  # Ray Client has disconnected, or Python is exiting
+    except RuntimeError:  # Python is exiting
         return False
     if any(at.port for at in addresses(found).values()):
         return True

@@ -50,7 +50,7 @@ from raycons.transport.network_filter import NetworkFilter
 from raycons.transport.reconnect_queue import reconnect_queue
 from raycons.transport.settings import TransportSettings
 from raycons.transport.single_flight import SingleFlight
-from raycons.transport.threads import call_in_thread
+from raycons.transport.threads import call_in_thread, call_while_connected
 from raycons.transport.turn import ClientTurnBatcher, TurnBatcher
 from raycons.transport.versions import common_version, mismatch_reason
 from raycons.transport.wire import encode_frame
@@ -442,7 +442,7 @@ class ActorClientTransport:
 async def _client_methods(
     resolve: Resolve, id: PeerId, token: bytes, greeting: Greeting
 ) -> ActorMethods | None:
-    handle = await _lookups.run((greeting.cluster, id), partial(call_in_thread, resolve, id))
+    handle = await _lookups.run((greeting.cluster, id), partial(call_while_connected, resolve, id))
     if handle is None:
         return None
     exchange = partial(_remote(handle.exchange), token, encode_greeting(greeting))

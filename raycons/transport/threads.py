@@ -12,9 +12,12 @@ from collections.abc import Callable
 from typing import ParamSpec, TypeVar
 
 from raycons.green_threads import start_thread
+from raycons.ray_internals.process import ray_connection_id
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+CHECK_S = 1.0  # between two checks that a pending call still has its connection to Ray
 
 
 async def call_in_thread(question: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
@@ -30,3 +33,22 @@ async def call_in_thread(question: Callable[P, T], *arguments: P.args, **named: 
 
     start_thread(call, "raycons-lookup")
     return await asyncio.wrap_future(answer)
+
+
+async def call_while_connected(
+    question: Callable[P, T], *arguments: P.args, **named: P.kwargs
+) -> T:
+    """As `call_in_thread`, but raises ConnectionError if this process leaves its Ray meanwhile.
+
+    A call that is waiting for a dead head during `ray.shutdown` never returns.
+    """
+    connection = ray_connection_id()
+    answer = asyncio.create_task(call_in_thread(question, *arguments, **named))
+    try:
+        while ray_connection_id() == connection:
+            await asyncio.wait([answer], timeout=CHECK_S)
+            if answer.done():
+                return answer.result()
+        raise ConnectionError("this process has disconnected from Ray")
+    finally:
+        answer.cancel()

@@ -11,10 +11,11 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from raycons.errors import Unavailable
-from raycons.member.runtime.lookup import actor_named, call_in_thread
+from raycons.member.runtime.lookup import actor_named
 from raycons.member.runtime.naming import member_name
 from raycons.member.spec import MemberInfo, without_run
 from raycons.transport.contract import Address, PeerId
+from raycons.transport.threads import call_while_connected
 
 REPLY_TIMEOUT_S = 5.0  # how long to wait for a member's introduction
 REST_S = 0.5  # how long to wait for more members, if one is enough and has answered
@@ -52,11 +53,11 @@ async def _find(cluster: str, uuid: str, id: PeerId) -> FoundMember | None:
     import ray
 
     try:
-        handle = await call_in_thread(actor_named, member_name(cluster, id))
+        handle = await call_while_connected(actor_named, member_name(cluster, id))
         if handle is None:
             return None
         introduction = await asyncio.wait_for(_fetch_info(handle), REPLY_TIMEOUT_S)
-    except (Unavailable, TimeoutError, ray.exceptions.RayError):
+    except (Unavailable, ConnectionError, TimeoutError, ray.exceptions.RayError):
         return None
     is_wanted = uuid in ("", introduction.uuid, without_run(introduction.uuid))
     return FoundMember(handle, introduction) if is_wanted else None
