@@ -34,6 +34,7 @@ def searches(monkeypatch: pytest.MonkeyPatch) -> Searches:
         return await begun[-1]
 
     monkeypatch.setattr(connection, "find_live_members", find)
+    monkeypatch.setattr(connection, "_search_backoff", search_backoff.SearchBackoff())
     return begun
 
 
