@@ -25,6 +25,7 @@ from raycons.member.codec import MemberCodec
 from raycons.member.protocol import GROUP
 from raycons.member.runtime.lookup import (
     actor_named,
+    ask_ray,
     call_in_thread,
     member_resolver,
     ray_connection_id,
@@ -129,7 +130,7 @@ async def wait_for_member(cluster_spec: ClusterSpec, id: PeerId) -> FoundMember 
     """The member, as soon as it answers; None if it has no actor. Raises the same as
     `find_live_members`.
     """
-    while not await call_in_thread(is_head_down) and id in await call_in_thread(
+    while not await call_in_thread(is_head_down) and id in await ask_ray(
         running_members, cluster_spec.name
     ):
         found = (await find_members(cluster_spec.name, "", [id])).get(id)
@@ -167,7 +168,7 @@ def stopped_error(name: str) -> str:
 
 async def has_supervisor(name: str) -> bool:
     """Whether a supervisor exists that can restore lost members. Raises Unavailable."""
-    return await call_in_thread(actor_named, supervisor_name(name)) is not None
+    return await ask_ray(actor_named, supervisor_name(name)) is not None
 
 
 def client_settings(member: MemberSettings) -> ClientSettings:
@@ -313,7 +314,7 @@ def local_host() -> str:
 
 async def cluster_exists(name: str) -> bool:
     """Whether the cluster has a member, or a supervisor that can restore one."""
-    return bool(await call_in_thread(running_members, name)) or await has_supervisor(name)
+    return bool(await ask_ray(running_members, name)) or await has_supervisor(name)
 
 
 def serving_members(found: Mapping[PeerId, FoundMember]) -> dict[PeerId, FoundMember]:

@@ -113,6 +113,7 @@ class MemberActors:
 
     def add(self, found: Mapping[PeerId, FoundMember]) -> None:
         """Add these actors."""
+        self.forget_old_ray()
         self._joined = ray_connection_id()
         self._handles.update((id, each.handle) for id, each in found.items())
 

@@ -51,4 +51,5 @@ async def call_while_connected(
                 return answer.result()
         raise ConnectionError("this process has disconnected from Ray")
     finally:
-        answer.cancel()
+        if not answer.get_loop().is_closed():
+            answer.cancel()

@@ -128,3 +128,13 @@ def test_actors_that_were_found_while_leaving_ray_are_forgotten_in_the_next_one(
     monkeypatch.setattr(member_actors, "ray_connection_id", lambda: b"the next one")
     actors.forget_old_ray()
     assert actors.ids == []
+
+
+def test_a_lookup_that_ends_in_the_next_ray_keeps_no_old_actors(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    actors = MemberActors(CLUSTER_SPEC)
+    actors.add({1: Mock()})
+    monkeypatch.setattr(member_actors, "ray_connection_id", lambda: b"the next one")
+    actors.add({2: Mock()})
+    assert actors.ids == [2]

@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+from raycons.cluster import connection
+from raycons.errors import Unavailable
 from raycons.member.runtime import rediscovery
 from raycons.transport import threads
 from tests.waiting import eventually
@@ -66,6 +68,21 @@ def test_a_search_ends_when_the_process_leaves_its_ray(
         assert await asyncio.wait_for(search, 10) == {}
 
     monkeypatch.setattr(rediscovery, "actor_named", head.look_up)
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("query", ["running_members", "actor_named"])
+def test_a_check_for_the_cluster_ends_when_the_process_leaves_its_ray(
+    head: DeadHead, monkeypatch: pytest.MonkeyPatch, query: str
+) -> None:
+    async def story() -> None:
+        check = asyncio.create_task(connection.cluster_exists("prod"))
+        await head.leave_during_lookup()
+        with pytest.raises(Unavailable, match="has disconnected"):
+            await asyncio.wait_for(check, 10)
+
+    monkeypatch.setattr(connection, "running_members", lambda name: [])
+    monkeypatch.setattr(connection, query, head.look_up)
     asyncio.run(story())
 
 

@@ -9,17 +9,18 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
-from typing import Any
+from typing import Any, TypeVar
 
 from raycons.errors import Unavailable
 from raycons.member.runtime.naming import NAMESPACE, member_name
 from raycons.ray_internals.process import ray_connection_id, started_ray_here
 from raycons.transport.contract import PeerId
-from raycons.transport.threads import call_in_thread
+from raycons.transport.threads import call_in_thread, call_while_connected
 
 __all__ = [
     "actor_named",
     "actor_names",
+    "ask_ray",
     "call_in_thread",
     "member_resolver",
     "ray_connection_id",
@@ -27,12 +28,22 @@ __all__ = [
     "translate_ray_error",
 ]
 
+T = TypeVar("T")
+
 _ANOTHER = "WrongClusterID"  # part of Ray's error message after such a restart
 _REMEDY = (
     "reconnect this process (raycons.start, or else ray.shutdown(), then ray.init()); if that "
     "fails too, restart Ray on every node: raycons.start then resumes the clusters on disk. "
     "Connected clients keep working in the meantime"
 )
+
+
+async def ask_ray(query: Callable[[str], T], name: str) -> T:
+    """Run a blocking lookup. Raises Unavailable if this process leaves its Ray meanwhile."""
+    try:
+        return await call_while_connected(query, name)
+    except ConnectionError as error:
+        raise translate_ray_error(error) from error
 
 
 def actor_named(name: str) -> Any:

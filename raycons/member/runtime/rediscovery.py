@@ -11,11 +11,10 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from raycons.errors import Unavailable
-from raycons.member.runtime.lookup import actor_named
+from raycons.member.runtime.lookup import actor_named, ask_ray
 from raycons.member.runtime.naming import member_name
 from raycons.member.spec import MemberInfo, without_run
 from raycons.transport.contract import Address, PeerId
-from raycons.transport.threads import call_while_connected
 
 REPLY_TIMEOUT_S = 5.0  # how long to wait for a member's introduction
 REST_S = 0.5  # how long to wait for more members, if one is enough and has answered
@@ -53,7 +52,7 @@ async def _find(cluster: str, uuid: str, id: PeerId) -> FoundMember | None:
     import ray
 
     try:
-        handle = await call_while_connected(actor_named, member_name(cluster, id))
+        handle = await ask_ray(actor_named, member_name(cluster, id))
         if handle is None:
             return None
         introduction = await asyncio.wait_for(_fetch_info(handle), REPLY_TIMEOUT_S)
