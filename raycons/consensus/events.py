@@ -40,7 +40,13 @@ class ReplicaEvents(Degradation):
         waiting = self.uncommitted_bytes
         if waiting and waiting + len(data) > self.settings.max_uncommitted_bytes:
             return Refusal("overloaded", self.id)
+        if self.is_congested(now):
+            return Refusal("congested", self.id)
         return self.append_as_leader(EntryKind.COMMAND, data, now, machine, version)
+
+    def is_congested(self, now: float) -> bool:
+        """Whether the leader's backlog is too old for another command."""
+        return False
 
     def all_connected(self, now: float) -> None:
         """A new group has no leader to wait for, so one of its proposers asks for pre-votes now.

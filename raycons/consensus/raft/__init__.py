@@ -37,6 +37,7 @@ last column shows the state that a file maintains. Most of it is declared in `co
     messages      the messages above
     log           entries in memory and on disk   `Log`
     progress      a leader's view of a follower   `Progress`: `next` and `match`
+    congestion    when to refuse commands         `Congestion`
     core          invariants, writes to disk      `term`, `log`, `durable_index`
     election      pre-votes and votes             `vote`, `granted`, `refused`
     idleness      the heartbeat rate              `pace`

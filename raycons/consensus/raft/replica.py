@@ -48,6 +48,11 @@ class RaftReplica(ReplicaEvents, Upgrades):
 
     # --- events -----------------------------------------------------------------------------------
 
+    def is_congested(self, now: float) -> bool:
+        """See ReplicaEvents."""
+        index = self.log.last_index + 1
+        return not self.congestion.admits(index, self.commit, self.uncommitted_bytes, now)
+
     def receive(self, sender: ReplicaId, message: Any, now: float) -> None:
         """A message from a peer arrived."""
         if self.halted:

@@ -21,6 +21,7 @@ from raycons.consensus.contract import (
 from raycons.consensus.deferral import DeferredFollowers
 from raycons.consensus.messages import Retire
 from raycons.consensus.quorum import Index, ReplicaId
+from raycons.consensus.raft.congestion import Congestion
 from raycons.consensus.raft.idleness import Idleness
 from raycons.consensus.raft.messages import (
     Append,
@@ -56,7 +57,7 @@ class Replication(Idleness):
         self.role, self.leader = "leader", self.id
         self.led_since, self.led_from_us = now, self.log.last_time_us()
         self.leases_ended, self.transferee = False, 0
-        self.uncommitted_bytes = 0
+        self.uncommitted_bytes, self.congestion = 0, Congestion(self.settings)
         self.progress = {id: self._initial_progress(id, now) for id in self.peers()}
         self.deferral = DeferredFollowers(self.settings.thrift_s)
         self.heartbeat_due = now
