@@ -126,6 +126,7 @@ def plot(
     from_zero: bool = False,
     x_covers: Sequence[float] = (),
     filled: bool = False,
+    x_ticks: Sequence[float] = (),
 ) -> str:
     """A plot with lines.
 
@@ -139,13 +140,14 @@ def plot(
         from_zero: whether the y axis always begins at zero.
         x_covers: positions that the x axis includes, besides those of the points.
         filled: whether to shade the area below each line.
+        x_ticks: the positions to label on the x axis, in order; by default, round values.
     """
     points = [point for line in lines for point in line.points]
     covered = [*x_covers, *(point.x for point in points if math.isfinite(point.x))]
     xs = _x_scale(covered or [0.0], moments, from_zero=marked)
     reach = [value for one in points if one.is_known for value in (one.y, one.low, one.high)]
     ys = scale([0.0, *reach] if from_zero or not reach else reach, HEIGHT - BOTTOM, TOP + 14)
-    drawn = [*_frame(xs, ys, x_title, y_title)]
+    drawn = [*_ticks_below(xs, HEIGHT, x_title, TOP + 14, x_ticks), *_ticks_left(ys, y_title)]
     for moment in moments:
         x = xs.at(moment)
         drawn.append(f'<path class="moment" d="M{x:.1f} {TOP + 14}V{HEIGHT - BOTTOM}"/>')
@@ -277,8 +279,7 @@ def _svg(told: str, height: int, drawn: Sequence[str]) -> str:
     )
 
 
-def _frame(xs: Scale, ys: Scale, x_title: str, y_title: str) -> Iterator[str]:
-    yield from _ticks_below(xs, HEIGHT, x_title, TOP + 14)
+def _ticks_left(ys: Scale, y_title: str) -> Iterator[str]:
     for value in ticks(ys):
         y = ys.at(value)
         yield f'<path class="grid" d="M{LEFT} {y:.1f}H{WIDTH - RIGHT}"/>'
@@ -286,9 +287,11 @@ def _frame(xs: Scale, ys: Scale, x_title: str, y_title: str) -> Iterator[str]:
     yield f'<text class="title" x="4" y="{TOP + 1}">{html.escape(y_title)}</text>'
 
 
-def _ticks_below(xs: Scale, height: int, title: str, top: int) -> Iterator[str]:
+def _ticks_below(
+    xs: Scale, height: int, title: str, top: int, values: Sequence[float] = ()
+) -> Iterator[str]:
     taken = -math.inf
-    for value in ticks(xs):
+    for value in values or ticks(xs):
         x, words = xs.at(value), format_short(value)
         yield f'<path class="grid" d="M{x:.1f} {top}V{height - BOTTOM}"/>'
         if x - 4 * len(words) > taken:

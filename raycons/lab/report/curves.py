@@ -89,18 +89,20 @@ def plot_by_parameter(results: Sequence[Result], along: str, figure: str) -> Ite
     """A figure over a parameter, with one line for each group of otherwise equal cases."""
     lines, drawn = [], []
     for sweep in sweeps([result for result in results if result.values(figure)], along):
-        points = []
-        for result in sweep.results:
-            x = float(result.case.parameters[along])
-            y = figure_spread(result, figure)
-            place = format_parameter(along, result.case.parameters[along])
-            hint = f"{place}: {median_text(figure, result)}"
-            points.append(Point(x, y.median, y.min, y.max, hint))
+        points = [parameter_point(result, along, figure) for result in sweep.results]
         lines.append((sweep.case, points))
         drawn += sweep.results
-    title = f"{title_text(figure)} against {title_text(along)}"
+    is_failover = any(result.case.family == "election" for result in drawn)
+    title = f"{'failover' if is_failover else title_text(figure)} against {title_text(along)}"
     for picture in line_pictures(title, along, figure, lines, along):
-        yield picture._replace(note=picture.note + _rate_suffix(drawn, figure))
+        yield picture._replace(note=picture.note + rate_suffix(drawn, figure))
+
+
+def parameter_point(result: Result, along: str, figure: str) -> Point:
+    """A figure with the range of its rounds, at the case's value of a numeric parameter."""
+    x, y = result.case.parameters[along], figure_spread(result, figure)
+    hint = f"{format_parameter(along, x)}: {median_text(figure, result)}"
+    return Point(float(x), y.median, y.min, y.max, hint)
 
 
 def distributions(
@@ -153,7 +155,7 @@ def bar_chart(results: Sequence[Result], figure: str, title: str) -> Iterator[Pi
             x = figure_spread(whole[number], figure)
             rows.append(Point(x.median, 0, x.min, x.max, median_text(figure, whole[number])))
         names = [name + _bound_suffix([row]) for name, row in zip(names, rows, strict=True)]
-        note = common + _rate_suffix([whole[number] for number in panel], figure)
+        note = common + rate_suffix([whole[number] for number in panel], figure)
         yield Picture(title, bars(title, heading(figure), rows, names), note=note)
 
 
@@ -184,7 +186,8 @@ def line_pictures(
     for panel in panels(cases, without) if cases else ():
         common, names = common_and_distinct([cases[number] for number in panel], without)
         drawn = [Line(name, lines[number][1]) for name, number in zip(names, panel, strict=True)]
-        svg = plot(title, heading(x), heading(y), drawn, marked=marked)
+        values = {point.x for line in drawn for point in line.points} if x == without else set()
+        svg = plot(title, heading(x), heading(y), drawn, marked=marked, x_ticks=sorted(values))
         keys = [
             LegendEntry(line.name + _bound_suffix(line.points), legend_mark(n, marked=marked))
             for n, line in enumerate(drawn)
@@ -192,7 +195,8 @@ def line_pictures(
         yield Picture(_capitalize(title), svg, keys, common)
 
 
-def _rate_suffix(results: Sequence[Result], figure: str) -> str:
+def rate_suffix(results: Sequence[Result], figure: str) -> str:
+    """The end of a note, with the rate at which searches measured this figure."""
     rate = common_rate_text(results)
     return f"; searches are compared {rate}" if rate and figure != THROUGHPUT else ""
 

@@ -32,6 +32,7 @@ PHASES = {
     "first_commit_ms": "first commit",
 }
 TIMEOUT = "election_timeout_ms"
+MIN_TRIALS = 10  # with fewer, a distribution adds nothing to a chart of medians
 STATISTICS = {
     "trials": "trials",
     "p50_ms": "median",
@@ -58,7 +59,8 @@ def wait_plots(results: Sequence[Result], samples: AllSamples) -> Iterator[Pictu
     yield from distributions(usual, samples)
     yield from plot_by_parameter(results, TIMEOUT, "p50_ms")
     for sweep in sweeps(results, TIMEOUT):
-        yield from distributions(sweep.results, samples)
+        if any(one.pooled.get("trials", 0) >= MIN_TRIALS for one in sweep.results):
+            yield from distributions(sweep.results, samples)
 
 
 def percentiles(results: Sequence[Result], samples: AllSamples) -> Iterator[Table]:

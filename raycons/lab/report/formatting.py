@@ -52,7 +52,8 @@ TITLE_NAMES = {
     "restart_s": "member restart time",
 }
 # parameters that are shown without their names, because the values are clear
-UNLABELLED = ("operation", "transport", "storage", "fault", "distribution", "load")
+UNLABELLED = ("operation", "transport", "storage", "fault", "distribution", "load", "roles")
+SINGULARS = {"processes": "process", "proxies": "proxy"}
 # parameters that are not shown, because the subject and the operation imply them
 IMPLIED = ("protocol", "read_share")
 ROLES = ("proposers", "acceptors", "replicas", "proxies")  # in the order of --roles
@@ -122,7 +123,8 @@ def cell_text(result: Result, name: str) -> str:
 
 def roles_text(parameters: Mapping[str, Value]) -> str:
     """Separate roles as for --roles, such as "2,3,3,2"; "" without them."""
-    return ",".join(str(parameters[name]) for name in ROLES) if "proxies" in parameters else ""
+    has_roles = parameters.keys() >= {*ROLES}
+    return ",".join(str(parameters[name]) for name in ROLES) if has_roles else ""
 
 
 def _spread_text(name: str, values: Spread) -> str:
@@ -151,8 +153,8 @@ def format_parameter(name: str, value: Value) -> str:
         words = "added rtt"
     if name == "max_p99_ms":
         words = "p99 within"
-    if (name, value) == ("processes", 1):
-        return "1 process"
+    if value == 1 and name in SINGULARS:
+        return f"1 {SINGULARS[name]}"
     if value in (PER_CLIENT, PER_PROCESS):
         return str(value).replace("one", "one connection")
     if isinstance(value, str):
@@ -177,7 +179,8 @@ def common_and_distinct(cases: Sequence[Case], without: str = "") -> tuple[str, 
         cases: at least one.
         without: a parameter that is shown elsewhere, such as on an axis.
     """
-    cases = [_with_short_roles(case, without) for case in cases]
+    is_mixed = not all(roles_text(case.parameters) for case in cases)
+    cases = [_with_roles_together(case, without, as_one=is_mixed) for case in cases]
     first = cases[0].parameters
     common = {
         name: value
@@ -194,14 +197,16 @@ def common_and_distinct(cases: Sequence[Case], without: str = "") -> tuple[str, 
     return _join_nonempty(subject, format_parameters(common)), labels
 
 
-def _with_short_roles(case: Case, without: str) -> Case:
-    """Replace the numbers of the four roles by one parameter, which fits into a label."""
-    roles = roles_text(case.parameters)
-    if not roles or without in ROLES:
+def _with_roles_together(case: Case, without: str, *, as_one: bool) -> Case:
+    """List separate roles in order, or `as_one` parameter beside clusters that have none."""
+    if not roles_text(case.parameters):
         return case
+    roles = {name: case.parameters[name] for name in ROLES if name != without}
     others = {name: value for name, value in case.parameters.items() if name not in ROLES}
+    if as_one:
+        roles = {"roles": format_parameters(roles)}
     subject = case.subject.removesuffix(" with separate roles")
-    return replace(case, subject=subject, parameters={**others, "separate_roles": roles})
+    return replace(case, subject=subject, parameters=roles | others)
 
 
 def _join_nonempty(*parts: str) -> str:

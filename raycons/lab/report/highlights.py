@@ -14,6 +14,7 @@ from raycons.lab.bench.suite.records import Case, Result
 from raycons.lab.report.capacity import Curve, curve_pictures, curves
 from raycons.lab.report.conditions import disks, leaders, round_settings
 from raycons.lab.report.curves import distributions, varying_only
+from raycons.lab.report.failovers import MIN_TRIALS
 from raycons.lab.report.formatting import common_and_distinct
 from raycons.lab.report.headlines import (
     VARIED,
@@ -29,6 +30,7 @@ from raycons.lab.report.overview import CLUSTER
 from raycons.lab.report.parts import Picture
 from raycons.lab.report.peers import OWN_PREFIX
 from raycons.lab.report.searches import THROUGHPUT, is_search
+from raycons.lab.report.trends import trend_pictures, trends
 
 OTHERS = "Other results"  # the title of `Highlights.others`
 
@@ -69,10 +71,12 @@ def highlights(reading: LoadedSuite) -> Highlights:
         if case.subject not in subjects:
             subjects.add(case.subject)
             cards.append(Card(case.subject, [*_failover(case, reading)]))
-    pictures = [
-        *islice(curve_pictures(found if len(found) <= MAX_SERIES else best, "p50_ms"), 1),
-        *islice(distributions(faults, reading.samples), 1),
-    ]
+    pictures = [picture for trend in trends(reading) for picture in trend_pictures(trend)]
+    has_trends = bool(pictures)
+    if not has_trends or any(len(curve.loads) > 1 for curve in found):
+        pictures += islice(curve_pictures(found if len(found) <= MAX_SERIES else best, "p50_ms"), 1)
+    if not has_trends or any(one.pooled.get("trials", 0) >= MIN_TRIALS for one in faults):
+        pictures += islice(distributions(faults, reading.samples), 1)
     rest = [] if reading.is_grid else [*_uncovered(reading, loads, faults)]
     has_bounds = any(AT_LEAST in words for card in cards for one in card.figures for words in one)
     notes = [

@@ -69,13 +69,16 @@ def compared(reading: LoadedSuite) -> tuple[list[Row], list[Column]]:
 
 def coordinates(rows: Sequence[Row]) -> list[dict[str, str]]:
     """The value of each row on each axis, in words."""
-    places = []
-    for case in map(_cluster, rows):
+    places, cases = [], [*map(_cluster, rows)]
+    is_mixed = not all(roles_text(case.parameters) for case in cases)
+    varied = [it for it in ROLES if is_mixed or len({case.parameters[it] for case in cases}) > 1]
+    for case in cases:
+        roles = {name: case.parameters[name] for name in varied if roles_text(case.parameters)}
         given: dict[str, Value] = {
             "protocol": case.subject.removesuffix(" with separate roles"),
             **{k: v for k, v in case.parameters.items() if k not in (*IMPLIED, *ROLES)},
-            "replicas": case.parameters.get("replicas", "none"),
-            "separate_roles": roles_text(case.parameters) or "none",
+            "replicas": case.parameters.get("replicas", "none") if is_mixed else "none",
+            "separate_roles": format_parameters(roles) or "none",
         }
         places.append({title_text(name): _with_unit(name, value) for name, value in given.items()})
     absent = {name: "none" for place in places for name in place}
@@ -98,7 +101,10 @@ def swept(reading: LoadedSuite) -> list[str]:
     faults = list({fault or "none": None for row in rows for fault in row})
     if columns and len(faults) > 1:
         found["fault"] = faults
-    return [f"{name}: {', '.join(values)}" for name, values in found.items()]
+    return [
+        f"{name}: {('; ' if any(',' in value for value in values) else ', ').join(values)}"
+        for name, values in found.items()
+    ]
 
 
 def overview(reading: LoadedSuite) -> list[Section]:
@@ -130,11 +136,6 @@ def overview(reading: LoadedSuite) -> list[Section]:
         words.append(COSTS)
     if reading.has_old_measures:
         words.append(OLD_MEASURES)
-    if any("proxies" in _cluster(row).parameters for row in rows):
-        words.append(
-            "Separate roles are listed as the numbers of proposers, acceptors, replicas and "
-            "proxies."
-        )
     return [Section("comparison", "Comparison", words, pictures, [table])]
 
 

@@ -38,7 +38,7 @@ def test_a_profile_opens_with_all_four_forms(
     (table,) = overview(read(tmp_path / "run"))[0].tables
     rows = {name: cells for name, *cells in table.rows}
     for size in sizes:
-        assert all(rows[f"MultiPaxos, separate roles 2,{size},3,2"])
+        assert all(rows[f"MultiPaxos, 2 proposers, {size} acceptors, 3 replicas, 2 proxies"])
         for protocol in ("Raft", "MultiPaxos", "CASPaxos"):
             assert all(rows[f"{protocol}, {size} replicas"])
     assert {"operations/s", "failover after a kill, ms", "messages per commit"} < {*table.heads}

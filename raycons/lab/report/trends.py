@@ -1,0 +1,119 @@
+"""The first charts of a grid: each measure against each numeric axis that was varied."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
+
+import numpy as np
+from msgspec.structs import replace
+
+from raycons.charts.plot import MAX_SERIES, Point
+from raycons.lab.bench.suite.records import Case, Result
+from raycons.lab.report.curves import (
+    ParameterSweep,
+    line_pictures,
+    numeric_parameters,
+    parameter_point,
+    pooled_samples,
+    rate_suffix,
+    sweeps,
+)
+from raycons.lab.report.formatting import ROLES, title_text
+from raycons.lab.report.loading import LoadedSuite
+from raycons.lab.report.overview import Column, compared
+from raycons.lab.report.parts import Picture
+from raycons.lab.report.searches import THROUGHPUT
+
+MEASURES = (THROUGHPUT, "p50_ms")  # with a fault, the second is the failover time
+
+
+class Trend(NamedTuple):
+    """One measure along one axis."""
+
+    title: str
+    along: str
+    measure: str
+    lines: list[tuple[Case, list[Point]]]
+    note: str  # continues the list of what the lines have in common
+
+
+def trends(reading: LoadedSuite) -> Iterator[Trend]:
+    """The trends of a grid, axis by axis. A profile has none."""
+    if not reading.is_grid:
+        return
+    rows, columns = compared(reading)
+    for along in numeric_parameters(result for row in rows for result in row.values()):
+        for column in columns:
+            if column.figure in MEASURES and along != "leader":  # an id is not a quantity
+                results = [row[column.fault] for row in rows if column.fault in row]
+                yield from _trend(reading, results, along, column)
+
+
+def trend_pictures(trend: Trend) -> Iterator[Picture]:
+    """Draw a trend, with a tick at each value of its axis."""
+    title, along, measure, lines, note = trend
+    for picture in line_pictures(title, along, measure, lines, along):
+        yield picture._replace(note=picture.note + note)
+
+
+def _trend(
+    reading: LoadedSuite, results: Sequence[Result], along: str, column: Column
+) -> Iterator[Trend]:
+    measured = [one for one in results if one.values(column.figure)]
+    found, note = _lines(measured, along)
+    if not found:
+        return
+    if len(found) > MAX_SERIES:
+        subjects = [line.case.subject for line in found]
+        found = [found[subjects.index(subject)] for subject in dict.fromkeys(subjects)]
+    drawn = [result for line in found for result in line.results]
+    note += rate_suffix(drawn, column.figure)
+    lines = [
+        (line.case, [_point(reading, result, along, column) for result in line.results])
+        for line in found
+    ]
+    if any(point.low < point.high for _, points in lines for point in points):
+        spread = "middle half of the trials" if column.fault else "range of the rounds"
+        note += f". Points are medians, and bars span the {spread}."
+    measure = "failover_ms" if column.fault else column.figure
+    yield Trend(f"{column.name} against {title_text(along)}", along, measure, lines, note)
+
+
+def _lines(results: Sequence[Result], along: str) -> tuple[list[ParameterSweep], str]:
+    """Cases that differ only on this axis, or else also in what is tied to it, with a note."""
+    if along == "read_share":
+        results = _without(results, ["operation"])  # the same in words
+    if found := sweeps(results, along):
+        return found, ""
+    tied = _tied_parameters(results, along)
+    loose = _without(results, tied)
+    if len({(one.case.subject, *one.case.parameters.items()) for one in loose}) < len(loose):
+        return [], ""  # a line would have several points at one value
+    return sweeps(loose, along), f"; also varied along the axis: {', '.join(map(title_text, tied))}"
+
+
+def _tied_parameters(results: Sequence[Result], along: str) -> list[str]:
+    """Roles often grow together, a matrix fits only one size, and a process needs a connection."""
+    cases = [result.case.parameters for result in results if along in result.case.parameters]
+    names = [*ROLES] if along in ROLES else ["connections"] if along == "processes" else []
+    if along in ROLES and any(isinstance(case.get("rtt_ms"), str) for case in cases):
+        names.append("rtt_ms")
+    return [name for name in names if name != along and len({it.get(name) for it in cases}) > 1]
+
+
+def _without(results: Sequence[Result], names: Collection[str]) -> list[Result]:
+    def reduced(case: Case) -> Case:
+        kept = {name: value for name, value in case.parameters.items() if name not in names}
+        return replace(case, parameters=kept)
+
+    return [replace(result, case=reduced(result.case)) for result in results]
+
+
+def _point(reading: LoadedSuite, result: Result, along: str, column: Column) -> Point:
+    point = parameter_point(result, along, column.figure)
+    trials_s = pooled_samples(reading.samples.get(result.case.name, {}))
+    if not (column.fault and len(trials_s)):
+        return point
+    low, high = np.percentile(1e3 * trials_s, (25, 75)).tolist()
+    return point._replace(low=low, high=high)
