@@ -11,7 +11,7 @@ from pytest_benchmark.fixture import BenchmarkFixture
 from raycons.config import MemberSettings
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import SnapshotMeta
-from raycons.member.serving.streams import SnapshotStream
+from raycons.member.serving.snapshots import SnapshotStream
 from raycons.member.storage.regions import state_prefix
 from raycons.member.storage.state_view import SnapshotInstaller, StateView
 from raycons.store.contract import Batch, Space, Store

@@ -69,11 +69,14 @@ from raycons.member.ports import EnginePorts
 from raycons.member.protocol import StatusReply, Submit
 from raycons.member.protocols import ANSWERS, PROTOCOLS, MakeReplica
 from raycons.member.serving.applier import BACKLOG_BYTES, MACHINE, Applier, OutdatedRelease
+from raycons.member.serving.backups import Backups
+from raycons.member.serving.digests import Digests
 from raycons.member.serving.gathering import MAX_COMMANDS, SMALL_BYTES
 from raycons.member.serving.linger import Linger
 from raycons.member.serving.requests import PendingRequests
 from raycons.member.serving.separate_roles import PeersAsClients, ProposerService, ReplicaService
 from raycons.member.serving.service import ClientService
+from raycons.member.serving.snapshots import SnapshotTransfers
 from raycons.member.serving.streams import StateStreams
 from raycons.member.storage.layout import bootstrap, read_identity
 from raycons.member.storage.log_size import NeededLog
@@ -159,15 +162,13 @@ class Engine:
         self._opened_at = now
         self.snapshots_installed = 0
         self.messages_ignored = 0  # known messages that this sender should not send
-        self._streams = StateStreams(
-            self.replica,
-            self.state,
-            self._machine,
-            ports,
-            random,
-            member.snapshot_chunk_bytes,
-            self._storage.state_bytes,
+        chunk_bytes = member.snapshot_chunk_bytes
+        self._snapshots = SnapshotTransfers(
+            self.replica, self.state, ports, random, chunk_bytes, self._storage.state_bytes
         )
+        self._digests = Digests(self.state, self._machine)
+        backups = Backups(self.state, ports, chunk_bytes)
+        self._streams = StateStreams(self._snapshots, backups, self._digests)
         self._room = SnapshotRoom()
         self.replica.admit_chunk = self._room.admit
         self._service = make_service(
@@ -252,7 +253,7 @@ class Engine:
             send = held.popleft()
             self._ports.send(send.to, send.message)
         storage = self._storage
-        needed = self._streams.retention.needed(now) if storage.log_is_long else WHOLE_LOG
+        needed = self._snapshots.retention.needed(now) if storage.log_is_long else WHOLE_LOG
         cut = storage.durable(number, needed)
         if cut is not None:
             fields = {"through": cut, "log_bytes": self._storage.log_bytes}
@@ -456,7 +457,7 @@ class Engine:
     def _stage_chunk(self, effect: StageChunk, now: float) -> None:
         # Writing a piece takes a while, so let other processes on this core commit first.
         self._storage.stage(effect, self._ports.flush_and_yield)
-        self._streams.received(effect.sequence, len(effect.data))
+        self._snapshots.received(effect.sequence, len(effect.data))
         self._staged_bytes += len(effect.data)
         if self._staged_bytes >= UNSYNCED_BYTES:
             self._staged_bytes = 0
@@ -468,12 +469,12 @@ class Engine:
         self._persisted = effect.number
         self._applier.snapshot_installed()
         self.snapshots_installed += 1
-        self._streams.installed()
+        self._snapshots.installed()
         index, term = effect.meta.last
         self._ports.event("snapshot-installed", {"index": index, "term": term})
 
     def _stream_snapshot(self, effect: StreamSnapshot, now: float) -> None:
-        self._streams.request(effect, now)
+        self._streams.request_snapshot(effect, now)
 
     # --- snapshots and digests --------------------------------------------------------------------
 
@@ -485,7 +486,7 @@ class Engine:
                     self._applier.flush_chunk(now)
             if not self.state.pending_chunks():
                 self._streams.open_views(self._storage.snapshot_meta(), now)
-        task = self._streams.continue_digest()
+        task = self._digests.step()
         if task is not None:
             status = self.status(now)
             status["digest"] = task.digest.hexdigest()
@@ -571,10 +572,10 @@ class Engine:
             "pending_commands": self._requests.count_commands() + self._held_commands.waiting,
             "pending_reads": len(self._requests.reads) + self._read_pacer.waiting,
             "clients": self._service.clients,
-            "snapshots_sent": self._streams.snapshots_sent,
+            "snapshots_sent": self._snapshots.snapshots_sent,
             "snapshots_installed": self.snapshots_installed,
-            "snapshot_bytes_moved": self._streams.bytes_moved,
-            "last_snapshot_bytes": self._streams.last_snapshot_bytes,
+            "snapshot_bytes_moved": self._snapshots.bytes_moved,
+            "last_snapshot_bytes": self._snapshots.last_snapshot_bytes,
             "messages_ignored": self.messages_ignored,
             "lag_s": self._service.lag_s(now) if self.replica.leader else None,
             "leaderless_s": min(self._service.lag_s(now), now - self._opened_at),

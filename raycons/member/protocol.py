@@ -42,7 +42,7 @@ LONG_POLL_S = 30.0  # the longest that such a question waits for news
 # acknowledged more than `max_lag_s` ago (`bounded_reads`). Members that do not know this level
 # answer as if it were LINEARIZABLE.
 BOUNDED = 3
-COPIED = 4  # in place of a level: a client's copy of the whole state begins (`streams`)
+COPIED = 4  # in place of a level: a client's copy of the whole state begins (`backups`)
 LOGGED = 5  # in place of a level: the answer has entries of the log (`ReadLog`)
 PROBED = 6  # in place of a level: the answer is a `ProbeReply`
 NO_LOG = 0  # in place of a format of commands, for CASPaxos

@@ -9,7 +9,7 @@ from raycons.cluster.settings import WINDOW
 from raycons.machines.contract import Table
 from raycons.member.engine import bootstrap
 from raycons.member.protocol import BackupChunk, GetStatus, StatusReply
-from raycons.member.serving.streams import COPY_IDLE_S
+from raycons.member.serving.backups import COPY_IDLE_S
 from raycons.member.storage.layout import LogBase
 from raycons.member.storage.state_view import SnapshotInstaller
 

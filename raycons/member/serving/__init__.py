@@ -9,8 +9,11 @@ applier          applies committed entries
 bounded_reads    reads that any member answers
 pending_polls    questions that wait for news
 pacing           when there is room for their answers, and those of reads
-streams          whole states, for followers, backups and digests
+streams          schedules the readers of whole states
+snapshots        whole states for followers
 send_window      the pieces of a snapshot in flight
+backups          whole states for clients
+digests          digests of whole states
 archiving        whom a cluster with an archive serves, and who waits for that
 management       changes of the members
 separate_roles   requests in MultiPaxos with separate roles

@@ -43,6 +43,7 @@ from raycons.member.protocol import (
     TransferLeadership,
 )
 from raycons.member.serving.applier import MACHINE
+from raycons.member.serving.backups import WITH_HISTORY
 from raycons.member.serving.bounded_reads import BoundedStalenessReads
 from raycons.member.serving.command_pacing import CommandPacer
 from raycons.member.serving.gathering import MAX_SHARED_BYTES, Arrival, entry_data, in_entries
@@ -56,7 +57,7 @@ from raycons.member.serving.requests import (
     PendingCommand,
     PendingRequests,
 )
-from raycons.member.serving.streams import WITH_HISTORY, StateStreams
+from raycons.member.serving.streams import StateStreams
 from raycons.member.storage.state import WriteBehindState
 from raycons.transport.contract import ClientId
 
@@ -393,7 +394,7 @@ class ClientService:
 
     def _inspect(self, client: ClientId, message: GetStatus, now: float) -> None:
         if message.copy:
-            if not self._streams.continue_backup(client, message, now):
+            if not self._streams.backups.continue_backup(client, message, now):
                 tables = WITH_HISTORY if message.history else b""
                 read = Read(message.request, MACHINE, COPIED, tables, revision=message.copy)
                 self._replica.read(self._requests.add_read(client, read), now)
