@@ -230,6 +230,10 @@ class Refusal(NamedTuple):
 # --- the replica ----------------------------------------------------------------------------------
 
 
+class CommittedEntryConflict(AssertionError):
+    """The leader's log lacks an entry that is committed here, so other disks have lost it."""
+
+
 class LogReader(Protocol):
     """Reads entries that are no longer in memory."""
 

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
 import pytest
 
 from raycons.consensus.configuration import Configuration
+from raycons.consensus.contract import Entry, EntryId, EntryKind
+from raycons.consensus.raft.messages import Append
 from raycons.errors import StoreCorrupt, StoreError
 from raycons.kv.handle import AsyncKv
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.member.process.lifecycle import MemberProcess
 from raycons.member.process.local_store import LocalStore
+from raycons.member.protocol import GROUP
 from raycons.member.spec import MemberState
 from raycons.member.storage.peers import PeerTable
 from raycons.store import directory, incarnations
@@ -349,5 +353,27 @@ def test_a_store_of_another_cluster_of_that_name_is_not_opened(tmp_path: Path) -
             await member.create_store()
         path = directory.replica_path(tmp_path, CLUSTER, 1)
         assert directory.read_identity(path) == before
+
+    run_async(story)
+
+
+def test_a_member_that_is_asked_to_cut_a_committed_entry_keeps_its_store(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with local_cluster(tmp_path) as members:
+            await founded_and_written(members)
+            witness = members.members[members.leader()]
+            said, path = witness.status(), witness.local.path
+            term, other = said["term"] + 100, said["id"] % 3 + 1
+            entries = tuple(
+                Entry(index, term, EntryKind.NOOP, 0, 1, 0, b"") for index in range(1, 50)
+            )
+            assert witness.shell is not None
+            witness.shell.received(other, GROUP, Append(term, EntryId(0, 0), entries, 0))
+            assert witness.state is MemberState.RETIRED
+            assert f"{path} may hold the only copy" in witness.reason
+            await members.stop(said["id"])
+            assert (await opened(members.open(said["id"]))).state is MemberState.RETIRED
+            with closing(RocksStore(path / "db", create_if_missing=False)) as store:
+                assert any(b"value" in entry for _, entry in store.scan(Space.LOG, b"", b"\xff"))
 
     run_async(story)

@@ -274,7 +274,7 @@ class SupervisorLoop(MemberManager):
         """Stores of this cluster that belong to no listed replica: kept, and reported."""
         return tuple(
             f"{store.path} on {host.hostname} belongs to replica {store.id}, which is not a "
-            "member; it is kept"
+            f"member; it is kept{store.retired and f' ({store.retired})'}"
             for host in self._hosts
             for store in host.stores
             if store.uuid == actors.cluster_spec.uuid and store.id not in configuration.ids

@@ -23,6 +23,7 @@ from raycons.config import RaftSettings
 from raycons.consensus import quorum
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import (
+    CommittedEntryConflict,
     Entry,
     EntryId,
     HardState,
@@ -242,7 +243,8 @@ class Core(ReplicaState):
 
     def truncate_log(self, first: Index) -> None:
         """Remove all entries from `first` on, with their configurations."""
-        assert first > self.commit, f"replica {self.id} would cut committed entry {first}"
+        if first <= self.commit:
+            raise CommittedEntryConflict(f"replica {self.id} would cut committed entry {first}")
         self.log.truncate(first)
         self.unwritten = [entry for entry in self.unwritten if entry.index < first]
         self.unwritten_starts = [start for start in self.unwritten_starts if start[0] < first]

@@ -6,6 +6,7 @@
                            -> failed             disk full, read-only or locked: retry
                            -> outdated           the group needs a newer release; also from serving
     serving -> failed        the replica failed: restart from the store after a pause
+            -> retired       the store is corrupt, or conflicts with the leader's log; it is kept
     create_store: vacant -> made     bootstrap: made -> serving
                                          -> failed          no port is free: retry
 
@@ -24,6 +25,7 @@ from functools import partial
 from typing import Any
 
 from raycons.consensus.configuration import Configuration
+from raycons.consensus.contract import CommittedEntryConflict
 from raycons.errors import StoreCorrupt, StoreError, Unavailable
 from raycons.machines.contract import Machine, State
 from raycons.machines.kv import KeyValueMachine
@@ -301,6 +303,13 @@ class MemberProcess:
             os._exit(74)
         elif isinstance(error, OutdatedRelease):
             self._set_state(MemberState.OUTDATED, str(error))
+        elif isinstance(error, CommittedEntryConflict):
+            # After a restart, it might not know that the entry was committed, and would cut it.
+            self._retire(
+                f"{error}, which the leader lacks: other members have lost acknowledged writes, "
+                f"and {self.local.path} may hold the only copy; save it with "
+                "`raycons backup FILE --from-store FOLDER`"
+            )
         else:
             self._spawn(self._restart(f"{type(error).__name__}: {error}"))
         if self.shell is not None:
