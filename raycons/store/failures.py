@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 from raycons.errors import StoreCorrupt, StoreError, StoreFull, StoreLocked, StoreReadOnly
 
 # RocksDB's errors reach Python as text. The first kind whose pattern matches applies.
 _KINDS: tuple[tuple[type[StoreError], tuple[str, ...], str], ...] = (
+    (
+        StoreError,  # first, because RocksDB reports a table that it cannot open as corruption
+        ("too many open files", "cannot allocate memory"),
+        "its process has reached a limit; raise it, and the member resumes automatically",
+    ),
     (
         StoreFull,
         ("no space left", "file too large", "quota exceeded"),
@@ -44,11 +50,18 @@ def store_error(error: Exception, path: Path) -> StoreError:
             f"the store in {path}: this path cannot be created or written; choose another path, "
             f"or create the directory and let this user write there ({text})"
         )
-    lower = text.lower()
+    cause = _without_paths(error, path).lower()
     for kind, signs, remedy in _KINDS:
-        if any(sign in lower for sign in signs):
+        if any(sign in cause for sign in signs):
             return kind(f"the store in {path}: {remedy} ({text})")
     return StoreError(
         f"the store in {path} failed: {text}; check the disk and the system log; the member "
         "retries automatically"
     )
+
+
+def _without_paths(error: Exception, path: Path) -> str:
+    """The text of an error without the paths in it, which may contain any word."""
+    if isinstance(error, OSError) and error.strerror:
+        return error.strerror
+    return re.sub(r"\S*/\S*", "", str(error).replace(str(path.absolute()), "/"))
