@@ -7,6 +7,7 @@ wal            that log
 tuning         the settings of RocksDB
 garbage        frees the space of deleted data
 free_space     measures the free space, and keeps a reserve for a full disk
+live_files     checks that the files of an open RocksDB still exist
 failures       turns the errors of RocksDB and the operating system into ours
 faulty         a store with a slow, hung or failing disk, for tests
 

@@ -9,8 +9,8 @@
         gateways.json                       whether the cluster answers etcd's protocol, and how
         archive.json                        the cluster's archive, and the run of this store
         lock                                held by the process that serves the store
-        db/                                 the RocksDB, and in wal/ its write-ahead log;
-                                            `reserve` is space for a full disk
+        db/                                 the RocksDB, and in wal/ and wal.end its write-ahead
+                                            log; `reserve` is space for a full disk
     <root>/<cluster name>/set-aside/        stores that the cluster's archive has replaced
 
 Rules of this file:

@@ -42,6 +42,7 @@ from raycons.store import wal
 from raycons.store.contract import DELETE, PUT, Batch, Operation, Space
 from raycons.store.failures import store_error
 from raycons.store.garbage import GarbageTracker, LargeDeletions
+from raycons.store.live_files import missing_table_file
 from raycons.store.permissions import DIRECTORY
 from raycons.store.tuning import (
     BLOCK_CACHE_BYTES,
@@ -97,6 +98,7 @@ class RocksStore:
         self._waiting_bytes = 0
         self._reclaiming = threading.Lock()
         self._compaction_errors = 0
+        self._has_unlogged = False  # whether the tables have batches that this log lacks
         try:
             if create_if_missing:
                 self.path.mkdir(DIRECTORY, parents=True, exist_ok=True)
@@ -205,6 +207,7 @@ class RocksStore:
         try:
             self._apply_pending()
             self._apply_batches([(batch.operations, self._log.position)])
+            self._has_unlogged = True
         except Exception as error:
             raise self._fail(error) from error
 
@@ -216,6 +219,10 @@ class RocksStore:
             self._apply_pending()
             for family in self._families:  # the position comes last
                 self._flush(family)
+            if self._has_unlogged:
+                # If the tables lost these batches, a replay of this log would hide the loss.
+                self._log.close()
+                self._log, self._has_unlogged = self._begin_log(self._log.position), False
         except Exception as error:
             raise self._fail(error) from error
 
@@ -306,6 +313,12 @@ class RocksStore:
             except Exception as error:
                 raise self._fail(error) from error
 
+    def missing_file(self) -> Path | None:
+        """A file that the next opening needs, but that is gone. Blocks; raises OSError."""
+        if self._failure is not None:
+            return None
+        return self._log.missing_file() or missing_table_file(self._db, self.path)
+
     def close(self) -> None:
         """Flush the buffers and release the directory; end all scans before."""
         if self._failure is None:
@@ -327,13 +340,12 @@ class RocksStore:
 
     def _recover(self) -> wal.WriteAheadLog:
         """Bring the tables up to the end of the log on disk, and start a new log."""
-        directory = self.path / LOG_DIRECTORY
         raw = self._families[-1].get(POSITION_KEY)
         position = (
             wal.WalPosition(0, 0, 0) if raw is None else wal.WalPosition(*POSITION.unpack(raw))
         )
         batch: list[Operation] = []
-        for record in wal.read(directory, position):
+        for record in wal.read(self.path / LOG_DIRECTORY, position):
             batch += record.operations()
             position = position._replace(sequence=record.sequence)
             if len(batch) >= REPLAYED_PER_BATCH or len(record.payload) > MIB:
@@ -345,10 +357,14 @@ class RocksStore:
         # The position comes last.
         for family in self._families:
             self._flush(family)
+        return self._begin_log(position)
+
+    def _begin_log(self, position: wal.WalPosition) -> wal.WriteAheadLog:
+        """Start a new log; the tables on disk must hold everything up to `position`."""
         position = position._replace(salt=secrets.randbits(64) or 1)
         self._apply_batches([([], position)])
         self._flush(self._families[-1])  # this invalidates the records of earlier openings
-        return wal.WriteAheadLog(directory, position, self._buffered)
+        return wal.WriteAheadLog(self.path / LOG_DIRECTORY, position, self._buffered)
 
     def _apply_pending(self) -> None:
         if self._waiting:

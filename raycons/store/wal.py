@@ -14,6 +14,9 @@ A record begins at a multiple of 8 bytes, is little endian, and is padded with z
     durable   8 bytes  the newest record that was on disk when this one was written
     payload            the batch's operations, in MessagePack
 
+A mark is a record without a batch. The file `wal.end`, beside the segments' directory, holds one
+that says what the last sync covered. Releases up to 0.7.0 wrote their marks between the records.
+
 Rules of this file:
 
 - A torn tail is distinguished from corruption. Both look like a record that fails its check. But
@@ -24,9 +27,9 @@ Rules of this file:
   next opening began. Such a record also proves that a position is too old, if the tables lost a
   newer one. Only the salt of the position and those at the beginning of a segment count, because a
   batch may contain bytes that look like a record.
-- If no record follows a sync, a mark does: it is written behind the last record, and synced, when
-  the disk is idle. What remains undetected is damage to the records of the very last sync before a
-  power failure, if the power failed before the mark was on disk.
+- Damage to the end of the log also destroys the records that would prove it, so the mark has its
+  own file. It is updated after each sync, but synced only when the disk is idle. A mark that is
+  old, unreadable or missing therefore proves less, but is no damage.
 - A segment is overwritten or cut only when the tables on disk hold its last record. On macOS,
   RocksDB leaves them in the drive's cache, so that cache is emptied first.
 - `append` and `trim` run on one thread; syncs, one at a time, and `sync_deferred` may run on
@@ -35,12 +38,13 @@ Rules of this file:
 
 from __future__ import annotations
 
+import contextlib
 import os
 import threading
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from mmap import PAGESIZE
+from mmap import PAGESIZE, mmap
 from pathlib import Path
 from struct import Struct
 from typing import NamedTuple
@@ -104,7 +108,7 @@ class WriteAheadLog:
         self._salt = start.salt
         self._sequence = start.sequence
         self._durable = start.sequence
-        self._claimed = start.sequence  # the newest `durable` in any record
+        self._marked = start.sequence  # by the last `sync_deferred`
         self._buffered = buffered
         self._encode = msgspec.msgpack.Encoder().encode_into
         self._buffer = bytearray()
@@ -119,6 +123,7 @@ class WriteAheadLog:
         # The batches and segments that the current sync, or the last one, makes durable.
         self._covered = start.sequence, self._segments_durable
         self._current = self._begin_segment()
+        self._mark = _Mark(_mark_file(directory), start.salt, start.sequence)
 
     @property
     def position(self) -> WalPosition:
@@ -136,8 +141,12 @@ class WriteAheadLog:
         with self._lock:
             if self._current.end >= SEGMENT_BYTES:
                 self._current = self._begin_segment()
-            self._write(buffer, length, self._sequence + 1)
-            self._sequence += 1
+            sequence = self._sequence + 1
+            seal_record(buffer, length, self._salt, sequence, self._durable)
+            self._current.append(buffer, sequence)
+            if not self._unsynced or self._unsynced[-1] is not self._current:
+                self._unsynced.append(self._current)
+            self._sequence = sequence
         return length
 
     def sync(self) -> None:
@@ -159,12 +168,15 @@ class WriteAheadLog:
     def end_sync(self) -> None:
         """The sync that `begin_sync` started has completed."""
         self._durable, self._segments_durable = self._covered
+        self._mark.update(self._durable)
 
     def sync_deferred(self) -> None:
-        """Record what the last sync covered, unless a record already says so; then sync."""
+        """Let the next sync include the mark, if it has changed."""
         with self._lock:
-            if self._claimed != self._durable:
-                self._write(bytearray(HEADER_BYTES), 0, self._sequence)
+            if self._marked != self._durable:
+                self._marked = self._durable
+                self._mark.write()
+                self._unsynced.append(self._mark)
 
     def trim(self) -> None:
         """Free the space of large batches that the tables hold."""
@@ -174,17 +186,17 @@ class WriteAheadLog:
                 if segment is not self._current and segment.last <= held:
                     segment.trim()
 
+    def missing_file(self) -> Path | None:
+        """A segment that was deleted, moved or replaced while it was open, if there is one."""
+        with self._lock:
+            segments = [*self._segments]
+        return next((segment.path for segment in segments if segment.is_missing()), None)
+
     def close(self) -> None:
         """Close the files."""
         while self._segments:
             self._segments.pop().close()
-
-    def _write(self, record: bytearray, length: int, sequence: int) -> None:
-        self._claimed = self._durable
-        seal_record(record, length, self._salt, sequence, self._claimed)
-        self._current.append(record, sequence)
-        if not self._unsynced or self._unsynced[-1] is not self._current:
-            self._unsynced.append(self._current)
+        self._mark.close()
 
     def _take_unsynced(self) -> list[_Segment]:
         unsynced, self._unsynced = self._unsynced, []
@@ -210,7 +222,7 @@ class _Segment:
         self.end = 0
         self.last = last
         self.is_new = not path.exists()  # its directory entry may not be durable yet
-        self._path = path
+        self.path = path
         self._old_bytes = 0  # of the content that is being overwritten
         self.descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE)
 
@@ -241,11 +253,46 @@ class _Segment:
     def sync(self) -> None:
         sync_data(self.descriptor)
         if self.is_new:
-            sync_directory(self._path.parent)
+            sync_directory(self.path.parent)
             self.is_new = False
 
+    def is_missing(self) -> bool:
+        try:
+            return not os.path.samestat(self.path.stat(), os.fstat(self.descriptor))
+        except (FileNotFoundError, NotADirectoryError):
+            return True
+
     def close(self) -> None:
-        os.close(self.descriptor)
+        descriptor, self.descriptor = self.descriptor, -1
+        if descriptor >= 0:
+            os.close(descriptor)
+
+
+class _Mark(_Segment):
+    """The file of the mark. It is mapped into memory, so that an update needs no system call."""
+
+    def __init__(self, path: Path, salt: int, durable: int) -> None:
+        super().__init__(path, durable)
+        self._salt = salt
+        self._record = bytearray(HEADER_BYTES)
+        self._mapping: mmap | None = None
+        self.update(durable)
+        self.write()
+        with contextlib.suppress(OSError):  # on a file system without mappings, `write` must do
+            self._mapping = mmap(self.descriptor, HEADER_BYTES)
+
+    def update(self, durable: int) -> None:
+        seal_record(self._record, 0, self._salt, durable, durable)
+        if self._mapping is not None:
+            self._mapping[:] = self._record
+
+    def write(self) -> None:
+        os.pwrite(self.descriptor, self._record, 0)
+
+    def close(self) -> None:
+        if self._mapping is not None:
+            self._mapping.close()
+        super().close()
 
 
 def preallocate(directory: Path) -> None:
@@ -274,6 +321,12 @@ def read(directory: Path, position: WalPosition) -> list[WalRecord]:
         )
     content = {str(file): b"" if _is_blank(file) else file.read_bytes() for file in files}
     found, end = recover(content, position.salt, position.sequence)
+    if end < (marked := _read_mark(directory)):
+        raise StoreCorrupt(
+            f"the write-ahead log in {directory} is damaged: record {end + 1} cannot be read, yet "
+            f"{marked} records were on disk; this replica must not serve again: replace it with a "
+            "new one"
+        )
     for file in files:  # the caller acts on these records, so the next crash must not lose them
         segment = _Segment(file, end)
         try:
@@ -315,6 +368,19 @@ def _files(directory: Path) -> list[Path]:
     while (file := directory / str(len(files) + 1)).exists():
         files.append(file)
     return files
+
+
+def _mark_file(directory: Path) -> Path:
+    return directory.with_suffix(".end")
+
+
+def _read_mark(directory: Path) -> int:
+    """The newest record that is known to have been on disk; 0 without a readable mark."""
+    try:
+        mark = _record_at(memoryview(_mark_file(directory).read_bytes()), 0, None)
+    except FileNotFoundError:
+        return 0
+    return 0 if mark is None else mark.durable
 
 
 def _is_blank(file: Path) -> bool:

@@ -44,6 +44,25 @@ def test_each_failure_has_its_kind_path_and_remedy(
     assert ";" in str(told)
 
 
+@pytest.mark.parametrize(
+    "name", ["checksums", "corruption", "create_if_missing", "no space left", "permission denied"]
+)
+def test_the_kind_of_a_failure_does_not_depend_on_the_path(name: str) -> None:
+    def kinds(path: Path) -> list[type]:
+        table = f"{path}/000012.sst"
+        errors = [
+            OSError(24, "Too many open files", table),
+            Exception(f"IO error: While open a file for appending: {table}: Too many open files"),
+            Exception(f"Corruption: Can't access {table}: IO error: Too many open files"),
+            OSError(5, "Input/output error", table),
+            Exception(f"IO error: While fsync: {path}: Input/output error"),
+            Exception(f"Corruption: block checksum mismatch in {table} offset 0 size 9"),
+        ]
+        return [type(store_error(error, path)) for error in errors]
+
+    assert kinds(Path("/data", name, "replica-1")) == [StoreError] * 5 + [StoreCorrupt]
+
+
 def test_a_full_manifest_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tuning, "MANIFEST_BYTES", 16_000)
     store, key = RocksStore(tmp_path), bytes(8000)
@@ -275,4 +294,21 @@ def test_unlogged_batches_that_do_not_fit_are_an_error(small_disk: Path, size_mi
     store = RocksStore(small_disk / "db")
     with pytest.raises(StoreFull):
         load()
+    store.close()
+
+
+@pytest.mark.parametrize("pattern", ["wal/1", "CURRENT", "MANIFEST-*", "*.sst", "LOG"])
+def test_an_open_store_names_a_deleted_file_that_it_needs(tmp_path: Path, pattern: str) -> None:
+    store = RocksStore(tmp_path / "db")
+    assert store.missing_file() is None
+    file = min(store.path.glob(pattern))
+    file.unlink()
+    assert store.missing_file() == (None if pattern == "LOG" else file)
+    store.close()
+
+
+def test_a_copy_in_the_place_of_an_open_store_is_not_its_files(tmp_path: Path) -> None:
+    store = RocksStore(tmp_path / "db")
+    shutil.copytree(store.path.rename(tmp_path / "moved"), store.path)
+    assert store.missing_file() == store.path / "wal" / "1"
     store.close()

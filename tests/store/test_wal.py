@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import zlib
 from collections.abc import Iterator
@@ -9,6 +10,7 @@ from mmap import PAGESIZE
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -223,17 +225,61 @@ def test_a_record_of_an_earlier_opening_is_never_read_again(tmp_path: Path) -> N
     assert [record.sequence for record in wal.read(tmp_path, now)] == [3]
 
 
-def test_a_mark_is_written_once_and_itself_synced(machine: Machine) -> None:
-    file = machine.directory / "1"
+def test_a_write_takes_one_write_call_and_one_sync(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    writes, syncs, pwrite = Mock(), Mock(), os.pwrite
+
+    def counted(descriptor: int, data: bytes, offset: int) -> int:
+        writes()
+        return pwrite(descriptor, data, offset)
+
+    monkeypatch.setattr(os, "pwrite", counted)
+    monkeypatch.setattr(wal, "sync_data", syncs)
+    for _ in range(10):
+        machine.append(100)
+        machine.sync()
+    assert (writes.call_count, syncs.call_count) == (10, 10)
+    for _ in range(3):  # the mark is synced once in a pause
+        machine.log.sync_deferred()
+        machine.sync()
+    assert (writes.call_count, syncs.call_count) == (11, 11)
+
+
+@pytest.mark.parametrize("damage", ["truncated", "zeroed"])
+@pytest.mark.parametrize("ending", ["kill", "power failure", "kill without mappings"])
+def test_a_log_that_lost_its_synced_end_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, damage: str, ending: str
+) -> None:
+    if ending == "kill without mappings":
+        monkeypatch.setattr(wal, "mmap", Mock(side_effect=OSError(errno.ENODEV, "No such device")))
+    machine = Machine(tmp_path / "wal", monkeypatch)
+    log = machine.directory / "1"
+    for _ in range(5):
+        before = log.read_bytes()
+        machine.append(100)
+        machine.sync()
+    if ending != "kill":
+        machine.log.sync_deferred()
+        machine.sync()
+    machine.die()
+    if ending == "power failure":
+        (tmp_path / "wal.end").write_bytes(machine.on_disk["wal.end"])
+    log.write_bytes(before if damage == "truncated" else before.ljust(log.stat().st_size, b"\0"))
+    with pytest.raises(StoreCorrupt, match="record 5 cannot be read, yet 5 records were on disk"):
+        machine.open()
+
+
+@pytest.mark.parametrize("left", [None, b"", b"\x01" * 10, bytes(32), b"\xff" * 32])
+def test_a_log_without_a_readable_mark_opens(machine: Machine, left: bytes | None) -> None:
+    """Earlier releases wrote no such file, and a crash may interrupt its creation."""
     machine.append(100)
-    machine.log.sync_deferred()
-    before = file.stat().st_size
     machine.sync()
-    machine.log.sync_deferred()
-    machine.log.sync_deferred()
-    machine.log.sync()
-    assert file.stat().st_size == before + wal.HEADER_BYTES
-    assert len(machine.on_disk["1"]) == before + wal.HEADER_BYTES
+    machine.die()
+    mark = machine.directory.with_name("wal.end")
+    mark.unlink() if left is None else mark.write_bytes(left)
+    machine.open()
+    assert machine.batches == [batch(1)]
 
 
 def test_a_position_that_is_too_old_is_refused(machine: Machine) -> None:
@@ -308,12 +354,18 @@ def test_a_sync_covers_every_segment_that_was_written(machine: Machine, by_kerne
         machine.flush()
 
 
-def test_a_mark_does_not_hide_the_batches_after_it(machine: Machine) -> None:
-    for _ in range(2):
-        machine.append(100)
-        machine.sync()
-        machine.log.sync_deferred()
-    assert [record.sequence for record in wal.read(machine.directory, machine.tables)] == [1, 2]
+def test_the_marks_of_earlier_releases_hide_no_batch_and_still_prove_damage() -> None:
+    log = bytearray()
+    for sequence in 1, 2:
+        for payload, durable in (b"12345678", sequence - 1), (b"", sequence):
+            record = bytearray(wal.HEADER_BYTES) + payload
+            wal.seal_record(record, len(payload), 7, sequence, durable)
+            log += record
+    found, _ = wal.recover({"1": bytes(log)}, 7, 0)
+    assert [record.sequence for record in found] == [1, 2]
+    log[-wal.HEADER_BYTES - 1] ^= 1
+    with pytest.raises(StoreCorrupt, match="record 2 cannot be read"):
+        wal.recover({"1": bytes(log)}, 7, 0)
 
 
 def test_a_sync_with_nothing_new_does_not_touch_the_disk(machine: Machine) -> None:
