@@ -1,6 +1,6 @@
 """What differs along each axis of a comparison, and whether that exceeds the noise.
 
-Two cases are compared only if they are equal on all other axes.
+Two cases are compared only if they are equal on all other axes. `paired` has the test.
 """
 
 from __future__ import annotations
@@ -12,18 +12,19 @@ from raycons.formatting import format_number
 from raycons.lab.bench.suite.records import Result
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.lower_bounds import are_comparable
-from raycons.lab.report.noise import MIN_CHANGE, MIN_ROUNDS, Significance, compare_rounds
 from raycons.lab.report.overview import Column, Row, axes, compared, coordinates
+from raycons.lab.report.paired import MARGIN, MIN_PAIRS, are_interleaved, direction, paired_values
 from raycons.lab.report.searches import THROUGHPUT, common_rate_text, is_search
 
 METHOD = (
-    "Each line changes one axis; a range covers the values of the other axes. A difference exceeds "
-    f"the noise if it is at least {MIN_CHANGE:.0%}, the rounds of the two cases do not overlap, "
-    "and their medians differ by more than the range of either. With three rounds, about one "
-    "pair in twenty passes this test by chance."
+    "Each line changes one axis; a range covers the values of the other axes. Cases whose rounds "
+    "alternated are compared round by round. A difference exceeds the noise if its 95% confidence "
+    f"interval (paired t-test) lies entirely beyond {MARGIN:.0%}. Equal cases pass this test by "
+    "chance in at most about one comparison in twenty. More rounds detect smaller differences."
 )
 BEYOND, WITHIN = "Exceeds the noise", "Within the noise"
-UNKNOWN = f"Noise unknown, with fewer than {MIN_ROUNDS} rounds"
+UNKNOWN = f"Noise unknown, with fewer than {MIN_PAIRS} rounds"
+APART = "Noise unknown, because the rounds did not alternate"
 
 
 class Difference(NamedTuple):
@@ -70,7 +71,7 @@ def _pairs(rows: Sequence[Row]) -> Iterator[tuple[str, Row, Row]]:
 
 
 def _effects(pairs: Sequence[tuple[Row, Row]], columns: Sequence[Column]) -> list[str]:
-    found: dict[str, list[str]] = {BEYOND: [], WITHIN: [], UNKNOWN: []}
+    found: dict[str, list[str]] = {BEYOND: [], WITHIN: [], UNKNOWN: [], APART: []}
     for column in columns:
         fault, figure = column.fault, column.figure
         judged: dict[tuple[str, str], list[tuple[float, float]]] = {}  # by verdict and rate
@@ -92,8 +93,14 @@ def _effects(pairs: Sequence[tuple[Row, Row]], columns: Sequence[Column]) -> lis
 
 
 def _judge(old: Result, new: Result, figure: str) -> str:
-    significance = compare_rounds(old.values(figure), new.values(figure), more_is_better=True)
-    return {Significance.SAME: WITHIN, Significance.UNKNOWN: UNKNOWN}.get(significance, BEYOND)
+    if not are_interleaved(old, new):
+        return APART
+    pairs = paired_values(old, new, figure)
+    if len(pairs) < MIN_PAIRS:
+        return UNKNOWN
+    # The report shows the change of the medians, so the rounds must confirm its direction.
+    shown = new.value(figure) - old.value(figure)
+    return BEYOND if direction(pairs) * shown > 0 else WITHIN
 
 
 def _amount(values: Sequence[tuple[float, float]]) -> str:

@@ -13,6 +13,7 @@ from raycons.lab.bench.suite.records import Result
 from raycons.lab.report.formatting import MORE_IS_BETTER, format_parameters, split_unit, title_text
 from raycons.lab.report.lower_bounds import is_lower_bound
 from raycons.lab.report.noise import Spread, spread
+from raycons.lab.report.paired import are_interleaved
 from raycons.lab.report.parts import Picture
 
 OWN_PREFIX = "raycons"  # the prefix of raycons's own variants among the systems
@@ -58,7 +59,7 @@ def ratios_with_one_client(results: Sequence[Result], figure: str) -> list[Ratio
 def _ratios(pairs: Iterable[tuple[Result, Result]], figure: str) -> list[Ratio]:
     found = []
     for ours, other in pairs:
-        if not _are_interleaved(ours, other):
+        if not are_interleaved(ours, other):
             continue
         if is_lower_bound(ours, figure) or is_lower_bound(other, figure):
             continue  # the ratio would favor the system that lost operations
@@ -76,7 +77,7 @@ def not_interleaved(results: Sequence[Result]) -> list[Result]:
     return [
         msgspec.structs.replace(other, problem=NOT_INTERLEAVED_NOTE)
         for ours, other in _pairs(results)
-        if not _are_interleaved(ours, other)
+        if not are_interleaved(ours, other)
     ]
 
 
@@ -110,15 +111,6 @@ def _pairs(results: Sequence[Result]) -> Iterator[tuple[Result, Result]]:
         ours = next((one for one in own if _has_same_load(one, other)), None)
         if ours is not None and other not in own:
             yield ours, other
-
-
-def _are_interleaved(ours: Result, other: Result) -> bool:
-    """Whether the rounds of both alternated."""
-    return all(
-        before.at_s <= after.at_s
-        for one, two in ((ours, other), (other, ours))
-        for before, after in zip(one.rounds, two.rounds[1:], strict=False)
-    )
 
 
 def _has_same_load(ours: Result, other: Result) -> bool:

@@ -10,9 +10,10 @@ import pytest
 from msgspec.structs import replace
 
 from raycons.lab.grids.planning import plan_grid
-from raycons.lab.report.differences import differences
+from raycons.lab.report.differences import APART, differences
 from raycons.lab.report.loading import read
 from tests.charts.test_saving import assert_is_plain
+from tests.lab.report.models import Model, fill_with
 from tests.lab.report.suites import fill_plan
 from tests.lab.report.test_report import written
 
@@ -46,15 +47,26 @@ def test_a_report_has_the_size_of_each_difference_and_its_noise(
     for place, result in enumerate(reading.results):
         given = result.case.parameters
         rate = (50 if given["rtt_ms"] else 100) * (1.1 if given["clients"] == 8 else 1)
+        noise = (1, 0.9, 1.1) if given["clients"] == 8 else (1, 1.1, 0.9)
         taken = [
-            replace(result.rounds[0], figures={"operations_per_second": rate * noise})
-            for noise in (1, 0.9, 1.1)[:rounds]
+            replace(one, figures={"operations_per_second": rate * factor})
+            for one, factor in zip(result.rounds[:rounds], noise, strict=False)
         ]
         reading.results[place] = replace(result, rounds=taken)
     assert dict(differences(reading)) == {
         "clients 1 → 8": [f"{small}: throughput +10%."],
         "added round-trip time 0 ms → 20 ms": [f"{large}: throughput -50%."],
     }
+
+
+def test_cases_that_were_added_later_get_no_verdict(tmp_path: Path) -> None:
+    models = {"raft": Model(1000, 4), "multipaxos": Model(4000, 4), "caspaxos": Model(9000, 4)}
+    for protocols in ["raft", "multipaxos"], [*models]:
+        fill_with(tmp_path, plan_grid({"protocol": protocols}), models)
+    together, later = (effects for _, effects in differences(read(tmp_path)))
+    assert together[0].startswith("Exceeds the noise: throughput")
+    assert [effect.partition(":")[0] for effect in later] == [APART]
+    assert all(f"{APART}: throughput" in text for text in written(tmp_path))
 
 
 def test_faults_and_rates_are_axes(tmp_path: Path) -> None:
