@@ -13,8 +13,9 @@ TABLES: dict[str, Callable[[Bench], Rows]] = {
         *(comparisons.processes, comparisons.gateway),
         *(comparisons.protocols, comparisons.cpu, comparisons.etcd, comparisons.elections),
         *(comparisons.experiments, comparisons.agreement),
-        *(recovery.catch_up, recovery.catch_up_targets, recovery.restart, recovery.soak),
+        *(recovery.catch_up, recovery.restart, recovery.soak),
         *(features.partition, features.queues, features.actors, features.transactions),
         *(features.files, features.maps, features.overhead, features.footprint),
     )
 }
+WITH_ETCD = {"processes", "gateway", "protocols", "cpu", "etcd", "catch_up"}
