@@ -9,9 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
+import pytest
+
 from raycons.config import RaftSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.contract import (
+    CommittedEntryConflict,
     Effect,
     Entry,
     EntryId,
@@ -214,3 +217,11 @@ def test_a_replica_that_retires_drops_its_unsent_acknowledgement() -> None:
     replica.receive(1, Append(1, (0, 0), (entry(1, 1),), 0), 0.0)
     replica.receive(1, Retire(1, "its disk lost entries"), 0.0)
     assert sends(replica.drain(0.0), Appended) == []
+
+
+def test_a_committed_entry_is_never_cut() -> None:
+    replica = follower([entry(1, 1), entry(2, 1)])
+    replica.receive(1, Append(1, (2, 1), (), 2), 0.0)
+    with pytest.raises(CommittedEntryConflict, match="would cut committed entry 2"):
+        replica.receive(3, Append(2, (1, 1), (entry(2, 2), entry(3, 2)), 0), 0.0)
+    assert replica.log.holds((2, 1))
