@@ -33,6 +33,7 @@ from raycons.kv.entries import Entry
 from raycons.kv.handle import AsyncKv
 from raycons.member.runtime.lookup import call_in_thread
 from raycons.serialization.pickles import dumps, loads
+from raycons.transport.tasks import report_death
 
 log = logging.getLogger(__name__)
 
@@ -169,6 +170,7 @@ class Autostart(Service):
         if not self._is_done and client is not self._client:
             self.stop()
             self._client, self._task = client, asyncio.create_task(self._run(client))
+            report_death(self._task)
 
     def stop(self) -> None:
         """Start no more programs, until the next `follow`."""

@@ -17,6 +17,7 @@ from raycons.cluster.member_actors import MemberActors
 from raycons.cluster.supervision.service import Service
 from raycons.errors import Closed, JobDeleted, RayconsError
 from raycons.formatting import printable, shortened
+from raycons.transport.tasks import report_death
 
 if TYPE_CHECKING:
     from raycons.batches.progress import Progress
@@ -125,6 +126,7 @@ class MetricsService(Service):
         """Publish what this client reads, unless that is under way."""
         if client is not self._client or self._task is None or self._task.done():
             self._client, self._task = client, asyncio.create_task(self._run(client))
+            report_death(self._task)
 
     async def _run(self, client: AsyncClient) -> None:
         while client is self._client:

@@ -16,7 +16,7 @@ import warnings
 
 from raycons.client.shell import AsyncClient
 from raycons.cluster.eligibility import exclusion_notes
-from raycons.cluster.hosts import HostReport, inspect_hosts, usable, why_unusable
+from raycons.cluster.hosts import HostReport, ineligible, inspect_hosts, usable, why_unusable
 from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.naming import running_members
 from raycons.cluster.runtime.heads import joined_head
@@ -82,7 +82,7 @@ def _has_cluster(host: HostReport) -> bool:
 
 def _unusable_hosts_note(hosts: list[HostReport]) -> str:
     why = why_unusable(hosts)
-    remedy = "; hosts= chooses others" if any(host.excluded for host in hosts) else ""
+    remedy = "; hosts= chooses others" if ineligible(hosts) else ""
     return f" ({why}{remedy})" if why else ""
 
 

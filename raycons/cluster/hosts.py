@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 import platform
 import shutil
 import time
@@ -43,6 +44,7 @@ from raycons.green_threads import Executor
 from raycons.member.runtime.lookup import call_in_thread, ray_connection_id
 from raycons.store import directory
 from raycons.store.clones import has_stores, host_id_location, renew_host_id
+from raycons.store.free_space import why_unwritable
 from raycons.transport.resolving import probe
 
 log = logging.getLogger(__name__)
@@ -77,7 +79,7 @@ class HostReport(msgspec.Struct, frozen=True, kw_only=True):
     hostname: str
     root: str
     stores: tuple[StoreReport, ...] = ()
-    problem: str = ""  # why it cannot hold a store
+    problem: str = ""  # why it cannot hold a new store
     elsewhere: str = ""  # its default data root, if it has stores of the name but is not `root`
     # Its record of the cluster, which may have its data elsewhere.
     marker: ClusterMarker | None = None
@@ -85,7 +87,7 @@ class HostReport(msgspec.Struct, frozen=True, kw_only=True):
     silent: bool = False  # it did not report its stores, and may have some
     place: str = ""  # identifies its data root: clones of a host share the host id, but not this
     occupied: bool = False  # whether any cluster has a store there
-    excluded: str = ""  # why it may get no replica, such as "is a spot host"
+    excluded: str = ""  # why it may get no replica, such as "is a spot host", or its `problem`
 
     def __reduce__(self) -> tuple[Any, ...]:
         return with_new_fields(self, "excluded")
@@ -107,6 +109,7 @@ def look_here(cluster: str, path: str | None, node: str) -> HostReport:
             problem=str(error),
             marker=read_marker(cluster),
         )
+    unwritable = why_unwritable(root / cluster if os.path.isdir(root / cluster) else root)
     return HostReport(
         host=host,
         node=node,
@@ -118,6 +121,8 @@ def look_here(cluster: str, path: str | None, node: str) -> HostReport:
         remembers=can_write_marker(),
         place=place,
         occupied=has_stores(root),
+        problem=unwritable,
+        excluded=unwritable,
     )
 
 
@@ -302,14 +307,18 @@ async def inspect_hosts(cluster: str, settings: ClusterSettings) -> list[HostRep
     """
     answers = await on_every_node(look_here, (cluster, settings.path))
     reports = [answer or _unresponsive_report(node) for node, answer in answers.items()]
+    if settings.storage == "memory":
+        reports = [
+            it if it.silent else msgspec.structs.replace(it, host=it.node, problem="", excluded="")
+            for it in reports
+        ]
     if len(reports) > 1 or settings.hosts:
         why = await excluded_nodes(settings.hosts)
-        reports = [msgspec.structs.replace(it, excluded=why.get(it.node, "")) for it in reports]
-    if settings.storage == "memory":
-        return [
-            each if each.silent else msgspec.structs.replace(each, host=each.node, problem="")
-            for each in reports
+        reports = [
+            msgspec.structs.replace(it, excluded=why.get(it.node, it.excluded)) for it in reports
         ]
+    if settings.storage == "memory":
+        return reports
     by_host: dict[str, HostReport] = {}
     for report in sorted(
         await _with_unique_ids(reports, settings.path),
@@ -322,6 +331,11 @@ async def inspect_hosts(cluster: str, settings: ClusterSettings) -> list[HostRep
 def usable(hosts: Sequence[HostReport]) -> list[str]:
     """The ids of the hosts that can and may get a replica, in order."""
     return sorted(host.host for host in hosts if host.host and not host.excluded)
+
+
+def ineligible(hosts: Sequence[HostReport]) -> list[str]:
+    """The ids of the hosts that could hold a replica, but may not (see `eligibility`)."""
+    return [host.host for host in hosts if host.excluded and not host.problem]
 
 
 def why_unusable(hosts: Sequence[HostReport]) -> str:

@@ -12,6 +12,7 @@ import msgspec
 from raycons.cluster.troubles import (
     CATCHING_UP,
     find_troubles,
+    retire_rejected,
     trouble_notes,
     void_configuration_notes,
 )
@@ -159,6 +160,7 @@ def summarize(
     newest = leader if leader is not None else _newest(answers)
     configuration = configuration_of(newest) if newest is not None else known
     commit = int(newest.get("commit", 0)) if newest is not None else 0  # a proxy leader has none
+    answers = retire_rejected(configuration, answers)
     serving = {id: said for id, said in answers.items() if said["state"] == "serving"}
     troubles = find_troubles(configuration, serving, leader, brief_s(cluster_spec.settings.raft))
     healthy = frozenset(serving.keys() - troubles.keys())
@@ -412,7 +414,11 @@ def leader_status(members: Mapping[int, Mapping[str, Any]]) -> Mapping[str, Any]
 
 
 def _status_without_leader(members: Mapping[int, Mapping[str, Any]]) -> Mapping[str, Any] | None:
-    serving = {id: said for id, said in members.items() if said.get("protocol") == "caspaxos"}
+    serving = {
+        id: said
+        for id, said in members.items()
+        if said.get("protocol") == "caspaxos" and "missing_file" not in said
+    }
     newest = max(serving.values(), key=lambda said: int(said["configuration_index"]), default=None)
     if newest is None:
         return None

@@ -21,6 +21,37 @@ FAR_BEHIND_ENTRIES = 1000  # behind a leader of 0.6.0 or earlier, which reports 
 Status = Mapping[str, Any]
 
 
+def retire_rejected(
+    configuration: Configuration, statuses: Mapping[PeerId, Status]
+) -> dict[PeerId, Status]:
+    """The same statuses, but a member counts as retired if a quorum rejects its store.
+
+    One peer's rejection proves nothing, because that peer may be the old copy.
+    """
+    serving = {id: said for id, said in statuses.items() if said["state"] == "serving"}
+    judged = dict(statuses)
+    for id, said in serving.items():
+        reasons = _rejections(id, serving)
+        if len(reasons) > 1 and configuration.voters and configuration.quorums.chooses({*reasons}):
+            judged[id] = {**said, "state": "retired", "role": "", "reason": _rejected_by(reasons)}
+    return judged
+
+
+def _rejections(id: PeerId, serving: Mapping[PeerId, Status]) -> dict[PeerId, str]:
+    """The members that reject the present opening of this member's store, with their reasons."""
+    reasons = {}
+    for other, said in sorted(serving.items()):
+        opening, reason = said.get("rejects", {}).get(str(id), (0, ""))
+        if reason and serving[id].get("opening", opening) == opening:  # 0.7.0 does not report it
+            reasons[other] = reason
+    return reasons
+
+
+def _rejected_by(reasons: Mapping[PeerId, str]) -> str:
+    peers = " and ".join(f"replica {id}" for id in reasons)
+    return f"its store is rejected by {peers}: {next(iter(reasons.values()))}"
+
+
 def find_troubles(
     configuration: Configuration,
     serving: Mapping[PeerId, Status],
@@ -72,7 +103,7 @@ def _in_minority(
 
 
 def trouble_notes(serving: Mapping[PeerId, Status], troubles: Mapping[PeerId, str]) -> list[str]:
-    """A note for each trouble, and for each disk on which a future snapshot would not fit."""
+    """A note for each trouble, rejection and dead task, and each disk too small for a snapshot."""
     notes = []
     for id, said in sorted(serving.items()):
         trouble, missing_bytes = troubles.get(id), said.get("snapshot_missing_bytes", 0)
@@ -80,7 +111,12 @@ def trouble_notes(serving: Mapping[PeerId, Status], troubles: Mapping[PeerId, st
             f"free {math.ceil(missing_bytes / MIB):,} MiB on the disk of "
             f"{said.get('hostname') or 'its host'}, or enlarge it"
         )
-        if trouble == CUT_OFF:
+        if reasons := _rejections(id, serving):
+            notes.append(
+                f"replica {id} cannot connect, because {_rejected_by(reasons)}; either side may be "
+                "the old copy, so run `raycons status --verify` before you remove a member"
+            )
+        elif trouble == CUT_OFF:
             notes.append(f"replica {id} is cut off from the other members; check its network")
         elif trouble == CATCHING_UP:
             notes.append(f"replica {id} is catching up")
@@ -90,6 +126,10 @@ def trouble_notes(serving: Mapping[PeerId, Status], troubles: Mapping[PeerId, st
             notes.append(
                 f"replica {id} would have no room for a snapshot if it fell behind: {advice}"
             )
+        notes += [
+            f"in replica {id}, {failure}; see its log, and restart its process"
+            for failure in said.get("dead_tasks", ())
+        ]
     return notes
 
 

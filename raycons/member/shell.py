@@ -34,7 +34,16 @@ from raycons.member.monitoring.metrics import MetricCounters, MetricsExporter
 from raycons.member.monitoring.report import brief_s
 from raycons.member.monitoring.trace_recorder import TraceRecorder
 from raycons.member.opening import open_engine
-from raycons.member.protocol import GROUP, Answer, DiskFull, GetStatus, Refused, StatusReply, Submit
+from raycons.member.protocol import (
+    GROUP,
+    Answer,
+    DiskFull,
+    GetStatus,
+    RefusalCode,
+    Refused,
+    StatusReply,
+    Submit,
+)
 from raycons.member.protocols import MakeReplica
 from raycons.member.serving.archiving import Archiving
 from raycons.member.serving.command_pacing import cut_to_size
@@ -103,6 +112,8 @@ class EngineRunner:
         self.gate = NetworkFilter()  # for the transport
         self._connected: set[PeerId] = set()
         self._last_contact: dict[PeerId, float] = {}
+        self._rejected: dict[PeerId, tuple[int, str]] = {}  # the peer's `opening`, and the reason
+        self.missing_file = ""  # of the store; see `withdraw`
         self._timer: asyncio.TimerHandle | None = None
         self._armed_for = NEVER
         self._armed_far = True  # whether the timer's deadline was distant when it was set
@@ -155,6 +166,19 @@ class EngineRunner:
     async def abandon(self) -> None:
         """After a failure, close everything except the store, without writing to it."""
         await self._halt()
+
+    def withdraw(self, missing_file: str) -> None:
+        """Stop taking part in the group, because a restart would not find this file of the store.
+
+        The store is still open, so clients can copy its state. The status reports the replica as
+        retired, so that it is replaced.
+        """
+        self.missing_file = missing_file
+        self.gate.isolate()
+        self.event("files-gone", {"warning": self._withdrawal_reason()})
+
+    def _withdrawal_reason(self) -> str:
+        return f"{self.missing_file} is gone, so this replica accepts no more writes"
 
     @property
     def stopped(self) -> bool:
@@ -231,11 +255,16 @@ class EngineRunner:
 
     def admit(self, greeting: Greeting) -> str | None:
         """The reason to refuse a peer or client, or None."""
-        return rejection_reason(self._greeting, self.engine.configuration, self._peers, greeting)
+        configuration = self.engine.configuration
+        reason = rejection_reason(self._greeting, configuration, self._peers, greeting)
+        if reason is not None and greeting.id in configuration.ids:
+            self._rejected[greeting.id] = greeting.opening, reason
+        return reason
 
     def connected(self, peer: PeerId, greeting: Greeting) -> None:
         """A connection to `peer` is open."""
         self._connected.add(peer)
+        self._rejected.pop(peer, None)
         self._last_contact[peer] = boottime()
         before = self._peers.addresses.get(peer)
         if self._peers.record_peer(greeting):
@@ -294,6 +323,10 @@ class EngineRunner:
         if self.archiving.link is not None and self.archiving.takes(client, message, now):
             return
         if type(message) is Submit:
+            if self.missing_file:
+                why = self._withdrawal_reason()
+                self.respond(client, Refused(message.request, RefusalCode.NOT_LEADER, 0, why))
+                return
             if self._room.guarded:
                 if self.engine.state is not None:  # reserve no room for operations that are cut
                     message, _ = cut_to_size(self.engine.state, message)
@@ -326,7 +359,7 @@ class EngineRunner:
     # --- disk, timer, turns -----------------------------------------------------------------------
 
     def _on_durable(self, number: int) -> None:
-        if self._stopped:
+        if self._stopped or self.missing_file:
             return
         now = boottime()
         if self._call_engine(self.engine.durable, number, now):
@@ -494,6 +527,11 @@ class EngineRunner:
         status = {**self._process_status(), **self._replica_status()}
         status["connections"] = self.connections
         status["cut_off_from"] = self._cut_off_from()
+        status["opening"] = self._greeting.opening
+        status["rejects"] = {str(peer): why for peer, why in self._rejected.items()}
+        if self.missing_file:
+            status |= {"state": "retired", "role": "", "missing_file": self.missing_file}
+            status["reason"] = self._withdrawal_reason()
         self.meter.synced(self._syncer.take_durations())
         status["sync_s"] = self.meter.usual_sync_s
         status["messages_sent"] = self._messages_sent

@@ -12,10 +12,13 @@ import contextlib
 import enum
 import fcntl
 import os
+import shutil
+import tempfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+from raycons.store import wal
 from raycons.store.host import sync_directory
 from raycons.store.permissions import FILE, SHARED_FILE, is_shared
 from raycons.system import disks
@@ -93,6 +96,17 @@ class SpaceReserve:
         finally:
             os.close(descriptor)
         sync_directory(self._directory)
+
+
+def why_unwritable(folder: Path) -> str:
+    """Why no store can be created in `folder` now; "" if one can."""
+    try:
+        with tempfile.TemporaryFile(dir=folder, buffering=0) as probe:
+            probe.write(b"probe")
+        fits = shutil.disk_usage(folder).free > wal.PREALLOCATED * wal.SEGMENT_BYTES
+    except OSError as error:
+        return f"cannot write to {folder} ({error.strerror})"
+    return "" if fits else f"has no space left for a store in {folder}"
 
 
 def run_exclusively(root: Path, work: Callable[[], None]) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
+import json
 import os
 import secrets
 from pathlib import Path
@@ -63,9 +65,36 @@ def host_id(root: Path) -> str:
             finally:
                 aside.unlink()
             sync_directory(root)
-        return file.read_text().strip()
+        return _read_host_id(file) or _repair_host_id(root)
     except OSError as error:
         raise store_error(error, root) from error
+
+
+def _read_host_id(file: Path) -> str:
+    """The id in the file; "" if it is empty or damaged."""
+    try:
+        id = file.read_bytes().decode().strip()
+    except UnicodeDecodeError:
+        return ""
+    return id if id.isprintable() else ""
+
+
+def _repair_host_id(root: Path) -> str:
+    """Write the id again. Configurations list stores by their host's id, so keep theirs."""
+    file, known = root / HOST_ID, set()
+    for identity in root.glob("*/replica-*/identity.json"):
+        with contextlib.suppress(OSError, ValueError, LookupError, TypeError):
+            known.add(str(json.loads(identity.read_bytes())["host"]))
+    known.discard("")
+    id = known.pop() if len(known) == 1 else secrets.token_hex(16)
+    with file.open("r+b") as out:
+        fcntl.flock(out, fcntl.LOCK_EX)
+        if not _read_host_id(file):  # or another process was first
+            out.truncate()
+            out.write(id.encode())
+            out.flush()
+            disks.sync(out.fileno())
+    return _read_host_id(file)
 
 
 def write_synced(file: Path, content: bytes) -> None:

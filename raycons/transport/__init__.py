@@ -10,5 +10,6 @@ Read `contract` first: it defines the interface, and says what is not guaranteed
     both             fallback_client (actor calls for members whose ports are blocked)
     many clients     reconnect_queue (they take turns), single_flight (they share a lookup),
                      actor_streams (they share actor calls)
+    background work  tasks (reports those that die)
     for tests        network_filter (partitions, and lost frames)
 """

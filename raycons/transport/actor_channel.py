@@ -32,6 +32,7 @@ from raycons.transport.frame_receiver import Deliver, FrameReceiver, TransportCo
 from raycons.transport.handshake import RejectionReason
 from raycons.transport.links import same_incarnation
 from raycons.transport.reconnect_queue import ReconnectQueue
+from raycons.transport.tasks import report_death
 from raycons.transport.versions import common_version, mismatch_reason
 from raycons.transport.wire import encode_frame
 
@@ -128,6 +129,7 @@ class ActorChannel:
         self._pushed_at = 0.0
         self._pacing: asyncio.TimerHandle | None = None
         self._task = common.loop.create_task(self._run(), name=f"line to member {id}")
+        report_death(self._task)
 
     @property
     def has_stopped(self) -> bool:

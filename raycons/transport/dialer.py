@@ -15,6 +15,7 @@ from raycons.transport.contract import Address
 from raycons.transport.local import connect_locally
 from raycons.transport.reconnect_queue import ReconnectQueue
 from raycons.transport.settings import TransportSettings
+from raycons.transport.tasks import report_death
 
 
 class Dialer:
@@ -58,6 +59,7 @@ class Dialer:
         self._hurry = asyncio.Event()
         self._connection: Connection | None = None
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"dial {address}")
+        report_death(self._task)
 
     def retry_now(self) -> None:
         """The address seems to answer again: retry now, without waiting for the pause to end."""

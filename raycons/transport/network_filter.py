@@ -3,6 +3,8 @@
 Frames to or from the chosen peers vanish. Sockets stay open, no side is notified, and no new
 connection completes. Alternatively a share of all frames vanishes in either direction, and
 connections complete. When off, it costs a transport one attribute read for each frame.
+
+A member whose files are gone also uses it, to leave its group.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ class FilterDirection(enum.Flag):
 
 
 class NetworkFilter:
-    """The current restrictions for tests. Each transport has its own filter."""
+    """The current restrictions. Each transport has its own filter."""
 
     def __init__(self, random: Random | None = None) -> None:
         self.closed = False  # whether anything is dropped

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import shutil
 import socket
+import tempfile
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import ray
@@ -134,3 +138,37 @@ def test_the_clone_that_holds_stores_keeps_the_id() -> None:
         "2": "x",
     }
     assert hosts.cloned_hosts([report("1", "x", "a", occupied=True), last]) == {}
+
+
+@pytest.mark.parametrize("fault", ["read-only", "full"])
+def test_a_host_that_cannot_write_gets_no_replica_but_reports_its_stores(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    directory.create(tmp_path, cluster_name="prod", cluster_id="u", replica=1)
+    assert hosts.usable([hosts.look_here("prod", str(tmp_path), "n")])
+    if fault == "full":
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1 << 20))
+    else:
+        error = OSError(errno.EROFS, "Read-only file system")
+        monkeypatch.setattr(tempfile, "TemporaryFile", Mock(side_effect=error))
+    reports = {node: hosts.look_here("prod", str(tmp_path), node) for node in ("n", "m")}
+    monkeypatch.setattr(hosts, "on_every_node", AsyncMock(return_value=reports))
+    monkeypatch.setattr(hosts, "excluded_nodes", AsyncMock(return_value={}))
+    found = asyncio.run(hosts.inspect_hosts("prod", ClusterSettings()))
+    assert hosts.usable(found) == hosts.ineligible(found) == []
+    assert str(tmp_path) in hosts.why_unusable(found)
+    assert [store.id for host in found for store in host.stores] == [1]
+    in_memory = asyncio.run(hosts.inspect_hosts("prod", ClusterSettings(storage="memory")))
+    assert hosts.usable(in_memory) == ["m", "n"]
+
+
+@pytest.mark.parametrize("content", [b"", b"\n", bytes(32), b"\xff" * 32])
+def test_a_damaged_host_id_is_written_again_as_the_stores_know_it(
+    tmp_path: Path, content: bytes
+) -> None:
+    (tmp_path / "host-id").write_bytes(content)
+    (new,) = hosts.usable([hosts.look_here("prod", str(tmp_path), "n")])
+    assert directory.create(tmp_path, cluster_name="prod", cluster_id="u", replica=1).host == new
+    (tmp_path / "host-id").write_bytes(content)
+    assert hosts.usable([hosts.look_here("prod", str(tmp_path), "n")]) == [new]
+    assert (tmp_path / "host-id").read_text() == new

@@ -170,3 +170,24 @@ def test_a_real_member_counts_again_when_it_is_back(
             what="a snapshot",
         )
     wait_for((1, {}))
+
+
+@pytest.mark.parametrize(
+    ("rejected_openings", "state"),
+    [({1: 7, 2: 7}, "retired"), ({1: 7}, "serving"), ({1: 7, 2: 6}, "serving")],
+)
+def test_only_a_quorum_that_rejects_the_present_opening_retires_a_member(
+    rejected_openings: dict[int, int], state: str
+) -> None:
+    answers = {1: serving(1, role="leader"), 2: serving(2), 3: serving(3) | {"opening": 7}}
+    for id, opening in rejected_openings.items():
+        answers[id]["rejects"] = {"3": [opening, "it is an old copy"]}
+    status = summarize(CLUSTER_SPEC, answers, ())
+    assert [one.state for one in status.replicas] == ["serving", "serving", state]
+    assert "it is an old copy" in (status.replicas[2].reason or status.notes[0])
+
+
+def test_an_old_copy_that_rejects_all_others_retires_none() -> None:
+    rejects = {"rejects": {"1": [0, "a copy"], "2": [0, "a copy"]}}
+    answers = {1: serving(1, role="leader"), 2: serving(2), 3: serving(3) | rejects}
+    assert {one.state for one in summarize(CLUSTER_SPEC, answers, ()).replicas} == {"serving"}

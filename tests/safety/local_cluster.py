@@ -21,6 +21,9 @@ import uvloop
 
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
+from raycons.cluster.member_actors import ClusterSpec
+from raycons.cluster.settings import ClusterSettings
+from raycons.cluster.status import ClusterStatus, summarize
 from raycons.config import MemberSettings, RaftSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.member.codec import MemberCodec
@@ -133,6 +136,11 @@ class LocalCluster:
         """What a member says of itself."""
         return self.members[id].status()
 
+    def summary(self) -> ClusterStatus:
+        """What `cluster.status()` would return."""
+        spec = ClusterSpec(name=CLUSTER, uuid=UUID, secret=SECRET, settings=ClusterSettings())
+        return summarize(spec, {id: self.status(id) for id in self.members}, ())
+
     def counters(self, id: int) -> dict[str, int]:
         """What a member's transport counted."""
         return dict(self.members[id].transports.transport.counters)
@@ -214,7 +222,7 @@ def wrap_stores(patch: pytest.MonkeyPatch, wrap: WrapStore) -> None:
         store = original(held)
         wrapped: Any = wrap(held.identity.replica, store)
         frees = ("has_garbage", "reclaim", "has_large_deletions", "free_large_deletions")
-        for name in ("path", "trim_log", *frees):
+        for name in ("path", "trim_log", "missing_file", *frees):
             setattr(wrapped, name, getattr(store, name))
         return wrapped
 

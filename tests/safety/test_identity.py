@@ -377,3 +377,26 @@ def test_a_member_that_is_asked_to_cut_a_committed_entry_keeps_its_store(tmp_pat
                 assert any(b"value" in entry for _, entry in store.scan(Space.LOG, b"", b"\xff"))
 
     run_async(story)
+
+
+def test_an_old_copy_counts_as_retired_until_the_store_itself_returns(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with local_cluster(tmp_path) as members:
+            await founded_and_written(members)
+            await members.stop(3)
+            shutil.copytree(members.root(3), tmp_path / "image")
+            await members.reopen(3)
+            for other in 1, 2:
+                await members.connected(other, 3)
+            await members.stop(3)
+            await members.reopen(3, tmp_path / "image")
+            await wait_until(lambda: members.summary().replicas[2].state == "retired")
+            status = members.summary()
+            assert "rejected by replica 1 and replica 2" in status.replicas[2].reason
+            assert "copy" in status.replicas[2].reason
+            assert status.tolerates < 1
+            await members.stop(3)
+            await members.reopen(3)
+            assert members.summary().replicas[2].state == "serving"
+
+    run_async(story)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, 
 from functools import partial
 from typing import Any
 
-from raycons.cluster.hosts import HostReport, destroy_everywhere, usable, why_unusable
+from raycons.cluster.hosts import HostReport, destroy_everywhere, ineligible, usable, why_unusable
 from raycons.cluster.member_actors import ClusterSpec, MemberActors, may_have_executed
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.status import has_quorum
@@ -44,7 +44,7 @@ async def create_cluster(
     allowed = usable(hosts)
     if not allowed:
         why = f"no host can hold a replica: {why_unusable(hosts) or 'Ray has no live node'}"
-        if any(host.excluded for host in hosts):  # a host that may hold one can still join
+        if ineligible(hosts):  # a host that may hold one can still join
             raise MembersMissing(f"{why}; add a host, or change hosts=; nothing was created")
         raise ClusterError(why)
     nodes = {host.host: host.node for host in hosts}

@@ -12,7 +12,7 @@ from typing import Any
 
 from raycons.client.shell import AsyncClient
 from raycons.cluster.connection import open_client
-from raycons.cluster.hosts import HostReport, inspect_hosts
+from raycons.cluster.hosts import HostReport, ineligible, inspect_hosts
 from raycons.cluster.member_actors import ClusterSpec, MemberActors, find_member_actors
 from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.cluster.settings import COMPARED, ClusterSettings
@@ -234,6 +234,7 @@ class MemberManager:
                 await self._change_members(add, reserved.configuration_index)
         except (ClusterError, NotApplied, Refused):
             # It certainly did not join. Its id is used up; the next attempt takes another one.
+            self._nodes = frozenset()  # check the hosts again, because this one may have failed
             await actors.close([id])
             raise
         return id
@@ -245,7 +246,7 @@ class MemberManager:
         nodes = await asyncio.to_thread(ray_nodes)
         alive = frozenset(node["NodeID"] for node in nodes if node["Alive"])
         # A check is a task on each node, so an autoscaler would never find its workers idle.
-        needless = any(it.excluded for it in self._hosts) and all(it.host for it in self._hosts)
+        needless = ineligible(self._hosts) and not any(it.problem for it in self._hosts)
         is_old = boottime() - self._surveyed_at >= SURVEY_S
         if alive != self._nodes or (is_old and not needless):
             self._nodes = alive

@@ -17,6 +17,7 @@ Rules:
 - A replica goes only to a host that may hold one (`cluster.eligibility`), and moves away from any
   other once such a host is free. A group that lives on other hosts already, as one of an earlier
   release may, still uses them to replace a lost replica.
+- A host that cannot write gets no replica.
 - Without a leader nothing is replaced, because the group cannot decide it.
 """
 
@@ -115,7 +116,7 @@ def plan_repair(
     `states` has the state of each member's actor ("gone" or absent: it has none), `lost_since` the
     time at which each stopped serving, and `alive` the ids of the hosts that could hold a replica
     now. The `excluded` among them get no new one, but those in `last_resort` do if the group lives
-    on excluded hosts already and no other host fits.
+    on such hosts already and no other host fits.
     """
     notes: list[str] = []
     steps: list[RepairStep] = [
@@ -131,7 +132,7 @@ def plan_repair(
         if id not in configuration.ids and id < configuration.next_id
     ]
     choices = [[host for host in alive if host not in excluded]]
-    if any(peer.host in excluded for peer in configuration.peers):
+    if any(peer.host in last_resort for peer in configuration.peers):
         choices.append([*last_resort])
     change = _membership_step(configuration, states, lost_since, choices, now, grace_s, notes)
     if change is not None:

@@ -15,7 +15,7 @@ from typing import Any, TypeVar, cast
 
 from raycons.cluster.eligibility import DRAINING, exclusion_notes
 from raycons.cluster.host_count import head_warnings
-from raycons.cluster.hosts import usable
+from raycons.cluster.hosts import ineligible, usable, why_unusable
 from raycons.cluster.member_actors import ClusterSpec, MemberActors, find_member_actors
 from raycons.cluster.runtime.nodes import excluded_nodes, ray_nodes
 from raycons.cluster.settings import COMPARED, ClusterSettings
@@ -38,6 +38,7 @@ from raycons.cluster.supervision.repair import (
 )
 from raycons.cluster.supervision.service import Service
 from raycons.cluster.supervision.slow_disks import slow_disk_warning
+from raycons.cluster.troubles import retire_rejected
 from raycons.consensus import membership
 from raycons.consensus.configuration import Configuration, Role
 from raycons.errors import (
@@ -211,6 +212,7 @@ class SupervisorLoop(MemberManager):
             self._notes = ("a membership change is not committed yet",)
             return False
         now = boottime()
+        statuses = retire_rejected(configuration, statuses)
         states = {id: str(status["state"]) for id, status in statuses.items()}
         self._losses.record(configuration.ids, states, now)
         lost_since = self._losses.down_since
@@ -228,7 +230,7 @@ class SupervisorLoop(MemberManager):
             return not spread.notes
         if lost_since:
             await self._inspect_hosts_if_due(actors.cluster_spec.settings)
-        excluded = [host.host for host in self._hosts if host.host and host.excluded]
+        has_selector = actors.cluster_spec.settings.hosts is not None
         decided = plan_repair(
             configuration=configuration,
             states=states,
@@ -236,10 +238,12 @@ class SupervisorLoop(MemberManager):
             alive=[host.host for host in self._hosts if host.host],
             now=now,
             grace_s=actors.cluster_spec.settings.repair_grace_s,
-            excluded=excluded,
-            last_resort=excluded if actors.cluster_spec.settings.hosts is None else (),
+            excluded=[host.host for host in self._hosts if host.host and host.excluded],
+            last_resort=() if has_selector else ineligible(self._hosts),
         )
         self._notes = decided.notes + self._stray_stores(actors, configuration)
+        if lost_since and (why := why_unusable([it for it in self._hosts if it.problem])):
+            self._notes += (f"not every host can hold a new replica: {why}",)
         for step in decided.steps:
             await self._execute_step(step, actors, configuration, int(view["configuration_index"]))
         return False
@@ -264,7 +268,7 @@ class SupervisorLoop(MemberManager):
             # A survey is a task on each node, which would keep an autoscaler from ending idle ones.
             if nodes - {*homes.values()} and boottime() - self._surveyed_at >= SURVEY_S:
                 await self._inspect_hosts(settings)
-            allowed = [host.host for host in self._hosts if host.host and host.node in nodes]
+            allowed = [it.host for it in self._hosts if not it.problem and it.node in nodes]
         move = next_evacuation_step(configuration, misplaced, allowed, self._leader)
         grace_s = 0.0 if move and misplaced[move.lost] == DRAINING else settings.repair_grace_s
         move = move or next_rebalancing_step(configuration, allowed, self._leader)

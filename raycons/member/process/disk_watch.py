@@ -1,4 +1,4 @@
-"""Monitors the free space on a member's disk, and frees the space of deleted data."""
+"""Monitors a member's files and the free space on its disk, and frees the space of deleted data."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from raycons.member.shell import EngineRunner
+from raycons.store.directory import IDENTITY
 from raycons.store.free_space import FreeSpace, SpaceLevel, SpaceReserve, run_exclusively
 from raycons.store.rocks import RocksStore
 
@@ -15,6 +16,31 @@ log = logging.getLogger(__name__)
 
 POLL_S = 0.25
 POLL_AGAIN_S = 0.03  # while there is little: between two checks, clients must not fill the disk
+FILES_POLL_S = 2.0
+
+
+async def monitor_files(shell: EngineRunner, folder: Path, store: RocksStore) -> None:
+    """Withdraw the member from its group once a file of its store in `folder` is gone.
+
+    Other errors, such as a lack of file descriptors, may pass, and say nothing about the files.
+    """
+
+    def missing_file() -> Path | None:
+        try:
+            (folder / IDENTITY).stat()
+        except (FileNotFoundError, NotADirectoryError):
+            return folder / IDENTITY
+        return store.missing_file()
+
+    while not (shell.stopped or shell.missing_file):
+        await asyncio.sleep(FILES_POLL_S)
+        try:
+            missing = await asyncio.to_thread(missing_file)
+        except OSError as error:
+            log.warning("event=files-not-checked path=%s error=%s", folder, error)
+        else:
+            if missing is not None and not shell.stopped:
+                shell.withdraw(str(missing))
 
 
 async def monitor_disk_space(shell: EngineRunner, root: Path, store: RocksStore) -> None:
@@ -43,11 +69,17 @@ async def monitor_disk_space(shell: EngineRunner, root: Path, store: RocksStore)
             return left, store.free_large_deletions if store.has_large_deletions() else None
         return left, store.reclaim if freeing else None
 
-    while not shell.stopped:
-        if reclaiming is not None and reclaiming.done():
-            reclaiming = None
-            store.trim_log()
-        left, work = await loop.run_in_executor(None, look)
+    while not (shell.stopped or shell.missing_file):
+        try:
+            if reclaiming is not None and reclaiming.done():
+                ended, reclaiming = reclaiming, None
+                store.trim_log()
+                ended.result()
+            left, work = await loop.run_in_executor(None, look)
+        except OSError as error:
+            log.warning("event=space-not-checked path=%s error=%s", store.path, error)
+            await asyncio.sleep(POLL_S)
+            continue
         shell.has_room(left)
         if work is not None:
             reclaiming = loop.run_in_executor(None, run_exclusively, root, work)

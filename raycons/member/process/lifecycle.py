@@ -21,6 +21,7 @@ import gc
 import logging
 import os
 import pickle
+from collections.abc import Coroutine
 from functools import partial
 from typing import Any
 
@@ -34,7 +35,7 @@ from raycons.member.clock import boottime
 from raycons.member.monitoring.metrics import MetricsExporter
 from raycons.member.opening import bootstrap, key_value_limits
 from raycons.member.process import status as member_status
-from raycons.member.process.disk_watch import monitor_disk_space
+from raycons.member.process.disk_watch import monitor_disk_space, monitor_files
 from raycons.member.process.faults import InjectedFaults
 from raycons.member.process.local_store import LocalStore
 from raycons.member.process.trace_subscription import TraceSubscription
@@ -50,6 +51,7 @@ from raycons.member.storage.layout import EMPTY, FIRST_GENERATION, GroupKeys, Lo
 from raycons.member.storage.state_view import SnapshotInstaller
 from raycons.store.contract import Space, Store
 from raycons.transport.contract import SUPPORTED_VERSIONS, Address, Greeting, PeerId
+from raycons.transport.tasks import report_death
 
 log = logging.getLogger(__name__)
 
@@ -83,8 +85,10 @@ class MemberProcess:
         self._began = boottime()
         self._serving_since = self._began
         self._changing = asyncio.Lock()
-        self._tasks = {self._loop.create_task(self._open())}
         self._opened = asyncio.Event()
+        self._tasks: set[asyncio.Task[None]] = set()
+        self.dead_tasks: list[str] = []  # each with its exception
+        self._spawn(self._open())
 
     # --- opening ----------------------------------------------------------------------------------
 
@@ -247,6 +251,7 @@ class MemberProcess:
         database = self.local.database
         if database is not None:
             self._spawn(monitor_disk_space(shell, self.local.root, database))
+            self._spawn(monitor_files(shell, self.local.path, database))
 
     def _make_machine(self, state: State) -> Machine:
         bounds = key_value_limits(self.spec.member)
@@ -414,8 +419,9 @@ class MemberProcess:
             )
         self.state, self.reason = state, reason
 
-    def _spawn(self, work: Any) -> None:
-        task = self._loop.create_task(work)
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        task = self._loop.create_task(work, name=work.__qualname__)
+        report_death(task, self.dead_tasks.append)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

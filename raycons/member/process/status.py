@@ -80,6 +80,7 @@ def process_status(member_process: MemberProcess) -> dict[str, Any]:
         "version": __version__,
         "address": str(address) if address is not None else "",
         "isolated": member_process.faults.is_isolated,
+        "dead_tasks": [*member_process.dead_tasks],
         "gateways": local.gateways,
         "store_bytes": local.store.size_bytes() if local.store is not None else 0,
     }

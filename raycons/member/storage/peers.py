@@ -56,7 +56,7 @@ class PeerTable:
             return (
                 f"replica {greeting.id} shows incarnation {greeting.incarnation} of its store, "
                 f"but incarnation {known.incarnation} was seen before: an old copy of the store "
-                "(a restored disk image?) must not serve; remove its directory"
+                "(a restored disk image?) must not serve"
             )
         if greeting.incarnation == known.incarnation and greeting.opening != known.opening:
             return (
@@ -69,7 +69,7 @@ class PeerTable:
                 return (
                     f"replica {greeting.id} was seen at incarnation {known.incarnation} of its "
                     "store, but not by this copy of it (a restored disk image?), which must not "
-                    "serve; remove its directory"
+                    "serve"
                 )
         return None
 
