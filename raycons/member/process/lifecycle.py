@@ -420,7 +420,7 @@ class MemberProcess:
         self.state, self.reason = state, reason
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = self._loop.create_task(work, name=work.__qualname__)
+        task = self._loop.create_task(work, name=getattr(work, "__qualname__", None))
         report_death(task, self.dead_tasks.append)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
