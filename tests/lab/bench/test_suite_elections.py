@@ -25,7 +25,7 @@ def test_timeouts_are_varied_around_the_usual_ones() -> None:
     for one in paused:
         raft = one.shape.raft or RaftSettings()
         assert raft.election_timeout_s * 1e3 == one.case.parameters["election_timeout_ms"]
-        assert raft.heartbeat_interval_s <= raft.election_timeout_s / 2
+        assert raft.heartbeat_interval_s / raft.election_timeout_s == pytest.approx(0.3)
 
 
 def report(**parts: list[float]) -> FailoverReport:

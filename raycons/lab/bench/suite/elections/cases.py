@@ -1,8 +1,8 @@
 """The faults of leaders in each profile, and the election timeouts.
 
-The usual case is a cluster with default settings. Others have shorter or longer timeouts, and
-heartbeats at half of them. Their leaders are only paused, because members notice a killed leader by
-its connections, independently of the timeouts.
+The usual case is a cluster with default settings. Others have shorter or longer timeouts, and the
+heartbeat interval scales with them. Their leaders are only paused, because members notice a killed
+leader by its connections, independently of the timeouts.
 """
 
 from __future__ import annotations
@@ -11,8 +11,9 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from raycons.config import RaftSettings
 from raycons.lab.bench.availability.faults import FaultKind
-from raycons.lab.bench.harness.arena import Shape, timing
+from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.elections.timeline import CLIENTS
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.plan import PlannedCase
@@ -134,7 +135,7 @@ def election_case(
     shape: Shape = DEFAULT_SHAPE,
 ) -> ElectionCase:
     """A fault, with election timeouts from `least_ms` on (0: the default)."""
-    raft = timing(least_ms) if least_ms else None
+    raft = _scaled_timing(least_ms) if least_ms else None
     shape = msgspec.structs.replace(shape, raft=raft)
     return ElectionCase(
         case=_case("election", fault, shape),
@@ -170,6 +171,13 @@ def failover_case(fault: FaultKind, **load: int) -> FailoverCase:
     load = {"clients": CLIENTS, "connections": CLIENTS, **load}
     case = msgspec.structs.replace(case, parameters={**case.parameters, **load})
     return FailoverCase(case=case, shape=DEFAULT_SHAPE, fault=fault, most_rounds=1)
+
+
+def _scaled_timing(least_ms: int) -> RaftSettings:
+    """Keep the default share of the heartbeat, so that a curve over timeouts varies only them."""
+    usual, timeout_s = RaftSettings(), least_ms / 1e3
+    heartbeat_s = usual.heartbeat_interval_s * (timeout_s / usual.election_timeout_s)
+    return RaftSettings(election_timeout_s=timeout_s, heartbeat_interval_s=heartbeat_s)
 
 
 def _case(family: Family, fault: FaultKind, shape: Shape) -> Case:
