@@ -189,6 +189,12 @@ def test_links_of_notebooks_lead_somewhere(path: Path) -> None:
     check_links(path.parent, path.read_text())
 
 
+def test_jupyter_serves_the_manual_that_the_notebooks_link_to() -> None:
+    # Given only a notebook, Jupyter serves nothing outside of that notebook's folder.
+    [command] = re.findall("jupyter lab.*", (ROOT / "README.md").read_text())
+    assert "--notebook-dir=." in command.split()
+
+
 def check_links(folder: Path, text: str) -> None:
     for path, anchor in LINK.findall(text):
         assert not path or (folder / path).exists(), path
