@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections.abc import Mapping, Sequence
 from itertools import combinations, permutations, product
@@ -16,6 +17,14 @@ from raycons.numeric import real_number
 Link = tuple[ReplicaId, ReplicaId]  # sender, receiver
 # In milliseconds; also an array or a DataFrame.
 RoundTrips = float | Sequence[Sequence[float | None]] | Mapping[str, Mapping[str, float]]
+Cells = Mapping[tuple[Any, Any], Any]  # by the labels of their row and column
+
+BLANKS = ("", "-", "--", "\N{EN DASH}", "\N{EM DASH}", "n/a")
+# The labels of rows and columns that summarize the others; "all" is pandas' name for its margins.
+SUMMARIES = (
+    "total", "totals", "grand total", "sum", "all", "mean", "average", "avg", "median", "min",
+    "max",
+)  # fmt: skip
 
 
 class Links(NamedTuple):
@@ -92,10 +101,12 @@ def _read_table(table: Any) -> tuple[list[Any], list[list[Any]]]:
     """The labels, or else numbers from 0, and a square matrix in their order."""
     try:
         if isinstance(table, Mapping):
-            return _align({(a, b): ms for a, row in table.items() for b, ms in row.items()})
+            return _align(
+                {(a, b): _read_cell(ms) for a, row in table.items() for b, ms in row.items()}
+            )
         if hasattr(table, "columns"):
             return _read_frame(table)
-        rows = _square([list(row) for row in getattr(table, "values", table)])
+        rows = _square([[*map(_read_cell, row)] for row in getattr(table, "values", table)])
     except BadArgument:
         raise
     except (TypeError, ValueError, AttributeError):
@@ -108,9 +119,11 @@ def _read_table(table: Any) -> tuple[list[Any], list[list[Any]]]:
 
 def _read_frame(frame: Any) -> tuple[list[Any], list[list[Any]]]:
     index, columns = list(frame.index), list(frame.columns)
-    rows = frame.astype(object).where(frame.notna(), None).to_numpy().tolist()
+    values = frame.astype(object).where(frame.notna(), None).to_numpy().tolist()
+    rows = [[*map(_read_cell, row)] for row in values]
     are_unique = len({*index}) + len({*columns}) == len(index) + len(columns)
-    share_names = any(isinstance(label, str) for label in {*index} & {*columns})
+    shared = {*map(_folded, index)} & {*map(_folded, columns)}
+    share_names = any(isinstance(label, str) for label in shared)
     if are_unique and (share_names or {*index} == {*columns}):
         return _align(
             {(a, b): rows[i][j] for i, a in enumerate(index) for j, b in enumerate(columns)}
@@ -120,13 +133,75 @@ def _read_frame(frame: Any) -> tuple[list[Any], list[list[Any]]]:
     return index if any(isinstance(label, str) for label in index) else columns, _square(rows)
 
 
-def _align(cells: Mapping[tuple[Any, Any], Any]) -> tuple[list[Any], list[list[Any]]]:
-    labels = list(dict.fromkeys([*(a for a, _ in cells), *(b for _, b in cells)]))
-    only_rows = {a for a, _ in cells} - {b for _, b in cells}
-    only_columns = {b for _, b in cells} - {a for a, _ in cells}
-    for a, b in product(only_rows, only_columns):
-        if real_number(cells.get((a, b))) == 0:  # on the diagonal, so they mean one member
-            raise BadArgument(f"rtt_ms has a row {a!r}, but calls its column {b!r}")
+def _read_cell(cell: Any) -> Any:
+    """One dash in a file turns the numbers of its column into text.
+
+    >>> [_read_cell(each) for each in (" 90", "-", "far", 7)]
+    [90.0, None, 'far', 7]
+    """
+    if not isinstance(cell, str):
+        return cell
+    with contextlib.suppress(ValueError):
+        return float(cell)
+    return None if _folded(cell) in BLANKS else cell
+
+
+def _folded(label: Any) -> Any:
+    return label.strip().casefold() if isinstance(label, str) else label
+
+
+def _axes(cells: Cells) -> tuple[list[Any], list[Any]]:
+    """The labels of the rows, and those of the columns."""
+    return [*dict.fromkeys(a for a, _ in cells)], [*dict.fromkeys(b for _, b in cells)]
+
+
+def _with_row_spelling(cells: Cells) -> Cells:
+    """Rename each column whose label differs from its row's only in case or padding."""
+    rows, columns = _axes(cells)
+    unmatched = {_folded(a): a for a in rows if a not in columns}
+    renamed = {b: unmatched.pop(_folded(b), b) for b in columns if b not in rows}
+    return {(a, renamed.get(b, b)): ms for (a, b), ms in cells.items()}
+
+
+def _without_summaries(cells: Cells) -> Cells:
+    """Drop totals and averages. A member with such a name is at no distance from itself."""
+    labels = {label for pair in cells for label in pair if _folded(label) in SUMMARIES}
+    dropped = {label for label in labels if cells.get((label, label)) != 0}
+    kept = {pair: ms for pair, ms in cells.items() if dropped.isdisjoint(pair)}
+    return kept if min(map(len, _axes(kept))) > 1 else cells
+
+
+def _check_spelling(cells: Cells) -> None:
+    """Refuse a row and a column that are one member. A triangle also has labels on one side."""
+    rows, columns = _axes(cells)
+    shared = [label for label in rows if label in columns]
+    is_full = all(cells.get(pair) for pair in permutations(shared, 2)) and not any(
+        _is_blank(cells.get(pair)) for pair in product(rows, columns)
+    )
+    for (i, a), (j, b) in product(enumerate(rows), enumerate(columns)):
+        if a not in columns and b not in rows:
+            is_diagonal = is_full and (len(shared) > 1 or (bool(shared) and i == j))
+            if is_diagonal or real_number(cells.get((a, b))) == 0:
+                raise BadArgument(f"rtt_ms has a row {a!r}, but calls its column {b!r}")
+
+
+def _check_no_total(cells: Cells, labels: Sequence[Any]) -> None:
+    """Refuse a last row or column with the sums of the others, whatever it is called."""
+    if len(labels) < 4 or not isinstance(labels[-1], str):  # fewer can add up by chance
+        return
+    *members, last = labels
+    for table in cells, {(b, a): ms for (a, b), ms in cells.items()}:
+        rows = [[real_number(table.get((a, b))) or 0.0 for b in labels] for a in members]
+        if all(math.isclose(sum(parts), total) and total > max(parts) for *parts, total in rows):
+            raise BadArgument(f"in rtt_ms, {last!r} is the sum of the others: remove it")
+
+
+def _align(cells: Cells) -> tuple[list[Any], list[list[Any]]]:
+    cells = _without_summaries(_with_row_spelling(cells))
+    rows, columns = _axes(cells)
+    labels = list(dict.fromkeys([*rows, *columns]))
+    _check_spelling(cells)
+    _check_no_total(cells, labels)
     names = [member_label(id) for id in range(1, len(labels) + 1)]
     if {*labels} == {*names}:
         labels = names

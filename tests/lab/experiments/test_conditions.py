@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from typing import Any
 
 import numpy as np
@@ -18,6 +19,13 @@ SITES = ["ohio", "paris", "tokyo"]
 MATRIX = [[0, 20, 60], [20, 0, 80], [60, 80, 0]]
 TABLE = pd.DataFrame(MATRIX, index=SITES, columns=SITES)
 PROTOCOLS = ["raft", "multipaxos", "caspaxos"]
+
+
+def from_csv(*lines: str) -> pd.DataFrame:
+    return pd.read_csv(io.StringIO("\n".join(lines)), index_col=0)
+
+
+MEASURED = TABLE + 1.5 * np.eye(3)  # as `ping` reports it
 
 
 def measure(x: Experiment, seconds: float = 0.6) -> pd.DataFrame:
@@ -40,6 +48,16 @@ def measure(x: Experiment, seconds: float = 0.6) -> pd.DataFrame:
         [[0, 20, 60], [0, 80], [0]],
         {"ohio": {"tokyo": 60, "paris": 20}, "paris": {"tokyo": 80}},
         {"m3": {"m1": 60, "m2": 80}, "m2": {"m1": 20}},
+        MEASURED.rename(columns={"ohio": " Ohio"}),
+        MEASURED[SITES[::-1]].rename(columns=str.upper),
+        MEASURED.iloc[:2, 1:],
+        MEASURED.assign(Total=MEASURED.sum(axis=1)),
+        MEASURED.assign(mean=MEASURED.mean(axis=1).round()).T,
+        MEASURED.stack().reset_index().pivot_table(0, "level_0", "level_1", margins=True),
+        from_csv(",ohio,paris,tokyo", "ohio,-,20,60", "paris,20,-,80", "tokyo,60,80,-"),
+        from_csv(",ohio,paris,tokyo", "ohio,x,20,60", "paris,-,x,80", "tokyo,-,-,x"),
+        [["-"], [20, "-"], [60, 80, "-"]],
+        {"ann": {"bob": 20, "max": 60}, "bob": {"max": 80}},
     ],
 )
 def test_every_form_of_a_table_means_the_same(table: Any) -> None:
@@ -55,7 +73,11 @@ def test_a_table_sets_the_members_and_their_labels() -> None:
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"rtt_ms": TABLE.rename(columns={"tokyo": "Tokyo"})}, "'tokyo'.*'Tokyo'"),
+        ({"rtt_ms": TABLE.rename(columns={"tokyo": "tokio"})}, "'tokyo'.*'tokio'"),
+        ({"rtt_ms": MEASURED.rename(columns={"ohio": "oiho"})}, "'ohio'.*'oiho'"),
+        ({"rtt_ms": MEASURED.iloc[:2, :2].rename(columns={"ohio": "oiho"})}, "'ohio'.*'oiho'"),
+        ({"rtt_ms": MEASURED.assign(Summe=MEASURED.sum(axis=1))}, "'Summe' is the sum"),
+        ({"rtt_ms": from_csv(",a,b", "a,-,20", "b,2O,-")}, r"\['b'\]\['a'\]='2O'"),
         ({"rtt_ms": {"a": {"b": 1, "c": 2}}}, "between 'b' and 'c'"),
         ({"rtt_ms": [[20], [60, 80]]}, "zeros on its diagonal"),
         ({"clients": ["m4"]}, "list of members"),
