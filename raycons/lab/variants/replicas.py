@@ -56,6 +56,7 @@ def replica_factory(
         raise BadArgument(
             f"{variant.__name__} defines its own quorums, so it cannot have quorums= or roles="
         )
+    pre_vote = pre_vote and variant.pre_vote
     if issubclass(variant, Raft):
         return partial(_RaftVariant, variant, pre_vote)
     return partial(_MultiPaxosVariant, variant, pre_vote)

@@ -17,6 +17,8 @@ class Rules:
 
     protocol: ClassVar[str]
     """The protocol's name."""
+    pre_vote: ClassVar[bool] = True
+    """Set it to False for elections as in the papers, like the argument of `Experiment`."""
     member: str
     """The name of this member, such as "m1"."""
     settings: RaftSettings
