@@ -27,6 +27,7 @@ MARKS = (
 )
 # Above this ratio of the largest to the smallest value, the scale is logarithmic.
 LOG_SCALE_RATIO = 20.0
+FAINT = 'opacity=".45" stroke-dasharray="2 3"'
 
 
 class Point(NamedTuple):
@@ -49,6 +50,12 @@ class Line(NamedTuple):
 
     name: str
     points: Sequence[Point]
+    earlier: Sequence[Point] = ()  # the same in an earlier run, drawn faintly
+
+    @property
+    def earlier_name(self) -> str:
+        """The name of the faint line."""
+        return f"{self.name}, earlier run"
 
 
 class Scale(NamedTuple):
@@ -142,7 +149,7 @@ def plot(
         filled: whether to shade the area below each line.
         x_ticks: the positions to label on the x axis, in order; by default, round values.
     """
-    points = [point for line in lines for point in line.points]
+    points = [point for line in lines for point in (*line.points, *line.earlier)]
     covered = [*x_covers, *(point.x for point in points if math.isfinite(point.x))]
     xs = _x_scale(covered or [0.0], moments, from_zero=marked)
     reach = [value for one in points if one.is_known for value in (one.y, one.low, one.high)]
@@ -151,11 +158,14 @@ def plot(
     for moment in moments:
         x = xs.at(moment)
         drawn.append(f'<path class="moment" d="M{x:.1f} {TOP + 14}V{HEIGHT - BOTTOM}"/>')
+    earlier = {n: Line(it.earlier_name, it.earlier) for n, it in enumerate(lines) if it.earlier}
+    for number, line in earlier.items():
+        drawn += (f"<g {FAINT}>", *_line(number, line, xs, ys, marked=marked), "</g>")
     for number, line in enumerate(lines):
         if filled:
             drawn.append(_area(number, line, xs, ys))
         drawn += _line(number, line, xs, ys, marked=marked)
-    return _svg(alt_text(title, x_title, y_title, lines), HEIGHT, drawn)
+    return _svg(alt_text(title, x_title, y_title, [*lines, *earlier.values()]), HEIGHT, drawn)
 
 
 def alt_text(title: str, x_title: str, y_title: str, lines: Sequence[Line]) -> str:
@@ -256,13 +266,13 @@ def stacked_bars(
     return _svg(f"{title}. {x_title}. {told}.", height, drawn)
 
 
-def legend_mark(number: int, *, marked: bool = True) -> str:
+def legend_mark(number: int, *, marked: bool = True, faint: bool = False) -> str:
     """A sample of a line for the legend."""
     mark = _mark(number, 15, 7) if marked else ""
-    return (
-        f'<svg class="key s{number}" viewBox="0 0 30 14" aria-hidden="true">'
-        f'<path class="line" d="M1 7H29"/>{mark}</svg>'
-    )
+    sample = f'<path class="line" d="M1 7H29"/>{mark}'
+    if faint:
+        sample = f"<g {FAINT}>{sample}</g>"
+    return f'<svg class="key s{number}" viewBox="0 0 30 14" aria-hidden="true">{sample}</svg>'
 
 
 def _bar_name(name: str, y: int) -> str:

@@ -64,14 +64,17 @@ def run_missing_rounds(plan: Plan, records: ResultStore) -> None:
     from raycons.lab.bench.suite.plan import durations_s
     from raycons.lab.bench.suite.resuming import reuse_note
     from raycons.lab.bench.suite.runner import begin_suite, missing_rounds
+    from raycons.lab.grids.simulated import simulate_rounds
 
+    if plan.hosts > 1 and plan.is_simulated:
+        raise BadArgument(f"hosts={plan.hosts}: a simulated grid runs in one process")
     if plan.hosts > 1 and not has_chosen_ray():
         raise BadArgument(
             f"hosts={plan.hosts} needs a Ray cluster: pass --ray, or use `raycons bench submit`"
         )
     with contextlib.ExitStack() as stack:
         count = 1
-        if has_chosen_ray():
+        if has_chosen_ray() and not plan.is_simulated:
             join_or_start_ray()
             count = asyncio.run(reserve_hosts(stack.enter_context(HostReservation()), plan))
         begin_suite(records, plan, describe_environment(count))
@@ -79,7 +82,9 @@ def run_missing_rounds(plan: Plan, records: ResultStore) -> None:
         rounds = missing_rounds(plan, records)
         if reused := reuse_note(plan, records, rounds):
             note(reused)
-        if rounds:
+        if rounds and plan.is_simulated:
+            asyncio.run(simulate_rounds(rounds, records, stderr))
+        elif rounds:
             minutes = (plan.set_up_s + sum(durations_s(rounds))) / 60
             note(f"{len(rounds)} rounds of {len(plan.cases)} cases: about {minutes:.0f} minutes")
             run(lambda: measure_rounds(rounds, records, stderr), None)

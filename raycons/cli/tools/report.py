@@ -2,19 +2,28 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 import click
 import msgspec
 
-from raycons.cli.output import Format, emit, format_option, note
+from raycons.cli.output import Format, emit, format_option, note, text
+from raycons.lab.bench.options import TOLERANCE_PERCENT
+
+if TYPE_CHECKING:
+    from raycons.lab.report.verdicts import MetricChange
 
 
 class ReportFiles(msgspec.Struct, frozen=True):
-    """The files of a report."""
+    """The files of a report, and how it differs from an earlier run."""
 
     page: str
     summary: str
+    changes: Sequence[Any] = ()
+    regressions: Sequence[Any] | None = None  # None: without --fail-if-worse
 
 
 @click.command(name="report")
@@ -27,6 +36,18 @@ class ReportFiles(msgspec.Struct, frozen=True):
     help="Compare with the directory of an earlier run, and list changes beyond the noise.",
 )
 @click.option(
+    "--fail-if-worse",
+    is_flag=True,
+    help="Exit with 1 if a throughput, median latency or median failover time is worse than in "
+    "OTHER by more than the noise and the tolerance, or if its case has failed.",
+)
+@click.option(
+    "--tolerance",
+    type=click.FloatRange(min=0),
+    metavar="PERCENT",
+    help=f"How much worse a metric may get with --fail-if-worse.  [default: {TOLERANCE_PERCENT:g}]",
+)
+@click.option(
     "--out",
     type=click.Path(path_type=Path),
     default=None,
@@ -34,15 +55,44 @@ class ReportFiles(msgspec.Struct, frozen=True):
     "DIRECTORY.",
 )
 @format_option
-def command(directory: Path, against: Path | None, out: Path | None, form: Format) -> None:
+def command(
+    directory: Path,
+    against: Path | None,
+    fail_if_worse: bool,
+    tolerance: float | None,
+    out: Path | None,
+    form: Format,
+) -> int:
     """Write a suite's results as a web page.
 
     A Markdown summary is written next to it.
     """
     from raycons.lab.report import write
 
+    if fail_if_worse and against is None:
+        raise click.UsageError("--fail-if-worse needs --against")
+    if tolerance is not None and not fail_if_worse:
+        raise click.UsageError("--tolerance needs --fail-if-worse")
     written = write(directory, against, out or directory / "report.html")
     for problem in written.problems:
         note(problem)
-    report = ReportFiles(str(written.page), str(written.summary))
-    emit(report, form, lambda: f"page: {report.page}\nsummary: {report.summary}")
+    tolerance = TOLERANCE_PERCENT if tolerance is None else tolerance
+    worse = written.regressions(tolerance) if fail_if_worse else None
+    report = ReportFiles(str(written.page), str(written.summary), written.changes, worse)
+    emit(report, form, lambda: "\n".join(_lines(report)))
+    return 1 if worse else 0
+
+
+def _lines(report: ReportFiles) -> Iterator[str]:
+    yield f"page: {report.page}\nsummary: {report.summary}"
+    if counts := Counter(change.verdict for change in report.changes):
+        yield f"metrics: {', '.join(f'{count} {verdict}' for verdict, count in counts.items())}"
+    if report.regressions is not None:
+        yield f"regressions: {len(report.regressions)}"
+        yield from map(_describe, report.regressions)
+
+
+def _describe(change: MetricChange) -> str:
+    now = change.verdict if change.after is None else text(change.after)
+    percent = "" if change.percent is None else f" ({change.percent:+.0f} %)"
+    return f"  {change.case}: {change.metric} was {text(change.before)}, now {now}{percent}"

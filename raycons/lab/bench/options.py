@@ -24,3 +24,4 @@ PEERS = (  # of `raycons.lab.bench.suite.peers.catalogue`
     "actor",
     "bound",
 )
+TOLERANCE_PERCENT = 30.0  # a main metric may get this much worse before a comparison fails

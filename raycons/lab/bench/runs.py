@@ -229,7 +229,7 @@ def summarize_trials(fault: FaultKind, done: list[Trial], status: ClusterStatus)
         fault=fault,
         trials=len(done),
         failover_ms=milliseconds([trial.failover_s for trial in done]),
-        **_phase_durations(done),
+        **phase_durations(done),
         restless=sum(trial.restless for trial in done),
         replicas=len(status.members),
         storage=status.storage,
@@ -238,7 +238,7 @@ def summarize_trials(fault: FaultKind, done: list[Trial], status: ClusterStatus)
     )
 
 
-def _phase_durations(done: list[Trial]) -> dict[str, Milliseconds]:
+def phase_durations(done: list[Trial]) -> dict[str, Milliseconds]:
     """The parts of the interruptions, if they are known for all trials."""
     parts = [trial.phases for trial in done if trial.phases is not None]
     if len(parts) < len(done):

@@ -137,12 +137,12 @@ class SimulatedBackend(SimulatedBase["_Member"]):
 
     def leader_status(self, timeout_s: float) -> dict[str, Any]:
         """See BuiltInBackend."""
-        reply = self._request(partial(self._admin.core.inspect, None, GetStatus(0)), timeout_s)
+        reply = self._request(partial(self.admin.core.inspect, None, GetStatus(0)), timeout_s)
         return msgspec.msgpack.decode(reply.status, type=dict[str, Any])
 
     def change_members(self, action: Action, based_on: Index, timeout_s: float) -> None:
         """See BuiltInBackend."""
-        self._request(partial(self._admin.core.change_members, action, based_on), timeout_s)
+        self._request(partial(self.admin.core.change_members, action, based_on), timeout_s)
 
     def create(self, id: ReplicaId) -> AddLearner:
         """See BuiltInBackend."""
@@ -153,15 +153,16 @@ class SimulatedBackend(SimulatedBase["_Member"]):
         return AddLearner(id, member.nonce, member.host)
 
     @cached_property
-    def _admin(self) -> _Client:
+    def admin(self) -> _Client:
+        """A further client, outside of the workload and its history."""
         client = _Client(len(self._connections), 0, self)
         client.start()
         return client
 
     def _request(self, begin: Callable[..., object], timeout_s: float) -> Any:
         results: list[Any] = []
-        begin(self._admin.now + timeout_s, results.append)
-        self._admin.end_turn()
+        begin(self.admin.now + timeout_s, results.append)
+        self.admin.end_turn()
         self.run(math.inf, lambda: bool(results))
         if isinstance(results[0], Exception):
             raise results[0]

@@ -99,7 +99,9 @@ def _has_depth(value: object, depth: int) -> bool:
     return depth == 0 and real_number(value) is not None
 
 
-def _one_of(*choices: str) -> Parse:
+def one_of(*choices: str) -> Parse:
+    """Accept these names."""
+
     def parse(value: Any) -> str:
         if value not in choices:
             raise ValueError(" or ".join(map(repr, choices)))
@@ -181,10 +183,10 @@ AXES = {
     "max_p99_ms": Axis(None, _bound, optional=True),
     "value_bytes": Axis(DEFAULT_VALUE_BYTES, integer(0, MemberSettings().max_value_bytes)),
     "read_share": Axis(0.0, _share),
-    "transport": Axis("tcp", _one_of(*TRANSPORTS)),
-    "storage": Axis("disk", _one_of(*STORAGES)),
+    "transport": Axis("tcp", one_of(*TRANSPORTS)),
+    "storage": Axis("disk", one_of(*STORAGES)),
     "rtt_ms": Axis(0.0, _round_trips, depth=2),
     "leader": Axis(None, _member, optional=True),
     "election_timeout_ms": Axis(None, integer(1), optional=True),
-    "fault": Axis(None, _one_of(*SINGLE_NODE_FAULTS), optional=True),
+    "fault": Axis(None, one_of(*SINGLE_NODE_FAULTS), optional=True),
 }

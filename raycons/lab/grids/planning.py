@@ -22,17 +22,41 @@ from raycons.lab.bench.suite.elections.cases import ElectionCase
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.loads.ycsb import OperationMix
 from raycons.lab.bench.suite.plan import Plan
-from raycons.lab.bench.suite.records import AUTO, GRID, PER_CLIENT, PER_PROCESS, Case
-from raycons.lab.bench.suite.setups import ClusterCase, Setup
+from raycons.lab.bench.suite.records import (
+    AUTO,
+    GRID,
+    PER_CLIENT,
+    PER_PROCESS,
+    SIMULATED_BACKEND,
+    Case,
+)
+from raycons.lab.bench.suite.setups import Setup
 from raycons.lab.chaos.kinds import unsupported_reason
-from raycons.lab.grids.axes import AXES, LabeledTable, axis_values, checked, integer
+from raycons.lab.grids.axes import AXES, LabeledTable, axis_values, checked, integer, one_of
+from raycons.lab.grids.simulated import SimulatedCase
 from raycons.lab.report.formatting import roles_text
 from raycons.lab.variants.links import Links, one_way_delays, table_size
 from raycons.lab.variants.replicas import replica_factory
 from raycons.lab.variants.runner import with_runner
 from raycons.member.monitoring.trace_recorder import member_label
 
-OPTIONS = {"rounds": 3, "seconds": 2.0, "trials": 3, "hosts": 1, "skip_impossible": False}
+OPTIONS = {
+    "backend": "ray",
+    "rounds": 3,
+    "seconds": 2.0,
+    "trials": 3,
+    "hosts": 1,
+    "skip_impossible": False,
+}
+# Why a simulation accepts only the default of these parameters.
+NOT_SIMULATED = {
+    "processes": "clients need no CPU time there",
+    "max_p99_ms": "CPU time is free there, so there is no highest rate",
+    "value_bytes": "the size of a value costs no time there",
+    "transport": "it models only TCP",
+    "storage": "it models only disks",
+    "hosts": "it runs in this process",
+}
 WARM_UP_S = 0.5
 WARM_UP_ROUND_TRIPS = 4
 MAX_REASONS = 5  # in one message
@@ -48,15 +72,19 @@ def plan_grid(grid: Mapping[str, Any]) -> Plan:
     _check_names(grid)
     axes = {name: axis_values(name, grid.get(name, axis.default)) for name, axis in AXES.items()}
     _check_variants(axes["protocol"])
+    options = {**OPTIONS, **grid}
+    hosts = check_hosts(options["hosts"])
+    backend = checked("backend", options["backend"], one_of("ray", SIMULATED_BACKEND))
+    if backend == SIMULATED_BACKEND:
+        _check_simulated(axes | {"hosts": [hosts]})
     if any(axes["max_p99_ms"]) and not (AUTO in axes["rate"] and None in axes["fault"]):
         raise BadArgument(
             f"max_p99_ms bounds the search for the highest rate, which needs rate={AUTO!r} and a"
             " combination without a fault"
         )
-    options = {**OPTIONS, **grid}
     rounds, trials = (checked(name, options[name], integer(1)) for name in ("rounds", "trials"))
     seconds = check_seconds("seconds", options["seconds"])
-    cases: dict[str, ClusterCase] = {}
+    cases: dict[str, LoadCase | ElectionCase] = {}
     impossible: dict[str, list[str]] = {}  # combinations by reason
     for values in itertools.product(*axes.values()):
         combination = dict(zip(axes, values, strict=True))
@@ -76,16 +104,18 @@ def plan_grid(grid: Mapping[str, Any]) -> Plan:
                 f" measure the other {len(cases)}:\n{listing}"
             )
         warnings.warn(f"skipping impossible combinations:\n{listing}", stacklevel=3)
+    if backend == SIMULATED_BACKEND:
+        return Plan(profile=GRID, cases=tuple(map(_simulated, cases.values())), rounds=rounds)
     return Plan(
         profile=GRID,
         cases=tuple(cases.values()),
         rounds=rounds,
-        hosts=check_hosts(options["hosts"]),
+        hosts=hosts,
         max_nodes=max(planned.wanted_nodes for planned in cases.values()),
     )
 
 
-def _plan_case(combination: Combination, seconds: float, trials: int) -> ClusterCase:
+def _plan_case(combination: Combination, seconds: float, trials: int) -> LoadCase | ElectionCase:
     setup, share, fault = _setup(combination), combination["read_share"], combination["fault"]
     _check_network(setup)
     # Raises if a rule could not take effect, or cannot be sent to the members.
@@ -119,6 +149,22 @@ def _plan_case(combination: Combination, seconds: float, trials: int) -> Cluster
     _check_fault(setup, fault)
     return ElectionCase(
         case=load.case, shape=setup.shape, dedicated=setup, fault=fault, trials=trials, load=load
+    )
+
+
+def _simulated(planned: LoadCase | ElectionCase) -> SimulatedCase:
+    """The same case in virtual time. It has another name, so no report confuses the two."""
+    parameters = {"backend": SIMULATED_BACKEND, **planned.case.parameters}
+    case = replace(planned.case, name=f"simulated-{planned.case.name}", parameters=parameters)
+    if isinstance(planned, LoadCase):
+        return SimulatedCase(case=case, most_rounds=planned.most_rounds, load=planned)
+    assert planned.load is not None
+    return SimulatedCase(
+        case=case,
+        most_rounds=planned.most_rounds,
+        load=planned.load,
+        fault=planned.fault,
+        trials=planned.trials,
     )
 
 
@@ -225,6 +271,19 @@ def _check_fault(setup: Setup, fault: str) -> None:
         reason = "a killed member in memory is replaced by a new one, so it cannot lead again"
     if reason:
         raise BadArgument(f"fault={fault!r} cannot be measured: {reason}")
+
+
+def _check_simulated(values: Mapping[str, Sequence[Any]]) -> None:
+    defaults = {name: axis.default for name, axis in AXES.items()} | OPTIONS
+    refused = [("rate", AUTO, NOT_SIMULATED["max_p99_ms"])] * (AUTO in values["rate"])
+    for name, reason in NOT_SIMULATED.items():
+        refused += [(name, value, reason) for value in values[name] if value != defaults[name]]
+    if refused:
+        name, value, reason = refused[0]
+        raise BadArgument(
+            f"{name}={value!r} cannot be measured in a simulation, because {reason}: leave it out,"
+            ' or use backend="ray"'
+        )
 
 
 def _check_names(grid: Mapping[str, Any]) -> None:

@@ -92,7 +92,8 @@ class Results:
             against: an earlier run to compare with. The report lists changes that exceed the noise.
 
         Returns:
-            The paths `page` and `summary`. A notebook displays the page.
+            The paths `page` and `summary`. A notebook displays the page. With `against`, `changes`
+            lists each metric of both runs, and `regressions()` those that got clearly worse.
         """
         earlier = against.path if isinstance(against, Results) else against
         file = self.path / "report.html" if path is None else Path(path).expanduser()

@@ -11,7 +11,7 @@ import warnings
 from collections.abc import Coroutine, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
 import uvloop
 from rich.console import Console
@@ -23,11 +23,13 @@ from raycons.lab.bench.harness.hosts import HostReservation
 from raycons.lab.bench.harness.placement import reserve_hosts
 from raycons.lab.bench.suite.dispatch import measure_rounds
 from raycons.lab.bench.suite.environment import describe_environment
+from raycons.lab.bench.suite.plan import Plan
 from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.bench.suite.resuming import open_results, reuse_note
 from raycons.lab.bench.suite.runner import begin_suite, missing_rounds
 from raycons.lab.grids.planning import plan_grid
 from raycons.lab.grids.results import Results
+from raycons.lab.grids.simulated import simulate_rounds
 
 T = TypeVar("T")
 
@@ -50,6 +52,7 @@ def sweep(
     leader: int | str | Iterable[int | str | None] | None = None,
     election_timeout_ms: int | Iterable[int | None] | None = None,
     fault: str | Iterable[str | None] | None = None,
+    backend: Literal["ray", "simulated"] = "ray",
     rounds: int = 3,
     seconds: float = 2.0,
     trials: int = 3,
@@ -57,10 +60,10 @@ def sweep(
     skip_impossible: bool = False,
     out: str | os.PathLike[str] | None = None,
 ) -> Results:
-    """Measure every combination of the parameters on temporary clusters of Ray actors.
+    """Measure every combination of the parameters on temporary clusters, on Ray or simulated.
 
-    Each parameter from `protocol` to `fault` is a value or a list. The sweep uses the running Ray
-    cluster or starts one. If a combination fails, it warns and measures the rest.
+    Each parameter from `protocol` to `fault` is a value or a list. If a combination fails, the
+    sweep warns and measures the rest.
 
     Args:
         protocol: "raft", "multipaxos", "caspaxos", or a subclass of `Raft` or `MultiPaxos`.
@@ -90,6 +93,10 @@ def sweep(
             None is the transport's default.
         fault: None measures throughput and latency. "kill", "pause", "partition" and "transfer"
             hit the leader under the same load, and measure the failover time.
+        backend: "ray" uses the running Ray cluster or starts one. "simulated" measures failovers,
+            latency and messages in virtual time. CPU time is free there, so it refuses
+            `rate="auto"`, `max_p99_ms`, `processes`, `value_bytes`, `transport`, `storage` and
+            `hosts`.
         rounds: how many times to measure each combination. The combinations alternate.
         seconds: the duration of a round without a fault, after a warm-up.
         trials: the number of faults in a round with a fault.
@@ -105,11 +112,9 @@ def sweep(
         ClusterError: the `hosts` did not join within 15 minutes.
     """
     plan = plan_grid({name: value for name, value in locals().items() if name != "out"})
-    check_not_in_worker("raycons.lab.sweep")
-    join_or_start_ray()
     with contextlib.ExitStack() as stack:
-        machines = _run(reserve_hosts(stack.enter_context(HostReservation()), plan))
-        join_ray_and_await_nodes()
+        machines = 1 if plan.is_simulated else _join_ray(plan, stack)
+        measure = simulate_rounds if plan.is_simulated else measure_rounds
         folder = tempfile.mkdtemp(prefix="raycons-results-") if out is None else out
         records = open_results(Path(folder).expanduser().absolute())
         begin_suite(records, plan, describe_environment(machines))
@@ -119,7 +124,7 @@ def sweep(
             sys.stderr.write(f"raycons: {reused}\n")
         try:
             if missing:
-                _run(measure_rounds(missing, records, Console(stderr=True)))
+                _run(measure(missing, records, Console(stderr=True)))
         except KeyboardInterrupt as interrupt:
             interrupt.add_note(f"To resume, repeat the sweep with out={str(records.path)!r}.")
             raise
@@ -127,6 +132,15 @@ def sweep(
     for message in (*results.failures, *_searches_without_rate(records)):
         warnings.warn(message, stacklevel=2)
     return results
+
+
+def _join_ray(plan: Plan, stack: contextlib.ExitStack) -> int:
+    """Wait for the plan's hosts, and keep them until the stack closes; returns their number."""
+    check_not_in_worker("raycons.lab.sweep")
+    join_or_start_ray()
+    machines = _run(reserve_hosts(stack.enter_context(HostReservation()), plan))
+    join_ray_and_await_nodes()
+    return machines
 
 
 def _searches_without_rate(records: ResultStore) -> Iterator[str]:

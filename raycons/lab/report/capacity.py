@@ -73,13 +73,17 @@ def curves(results: Sequence[Result]) -> list[Curve]:
     return [Curve(case, [by[key] for key in sorted(by)]) for case, by in groups.values() if by]
 
 
-def curve_pictures(found: Sequence[Curve], figure: str) -> Iterator[Picture]:
+def curve_pictures(
+    found: Sequence[Curve], figure: str, earlier: Sequence[Curve] = ()
+) -> Iterator[Picture]:
     """A latency against the achieved throughput.
 
     Overloads are left out if possible, because their latency depends on how long they last.
     """
     lines = [(curve.case, points) for curve in found if (points := [*_points(curve, figure)])]
-    yield from line_pictures(f"{title_text(figure)} against throughput", THROUGHPUT, figure, lines)
+    old = [(curve.case, [*_points(curve, figure)]) for curve in earlier]
+    title = f"{title_text(figure)} against throughput"
+    yield from line_pictures(title, THROUGHPUT, figure, lines, earlier=old)
 
 
 def _points(curve: Curve, figure: str) -> Iterator[Point]:

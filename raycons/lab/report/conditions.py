@@ -28,6 +28,8 @@ SETTINGS = {
 
 def distortions(reading: LoadedSuite) -> list[str]:
     """Warnings about too few cores and other load, for the top of the report."""
+    if reading.is_simulated:
+        return []
     nodes = _nodes(reading)
     if not nodes:
         return list(_estimated_distortions(reading))
@@ -79,6 +81,7 @@ def store_disks(reading: LoadedSuite) -> dict[str, float]:
         for result in reading.results
         if result.case.parameters.get("storage") != "memory"
         and result.case.family != "simulated-election"
+        and not result.case.is_simulated
     ]
     found: dict[str, float] = {}
     for uses in _nodes(reading._replace(results=results)):

@@ -106,9 +106,21 @@ def parameter_point(result: Result, along: str, figure: str) -> Point:
 
 
 def distributions(
-    results: Sequence[Result], samples: Mapping[str, Mapping[str, Samples]]
+    results: Sequence[Result],
+    samples: Mapping[str, Mapping[str, Samples]],
+    earlier_samples: Mapping[str, Mapping[str, Samples]] | None = None,
 ) -> Iterator[Picture]:
     """For each case, the share of its trials that ended within a given time."""
+    lines, earlier = (_cumulative(results, each) for each in (samples, earlier_samples or {}))
+    title = "distribution of failover times"
+    yield from line_pictures(
+        title, "time_ms", "trials_percent", lines, marked=False, earlier=earlier
+    )
+
+
+def _cumulative(
+    results: Sequence[Result], samples: Mapping[str, Mapping[str, Samples]]
+) -> list[tuple[Case, list[Point]]]:
     lines = []
     for result in results:
         values = pooled_samples(samples.get(result.case.name, {}))
@@ -118,8 +130,7 @@ def distributions(
             percents = np.repeat(100 * shares, 2)[1:-1].tolist()
             corners = zip(np.repeat(times_ms, 2).tolist(), percents, strict=True)
             lines.append((result.case, [Point(x, y, y, y) for x, y in corners]))
-    title = "distribution of failover times"
-    yield from line_pictures(title, "time_ms", "trials_percent", lines, marked=False)
+    return lines
 
 
 def most_common_values(results: Sequence[Result]) -> dict[str, Value | None]:
@@ -180,17 +191,30 @@ def line_pictures(
     without: str = "",
     *,
     marked: bool = True,
+    earlier: Sequence[tuple[Case, Sequence[Point]]] = (),
 ) -> Iterator[Picture]:
-    """Draw a line for each case, in as many pictures as they need."""
+    """Draw a line for each case, and its `earlier` one, in as many pictures as they need."""
     cases = [case for case, _ in lines]
+    old = {case.identity: points for case, points in earlier}
     for panel in panels(cases, without) if cases else ():
         common, names = common_and_distinct([cases[number] for number in panel], without)
-        drawn = [Line(name, lines[number][1]) for name, number in zip(names, panel, strict=True)]
+        drawn = [
+            Line(name, lines[number][1], old.get(cases[number].identity, ()))
+            for name, number in zip(names, panel, strict=True)
+        ]
         values = {point.x for line in drawn for point in line.points} if x == without else set()
         svg = plot(title, heading(x), heading(y), drawn, marked=marked, x_ticks=sorted(values))
         keys = [
             LegendEntry(line.name + _bound_suffix(line.points), legend_mark(n, marked=marked))
             for n, line in enumerate(drawn)
+        ]
+        keys += [
+            LegendEntry(
+                line.earlier_name + _bound_suffix(line.earlier),
+                legend_mark(n, marked=marked, faint=True),
+            )
+            for n, line in enumerate(drawn)
+            if line.earlier
         ]
         yield Picture(_capitalize(title), svg, keys, common)
 

@@ -52,7 +52,9 @@ TITLE_NAMES = {
     "restart_s": "member restart time",
 }
 # parameters that are shown without their names, because the values are clear
-UNLABELLED = ("operation", "transport", "storage", "fault", "distribution", "load", "roles")
+UNLABELLED = (
+    "backend", "operation", "transport", "storage", "fault", "distribution", "load", "roles",
+)  # fmt: skip
 SINGULARS = {"processes": "process", "proxies": "proxy"}
 # parameters that are not shown, because the subject and the operation imply them
 IMPLIED = ("protocol", "read_share")

@@ -13,7 +13,8 @@ from raycons.formatting import format_number
 from raycons.lab.bench.suite.records import Case, Result
 from raycons.lab.report.capacity import Curve, curve_pictures, curves
 from raycons.lab.report.conditions import disks, leaders, round_settings
-from raycons.lab.report.curves import distributions, varying_only
+from raycons.lab.report.curves import bar_chart, distributions, varying_only
+from raycons.lab.report.earlier import EarlierRun
 from raycons.lab.report.failovers import MIN_TRIALS
 from raycons.lab.report.formatting import common_and_distinct
 from raycons.lab.report.headlines import (
@@ -30,6 +31,7 @@ from raycons.lab.report.overview import CLUSTER
 from raycons.lab.report.parts import Picture
 from raycons.lab.report.peers import OWN_PREFIX
 from raycons.lab.report.searches import THROUGHPUT, is_search
+from raycons.lab.report.text import SIMULATION
 from raycons.lab.report.trends import trend_pictures, trends
 
 OTHERS = "Other results"  # the title of `Highlights.others`
@@ -51,8 +53,8 @@ class Highlights(NamedTuple):
     note: str  # how all this was measured
 
 
-def highlights(reading: LoadedSuite) -> Highlights:
-    """The best curve of each protocol, and its failover."""
+def highlights(reading: LoadedSuite, before: LoadedSuite | None = None) -> Highlights:
+    """The best curve of each protocol, and its failover. The charts also show `before`."""
     loads, faults = _loads(reading), _faults(reading)
     found = curves(loads)
     groups: dict[object, list[Curve]] = {}
@@ -62,7 +64,7 @@ def highlights(reading: LoadedSuite) -> Highlights:
     cards = [
         Card(
             _name(curve, found),
-            [*light_load(curve, best), peak_load(curve), *_failover(curve.case, reading)],
+            [*light_load(curve, best), _capacity(curve), *_failover(curve.case, reading)],
         )
         for curve in best
     ]
@@ -71,15 +73,21 @@ def highlights(reading: LoadedSuite) -> Highlights:
         if case.subject not in subjects:
             subjects.add(case.subject)
             cards.append(Card(case.subject, [*_failover(case, reading)]))
-    pictures = [picture for trend in trends(reading) for picture in trend_pictures(trend)]
+    earlier = EarlierRun(before, reading)
+    pictures = [picture for trend in trends(reading, earlier) for picture in trend_pictures(trend)]
     has_trends = bool(pictures)
-    if not has_trends or any(len(curve.loads) > 1 for curve in found):
-        pictures += islice(curve_pictures(found if len(found) <= MAX_SERIES else best, "p50_ms"), 1)
+    if reading.is_simulated:
+        if not has_trends and earlier.of(loads):  # otherwise the comparison has the same chart
+            pictures += islice(_latency_bars(loads, earlier), 1)
+    elif not has_trends or any(len(curve.loads) > 1 for curve in found):
+        shown = found if len(found) <= MAX_SERIES else best
+        pictures += islice(curve_pictures(shown, "p50_ms", curves(earlier.of(loads))), 1)
     if not has_trends or any(one.pooled.get("trials", 0) >= MIN_TRIALS for one in faults):
-        pictures += islice(distributions(faults, reading.samples), 1)
+        pictures += islice(distributions(faults, reading.samples, earlier.samples), 1)
     rest = [] if reading.is_grid else [*_uncovered(reading, loads, faults)]
     has_bounds = any(AT_LEAST in words for card in cards for one in card.figures for words in one)
     notes = [
+        SIMULATION * reading.is_simulated,
         common_parameters(rest),
         NOTE * has_bounds,
         *round_settings([*loads, *faults]),
@@ -87,6 +95,23 @@ def highlights(reading: LoadedSuite) -> Highlights:
         completeness(reading),
     ]
     return Highlights(cards, pictures, headlines(rest), " ".join(filter(None, notes)))
+
+
+def _capacity(curve: Curve) -> Headline:
+    """The highest rate. A simulation has none, so it shows the cost of a commit instead."""
+    if not curve.case.is_simulated:
+        return peak_load(curve)
+    load = curve.loads[0]
+    cost = format_number(load.figures["messages_per_commit"])
+    return Headline(cost, f"messages per commit ({load.label})")
+
+
+def _latency_bars(loads: Sequence[Result], earlier: EarlierRun) -> Iterator[Picture]:
+    results = []
+    for result in loads:
+        case = replace(result.case, subject=f"{result.case.subject}, earlier run")
+        results += [result, *(replace(old, case=case) for old in earlier.of([result]))]
+    return bar_chart(results, "p50_ms", "Median latency")
 
 
 def _uncovered(

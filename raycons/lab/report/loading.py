@@ -66,6 +66,11 @@ class LoadedSuite(NamedTuple):
         return self.suite is not None and self.suite.profile == GRID
 
     @property
+    def is_simulated(self) -> bool:
+        """Whether it is a grid that ran in virtual time."""
+        return any(result.case.is_simulated for result in self.results)
+
+    @property
     def claims(self) -> tuple[CheckResult, ...]:
         """The properties that the run checked."""
         return () if self.suite is None else self.suite.claims

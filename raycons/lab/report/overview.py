@@ -26,13 +26,17 @@ from raycons.lab.report.loading import OLD_MEASURES, LoadedSuite
 from raycons.lab.report.lower_bounds import bound_notes
 from raycons.lab.report.parts import Section, Table
 from raycons.lab.report.peers import OWN_PREFIX
-from raycons.lab.report.searches import at_common_rate, common_rate_notes
+from raycons.lab.report.searches import THROUGHPUT, at_common_rate, common_rate_notes
 
 CLUSTER = ("protocol", *ROLES)  # the parameters in which the rows of a profile differ
 COSTS = (
     "Messages between members and CPU time are summed over all members, per acknowledged "
     "operation. They carry over to other hardware better than throughput does. Concurrent "
     "operations are batched, so there can be fewer messages than operations."
+)
+MESSAGES = (
+    "Messages between members are counted per acknowledged operation. Concurrent operations are "
+    "batched, so there can be fewer messages than operations."
 )
 
 
@@ -63,6 +67,7 @@ def compared(reading: LoadedSuite) -> tuple[list[Row], list[Column]]:
         for column in _columns(loads, faults)
         if len(cases := [row[column.fault] for row in rows if column.fault in row]) >= least
         and any(result.values(column.figure) for result in cases)
+        and not (reading.is_simulated and column.figure == THROUGHPUT)
     ]
     return rows, columns
 
@@ -133,7 +138,7 @@ def overview(reading: LoadedSuite) -> list[Section]:
     ]
     words = [*common_rate_notes(loads), *bound_notes(loads)]
     if any(result.values("messages_per_commit") for result in loads):
-        words.append(COSTS)
+        words.append(MESSAGES if reading.is_simulated else COSTS)
     if reading.has_old_measures:
         words.append(OLD_MEASURES)
     return [Section("comparison", "Comparison", words, pictures, [table])]

@@ -78,26 +78,57 @@ def page(
 def notebook_view(reading: LoadedSuite) -> str:
     """The highlights and the comparison, for a notebook."""
     body = "\n".join(_opening(reading, None, ()))
-    return framed(f"<!doctype html><style>{STYLE}</style><main>{body}</main>")
+    return framed(f"<!doctype html><style>{STYLE}</style><main>{body}</main>", excerpt(reading))
 
 
-def framed(document: str) -> str:
-    """Embed a page in a notebook, without mixing their styles."""
+def framed(document: str, substitute: str) -> str:
+    """Embed a page in a notebook, without mixing their styles.
+
+    An untrusted notebook loses the frame, and with it the rule that hides the `substitute`.
+    """
     # Otherwise a link to a section would load the notebook itself into the frame.
     document = document.replace('href="#', 'href="about:srcdoc#')
     return (
         f'<iframe title="raycons benchmark report" srcdoc="{html.escape(document)}"'
         ' style="width: 100%; height: 900px; border: 0; resize: vertical"></iframe>'
+        "<style>iframe ~ .raycons-excerpt { display: none }</style>"
+        f'<div class="raycons-excerpt">{substitute}</div>'
     )
+
+
+def excerpt(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
+    """The first chart and the main table, in the HTML that an untrusted notebook keeps."""
+    parts = [*overview(reading)] or sections(reading)
+    pictures = [
+        *highlights(reading, before).pictures,
+        *(it for part in parts for it in part.pictures),
+    ]
+    lines = [*distortions(reading), *_failures(reading)]
+    if before is not None:
+        lines.append(summarize_changes(changes(before.results, reading.results)))
+    shown = [f"<p>{_escape(line)}</p>" for line in lines]
+    for picture in pictures[:1]:
+        address = _data_uri(standalone_svg(picture))
+        shown.append(f'<img src="{address}" alt="{_escape(picture.title)}">')
+    for table in [table for part in parts for table in part.tables][:1]:
+        heads = "".join(f"<th>{_escape(head)}</th>" for head in table.heads)
+        cells = ("".join(f"<td>{_escape(cell)}</td>" for cell in row) for row in table.rows)
+        rows = "".join(f"<tr>{row}</tr>" for row in cells)
+        shown.append(f"<p>{_escape(table.caption)}</p>")
+        shown.append(f"<table><thead><tr>{heads}</tr></thead><tbody>{rows}</tbody></table>")
+    return "".join(shown)
+
+
+def _failures(reading: LoadedSuite) -> list[str]:
+    return failures_table([result for result in reading.results if not result.absent])
 
 
 def _opening(
     reading: LoadedSuite, before: LoadedSuite | None, pictures: Sequence[Picture]
 ) -> Iterator[str]:
-    failed = failures_table([result for result in reading.results if not result.absent])
     for warning in (*distortions(reading), *(method_warnings(before, reading) if before else ())):
         yield f'<p class="problems"><strong>Warning.</strong> {_escape(warning)}</p>'
-    yield from _problems("Some cases failed:", failed)
+    yield from _problems("Some cases failed:", _failures(reading))
     yield from _problems("Some results could not be read:", reading.problems)
     yield from _problems(
         "Some checks failed:", [claim.claim for claim in reading.claims if not claim.holds]
@@ -129,7 +160,7 @@ def _highlights(
         if any(one.judgement in (Significance.BETTER, Significance.WORSE) for one in found):
             yield ' <a href="#against">Which?</a>'
         yield "</p>"
-    cards, charts, figures, note = highlights(reading)
+    cards, charts, figures, note = highlights(reading, before)
     yield from ('<div class="cards">', *map(_card, cards), "</div>")
     yield from ('<div class="parts">', *map(_picture, charts), "</div>")
     if reading.claims:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from raycons.lab.bench.suite.records import Case, Environment, Result
 from raycons.lab.report.conditions import leaders, store_disks
+from raycons.lab.report.earlier import matching_results
 from raycons.lab.report.formatting import (
     MORE_IS_BETTER,
     common_and_distinct,
@@ -26,7 +27,8 @@ RULE = (
     "A change is reported if both runs have at least three rounds, their ranges do not overlap, "
     "and the medians differ by at least 5 % and by more than the spread within either run. False "
     "positives still occur in about 1 in 20 comparisons with three rounds, 1 in 100 with four, "
-    "and 1 in 500 with five."
+    "and 1 in 500 with five. The two runs did not alternate, so a host that was slower during one "
+    "of them also causes changes."
 )
 # Properties that two hosts must share for their absolute figures to be comparable.
 HOST_PROPERTIES = (
@@ -71,12 +73,13 @@ def changes(before: Sequence[Result], after: Sequence[Result]) -> list[Change]:
     Two searches are compared at a common rate.
     """
     found = []
-    for earlier, result in map(at_common_rate, _matching_results(before, after)):
+    for earlier, result in map(at_common_rate, matching_results(before, after)):
         for name in {name: None for one in result.rounds for name in one.figures}:
             unit = split_unit(name)[1]
             if (
                 unit in MORE_IS_BETTER
                 and name not in ERRATIC
+                and not (name == THROUGHPUT and result.case.is_simulated)
                 and are_comparable(earlier, result, name)
             ):
                 values = earlier.values(name), result.values(name)
@@ -143,33 +146,18 @@ def method_warnings(before: LoadedSuite, after: LoadedSuite) -> list[str]:
 
 
 def _omissions(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
-    pairs = [*map(at_common_rate, _matching_results(before.results, after.results))]
+    pairs = [*map(at_common_rate, matching_results(before.results, after.results))]
     if any(is_search(one) and not common_rate_text([one]) for pair in pairs for one in pair):
         yield "Searches that have no rate in common are compared only by their throughput."
     for note in bound_notes(one for pair in pairs for one in pair):
         yield f"{note} It is compared only with a lower, exact value."
 
 
-def _matching_results(
-    before: Sequence[Result], after: Sequence[Result]
-) -> Iterator[tuple[Result, Result]]:
-    """The earlier and the later result of each case that both runs have."""
-    old = {_key(result): result for result in before}
-    for result in after:
-        if _key(result) in old:
-            yield old[_key(result)], result
-
-
-def _key(result: Result) -> tuple[object, ...]:
-    case = result.case
-    return case.family, case.subject, frozenset(case.parameters.items())
-
-
 def _warnings(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
     settings = {
         f"{format_parameter(name, old.settings[name])},"
         f" now {format_parameter(name, new.settings[name])}": None
-        for old, new in _matching_results(before.results, after.results)
+        for old, new in matching_results(before.results, after.results)
         for name in new.settings
         if old.settings.get(name, new.settings[name]) != new.settings[name]
     }
@@ -179,15 +167,19 @@ def _warnings(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
         yield f"The settings differ, which may explain changes: {'; '.join(settings)}."
     if any(
         _client_processes(old) != _client_processes(new)
-        for old, new in _matching_results(before.results, after.results)
+        for old, new in matching_results(before.results, after.results)
         if old.rounds and new.rounds
     ):
         yield "The numbers of client processes differ, which may explain changes."
     if any(
         leaders(old) and leaders(new) and leaders(old) != leaders(new)
-        for old, new in _matching_results(before.results, after.results)
+        for old, new in matching_results(before.results, after.results)
     ):
         yield "The leaders differ, which may explain changes."
+    if before.is_simulated != after.is_simulated:
+        yield "Only one of the runs is simulated."
+    if before.is_simulated or after.is_simulated:
+        return
     if before.suite is None or after.suite is None:
         yield "It is not known whether both ran on the same host."
         return

@@ -46,6 +46,13 @@ def at_common_rate(results: Sequence[Result]) -> list[Result]:
     return [_at_rate(result, rate) if is_search(result) else result for result in results]
 
 
+def at_rate_of(result: Result, other: Result) -> Result:
+    """Give a search the figures of the rate that `at_common_rate` chose for another one."""
+    return (
+        _at_rate(result, max(other.values(COMMON_RATE), default=0)) if is_search(result) else result
+    )
+
+
 def common_rate_text(results: Iterable[Result]) -> str:
     """The rate that `at_common_rate` chose, such as "at 500/s"; "" if there is none."""
     rates = (rate for result in results for rate in result.values(COMMON_RATE))

@@ -28,7 +28,7 @@ from raycons.lab.report.lower_bounds import LOSSES, bound_notes
 from raycons.lab.report.partition import partitions
 from raycons.lab.report.parts import Picture, Section, Table
 from raycons.lab.report.peers import not_interleaved, ratio_pictures
-from raycons.lab.report.searches import COMMON_RATE, at_common_rate, common_rate_notes
+from raycons.lab.report.searches import COMMON_RATE, THROUGHPUT, at_common_rate, common_rate_notes
 
 Draw = Callable[[Sequence[Result], AllSamples], Iterator[Picture]]
 Tabulate = Callable[[Sequence[Result], AllSamples], Iterator[Table]]
@@ -55,7 +55,9 @@ class SectionSpec(NamedTuple):
 
 
 def _latency_curves(results: Sequence[Result]) -> Iterator[Picture]:
-    lines = [curve for curve in curves(results) if len(curve.loads) > 1]
+    lines = [
+        curve for curve in curves(results) if len(curve.loads) > 1 and not curve.case.is_simulated
+    ]
     for figure in LATENCIES:
         yield from curve_pictures(lines, figure)
 
@@ -204,12 +206,18 @@ SECTIONS: dict[Family, SectionSpec] = {
         _peers,
     ),
 }
+SIMULATED_LOADS = SectionSpec(
+    "Latency",
+    "Each client waits for a response before sending its next request.",
+    lambda results, samples: iter(()),
+)
 
 
 def sections(reading: LoadedSuite) -> list[Section]:
     """The sections of the families with results, in the order of `SECTIONS`."""
     found = []
-    for family, part in SECTIONS.items():
+    specs = SECTIONS | ({"throughput": SIMULATED_LOADS} if reading.is_simulated else {})
+    for family, part in specs.items():
         results = [result for result in reading.results if result.case.family == family]
         if results:
             measured = at_common_rate([result for result in results if result.rounds])
@@ -245,6 +253,7 @@ def _shown_figures(results: Sequence[Result]) -> list[str]:
         name
         for name in figures(results)
         if name not in OMITTED_FIGURES
+        if name != THROUGHPUT or not results[0].case.is_simulated
         if name not in LOSSES or any(any(result.values(name)) for result in results)
     ]
 

@@ -33,6 +33,16 @@ CONFIRMATION = (
     f"These short steps only bracket the limit. A run that is {CONFIRMATION_FACTOR} times as long "
     "confirms it, and the search steps down if that run fails."
 )
+SIMULATION = (
+    "These results are simulated: the protocols' own code ran in virtual time. Computing takes no "
+    "time there, so they show what round trips and timeouts cost, but not how much load a host can "
+    "serve."
+)
+SEEDS = (
+    "Each round and each fault has its own seed, so the same code always gives the same results. "
+    "Latencies are the median of the rounds, followed by the minimum and maximum, and exclude the "
+    "warm-up. Failover times are pooled over the trials of all rounds."
+)
 LIMITS = (
     "A load is limited by the clients or by a member if one such process used at least 85 % of a "
     "core. Otherwise, it is limited by the host if all cores of a host were that busy."
@@ -41,6 +51,8 @@ LIMITS = (
 
 def methodology(reading: LoadedSuite) -> list[str]:
     """How the figures were measured, in paragraphs."""
+    if reading.is_simulated:
+        return [SEEDS]
     several = any(len(one.rounds) > 1 for one in reading.results)
     rounds = [taken for result in reading.results for taken in result.rounds]
     search = [SEARCH] if any(taken.steps for taken in rounds) else []
@@ -68,6 +80,8 @@ def subtitle(reading: LoadedSuite) -> str:
         return str(reading.path)
     suite = reading.suite
     when = suite.started.replace("T", " ").removesuffix("Z").split("+")[0].split(".")[0]
+    if reading.is_simulated:
+        return f"simulated grid, {when} UTC"
     machine = suite.environment
     plan = "custom grid" if reading.is_grid else f"{suite.profile} profile"
     rtt_ms = network_rtt_ms(reading)

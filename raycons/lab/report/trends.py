@@ -19,13 +19,16 @@ from raycons.lab.report.curves import (
     rate_suffix,
     sweeps,
 )
+from raycons.lab.report.earlier import EarlierRun
+from raycons.lab.report.failovers import AllSamples
 from raycons.lab.report.formatting import ROLES, title_text
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.overview import Column, compared
 from raycons.lab.report.parts import Picture
-from raycons.lab.report.searches import THROUGHPUT
+from raycons.lab.report.searches import THROUGHPUT, at_rate_of
 
 MEASURES = (THROUGHPUT, "p50_ms")  # with a fault, the second is the failover time
+SIMULATED_MEASURES = ("p50_ms", "messages_per_commit")
 
 
 class Trend(NamedTuple):
@@ -36,29 +39,31 @@ class Trend(NamedTuple):
     measure: str
     lines: list[tuple[Case, list[Point]]]
     note: str  # continues the list of what the lines have in common
+    earlier: list[tuple[Case, list[Point]]]  # the same lines in an earlier run
 
 
-def trends(reading: LoadedSuite) -> Iterator[Trend]:
+def trends(reading: LoadedSuite, earlier: EarlierRun) -> Iterator[Trend]:
     """The trends of a grid, axis by axis. A profile has none."""
     if not reading.is_grid:
         return
     rows, columns = compared(reading)
+    measures = SIMULATED_MEASURES if reading.is_simulated else MEASURES
     for along in numeric_parameters(result for row in rows for result in row.values()):
         for column in columns:
-            if column.figure in MEASURES and along != "leader":  # an id is not a quantity
+            if column.figure in measures and along != "leader":  # an id is not a quantity
                 results = [row[column.fault] for row in rows if column.fault in row]
-                yield from _trend(reading, results, along, column)
+                yield from _trend(reading, earlier, results, along, column)
 
 
 def trend_pictures(trend: Trend) -> Iterator[Picture]:
     """Draw a trend, with a tick at each value of its axis."""
-    title, along, measure, lines, note = trend
-    for picture in line_pictures(title, along, measure, lines, along):
+    title, along, measure, lines, note, earlier = trend
+    for picture in line_pictures(title, along, measure, lines, along, earlier=earlier):
         yield picture._replace(note=picture.note + note)
 
 
 def _trend(
-    reading: LoadedSuite, results: Sequence[Result], along: str, column: Column
+    reading: LoadedSuite, earlier: EarlierRun, results: Sequence[Result], along: str, column: Column
 ) -> Iterator[Trend]:
     measured = [one for one in results if one.values(column.figure)]
     found, note = _lines(measured, along)
@@ -70,14 +75,15 @@ def _trend(
     drawn = [result for line in found for result in line.results]
     note += rate_suffix(drawn, column.figure)
     lines = [
-        (line.case, [_point(reading, result, along, column) for result in line.results])
+        (line.case, [_point(reading.samples, result, along, column) for result in line.results])
         for line in found
     ]
+    old = [(line.case, [*_earlier_points(earlier, line, along, column)]) for line in found]
     if any(point.low < point.high for _, points in lines for point in points):
         spread = "middle half of the trials" if column.fault else "range of the rounds"
         note += f". Points are medians, and bars span the {spread}."
     measure = "failover_ms" if column.fault else column.figure
-    yield Trend(f"{column.name} against {title_text(along)}", along, measure, lines, note)
+    yield Trend(f"{column.name} against {title_text(along)}", along, measure, lines, note, old)
 
 
 def _lines(results: Sequence[Result], along: str) -> tuple[list[ParameterSweep], str]:
@@ -110,9 +116,18 @@ def _without(results: Sequence[Result], names: Collection[str]) -> list[Result]:
     return [replace(result, case=reduced(result.case)) for result in results]
 
 
-def _point(reading: LoadedSuite, result: Result, along: str, column: Column) -> Point:
+def _earlier_points(
+    earlier: EarlierRun, line: ParameterSweep, along: str, column: Column
+) -> Iterator[Point]:
+    for result in line.results:
+        for old in (at_rate_of(one, result) for one in earlier.of([result])):
+            if old.values(column.figure):
+                yield _point(earlier.samples, old, along, column)
+
+
+def _point(samples: AllSamples, result: Result, along: str, column: Column) -> Point:
     point = parameter_point(result, along, column.figure)
-    trials_s = pooled_samples(reading.samples.get(result.case.name, {}))
+    trials_s = pooled_samples(samples.get(result.case.name, {}))
     if not (column.fault and len(trials_s)):
         return point
     low, high = np.percentile(1e3 * trials_s, (25, 75)).tolist()

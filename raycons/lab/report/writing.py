@@ -8,22 +8,40 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raycons.errors import BadArgument
+from raycons.lab.bench.options import TOLERANCE_PERCENT
 from raycons.lab.report.archive import pack
 from raycons.lab.report.loading import read
-from raycons.lab.report.page import framed, page
+from raycons.lab.report.page import excerpt, framed, page
 from raycons.lab.report.parts import Picture
 from raycons.lab.report.summary import summary
+from raycons.lab.report.verdicts import MetricChange, metric_changes, regressions
 
 
-class Report(NamedTuple):
-    """The files written, and what was unreadable."""
-
+class _Files(NamedTuple):
     page: Path
     summary: Path
     problems: list[str]
 
+
+class Report(_Files):
+    """The files written, and what was unreadable. It unpacks into these three values."""
+
+    changes: Sequence[MetricChange] = ()
+    """Each metric that an earlier run also has; empty without `against`."""
+    _excerpt = ""
+
+    def regressions(self, tolerance_percent: float = TOLERANCE_PERCENT) -> list[MetricChange]:
+        """Return the changes for which `raycons report --fail-if-worse` fails.
+
+        These are the throughputs, median latencies and median failover times that are worse by
+        more than both the noise and the tolerance, or that this run failed to measure.
+
+        Raises BadArgument unless both runs have a case in common, with three rounds or more.
+        """
+        return regressions(self.changes, tolerance_percent)
+
     def _repr_html_(self) -> str:
-        return framed(self.page.read_text(encoding="utf-8"))
+        return framed(self.page.read_text(encoding="utf-8"), self._excerpt)
 
 
 def write(
@@ -56,7 +74,10 @@ def write(
             f"{file} cannot be written ({error.strerror}); choose another path"
         ) from error
     problems = [*reading.problems, *([] if earlier is None else earlier.problems)]
-    return Report(file, summary_file, problems)
+    report = Report(file, summary_file, problems)
+    report.changes = [] if earlier is None else metric_changes(earlier, reading)
+    report._excerpt = excerpt(reading, earlier)
+    return report
 
 
 def _summary_file(page: Path, title: str) -> Path:

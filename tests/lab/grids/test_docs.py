@@ -17,7 +17,9 @@ from tests.docs.pages import quoted, read, rows
 from tests.lab.report.suites import fill_plan
 
 GUIDE, REFERENCE = read("docs/guides/compare-protocols.md"), read("docs/reference/grids.md")
-MEASURE, ANALYZE, SEARCH, TOML = re.findall(r"```(?:python|toml)\n(.*?)```", GUIDE, re.DOTALL)
+MEASURE, ANALYZE, SIMULATE, COMPARE, SEARCH, TOML = re.findall(
+    r"```(?:python|toml)\n(.*?)```", GUIDE, re.DOTALL
+)
 
 
 def test_the_reference_lists_all_arguments() -> None:
@@ -29,6 +31,20 @@ def test_the_analysis_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.chdir(tmp_path)
     fill_plan(tmp_path / "results", plan_grid(tomllib.loads(TOML)))
     exec(f"import raycons\n{ANALYZE}", {})
+
+
+def test_the_comparison_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    for folder in "before", "after":
+        fill_plan(tmp_path / folder, plan_grid({}))
+    exec(f"import raycons\n{COMPARE}", {})
+
+
+@pytest.mark.usefixtures("processes")
+def test_the_simulation_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    exec(f"import raycons\n{SIMULATE.replace('trials=10', 'trials=1, rounds=1')}", {})
+    assert "Failover after a pause against replicas" in Path("sizes.html").read_text()
 
 
 @pytest.mark.long

@@ -9,6 +9,7 @@ import pytest
 
 from raycons.lab import load
 from raycons.lab.grids.planning import plan_grid
+from raycons.lab.report.earlier import EarlierRun
 from raycons.lab.report.highlights import highlights
 from raycons.lab.report.loading import LoadedSuite, read
 from raycons.lab.report.trends import trends
@@ -30,7 +31,7 @@ def test_failover_is_plotted_by_size_with_a_line_per_protocol(tmp_path: Path) ->
     assert first.title == "Failover after a pause against replicas"
     assert [entry.name for entry in first.legend] == ["Raft", "MultiPaxos"]
     assert re.findall(r'class="middle"[^>]*>(\w+)', first.svg) == ["3", "5", "7"]
-    [trend] = trends(reading)
+    [trend] = trends(reading, EarlierRun(None, reading))
     samples = load(tmp_path).samples().query("protocol == 'raft'")
     for point in trend.lines[0][1]:
         quartiles = samples[samples.replicas == point.x].failover_ms.quantile([0.25, 0.5, 0.75])

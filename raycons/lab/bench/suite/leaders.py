@@ -37,9 +37,13 @@ async def place_leader(cluster: AsyncCluster, setup: Setup) -> int | None:
         if leader == member:
             return leader
     if setup.leader is not None:
-        raise ClusterError(
-            f"leader={setup.leader}: the member did not become the leader, or stepped down at once;"
-            f" if it is far from the others, raise election_timeout_ms from"
-            f" {setup.election_timeout_ms}"
-        )
+        raise misplaced_leader(setup)
     return leader
+
+
+def misplaced_leader(setup: Setup) -> ClusterError:
+    """The error if the member that the user has named does not lead."""
+    return ClusterError(
+        f"leader={setup.leader}: the member did not become the leader, or stepped down at once;"
+        f" if it is far from the others, raise election_timeout_ms from {setup.election_timeout_ms}"
+    )

@@ -71,6 +71,11 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         rounds = ((n, planned) for planned in self.cases for n in range(self.rounds_of(planned)))
         return self.set_up_s + sum(durations_s(rounds))
 
+    @property
+    def is_simulated(self) -> bool:
+        """Whether it runs in virtual time, without Ray."""
+        return any(planned.case.is_simulated for planned in self.cases)
+
     def rounds_of(self, planned: PlannedCase) -> int:
         """The number of rounds of a case."""
         return min(self.rounds, planned.most_rounds)

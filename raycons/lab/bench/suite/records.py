@@ -22,7 +22,7 @@ import os
 import re
 import statistics
 import zipfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Hashable, Iterator, Mapping
 from pathlib import Path
 from typing import Literal, TypeVar
 
@@ -41,6 +41,7 @@ GRID = "grid"  # the profile of a sweep
 PER_CLIENT = "one per client"  # the parameter `connections` of independent clients
 PER_PROCESS = "one per process"
 AUTO = "auto"  # the parameter `offered_per_second` of a search for the highest rate
+SIMULATED_BACKEND = "simulated"  # the parameter `backend` in virtual time; other cases lack it
 CONFIRMATION_FACTOR = 5  # the run that confirms such a rate takes this many times `seconds`
 NAME = re.compile(r"[a-z0-9][a-z0-9.-]*")  # of a case and its files
 DIRECTORY_ADVICE = "name another directory"
@@ -117,6 +118,16 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
     subject: str  # the measured system, as a report names it: "raycons, Raft", "etcd", ...
     parameters: Mapping[str, str | int | float]  # clients=64, replicas=3, value_bytes=64, ...
     durable: str = ""  # what is on which disks when a client has its answer
+
+    @property
+    def identity(self) -> Hashable:
+        """What is measured; equal for the same case in two runs, whatever its name."""
+        return self.family, self.subject, frozenset(self.parameters.items())
+
+    @property
+    def is_simulated(self) -> bool:
+        """Whether a grid ran it in virtual time, where throughput has no limit."""
+        return self.parameters.get("backend") == SIMULATED_BACKEND
 
 
 class Hardware(msgspec.Struct, frozen=True, kw_only=True):

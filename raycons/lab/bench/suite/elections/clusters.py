@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+from collections.abc import Mapping
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from multiprocessing import get_context
@@ -21,12 +22,12 @@ import numpy as np
 from raycons.aio import AsyncCluster
 from raycons.cluster.status import ClusterStatus
 from raycons.errors import ChangeInProgress
-from raycons.lab.bench.availability.failover import run_trials
+from raycons.lab.bench.availability.failover import Milliseconds, Trial, milliseconds, run_trials
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
 from raycons.lab.bench.availability.node_failures import lose_nodes
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.harness.connections import open_connections
-from raycons.lab.bench.runs import FailoverReport, summarize_trials, write_operation
+from raycons.lab.bench.runs import FailoverReport, phase_durations, write_operation
 from raycons.lab.bench.suite.elections.cases import ElectionCase, FailoverCase
 from raycons.lab.bench.suite.elections.timeline import CLIENTS, record_acknowledgements
 from raycons.lab.bench.suite.leaders import place_leader
@@ -114,8 +115,7 @@ async def measure_trials(
         trials = await run_trials(write, faults, count=planned.trials)
     except ChangeInProgress:  # a new leader refuses a transfer until its first commit
         trials = await run_trials(write, faults, count=planned.trials)
-    report = summarize_trials(planned.fault, trials, await cluster.status())
-    return msgspec.structs.replace(summarize_round(report), nodes=nodes, leader=leader)
+    return msgspec.structs.replace(trials_measurement(trials), nodes=nodes, leader=leader)
 
 
 async def _lose_nodes(planned: ElectionCase) -> FailoverReport:
@@ -132,18 +132,30 @@ async def _lose_nodes(planned: ElectionCase) -> FailoverReport:
 
 def summarize_round(report: FailoverReport) -> Measurement:
     """A round's figures: the median of each part, without unknown parts."""
-    whole = report.failover_ms
     parts = {
         "detection_ms": report.detection_ms,
         "election_ms": report.election_ms,
         "first_commit_ms": report.first_commit_ms,
     }
+    return _measurement(report.failover_ms, parts, report.restless / report.trials)
+
+
+def trials_measurement(trials: list[Trial]) -> Measurement:
+    """The same from the trials of a round."""
+    whole = milliseconds([trial.failover_s for trial in trials])
+    restless = sum(trial.restless for trial in trials)
+    return _measurement(whole, phase_durations(trials), restless / len(trials))
+
+
+def _measurement(
+    whole: Milliseconds, parts: Mapping[str, Milliseconds | None], restless_share: float
+) -> Measurement:
     return Measurement(
         figures={
             "p50_ms": whole.p50,
             "max_ms": whole.max,
             **{name: part.p50 for name, part in parts.items() if part is not None},
-            "restless_percent": round(100 * report.restless / report.trials, 1),
+            "restless_percent": round(100 * restless_share, 1),
         },
         samples=np.array(whole.samples) / 1e3,
     )

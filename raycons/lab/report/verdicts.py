@@ -1,0 +1,120 @@
+"""The changes since an earlier run as plain records, and those that should fail a build.
+
+Two runs do not alternate, so a host that was slower during the second one looks like slower code.
+And among many metrics, some exceed the noise by chance. So only a large change of a main metric
+counts as a regression.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from raycons.errors import BadArgument
+from raycons.lab.bench.suite.records import Case, Result
+from raycons.lab.bench.suite.statistics import POOLED_FAMILIES
+from raycons.lab.report.earlier import matching_results
+from raycons.lab.report.formatting import Value
+from raycons.lab.report.loading import LoadedSuite
+from raycons.lab.report.noise import MIN_ROUNDS, Significance
+from raycons.lab.report.peers import OWN_PREFIX
+from raycons.lab.report.regressions import changes
+from raycons.lab.report.rows import FAILOVER_COLUMNS
+from raycons.lab.report.searches import THROUGHPUT
+from raycons.numeric import real_number
+
+MAIN_METRICS = (THROUGHPUT, "p50_ms", "failover_ms")
+MISSING = "not measured"
+
+
+@dataclass(frozen=True)
+class MetricChange:
+    """One metric of a case in two runs. `pandas.DataFrame` accepts a list of these."""
+
+    case: str
+    """The name of the case, as in `Results.to_pandas`."""
+    system: str
+    """What was measured, such as "raycons, Raft"."""
+    parameters: Mapping[str, Value]
+    """The parameters of the case."""
+    metric: str
+    """The name of its column in `Results.to_pandas`."""
+    before: float
+    """The median of the earlier run."""
+    after: float | None
+    """The median of this run; None if the case failed or has not run."""
+    percent: float | None
+    """The change of the median; None if `before` is 0 or `after` is None."""
+    verdict: str
+    """One of "better", "worse", "within the noise", "with too few rounds" and "not measured"."""
+
+
+def metric_changes(before: LoadedSuite, after: LoadedSuite) -> list[MetricChange]:
+    """The metrics of both runs, and the main ones of cases that this run failed to measure."""
+    lost = [*_lost_results(before, after)]
+    names = {result.case.name for result in lost}
+    found = [
+        _record(it.before, it.figure, it.after.value(it.figure), it.percent, it.judgement.value)
+        for it in changes(before.results, after.results)
+        if it.before.case.name not in names
+    ]
+    return found + [
+        _record(result, figure, None, None, MISSING)
+        for result in lost
+        for figure in MAIN_METRICS
+        if result.values(figure)
+    ]
+
+
+def regressions(found: Sequence[MetricChange], tolerance_percent: float) -> list[MetricChange]:
+    """Raycons' main metrics that are worse by more than the tolerance, or that are missing.
+
+    Raises BadArgument if no main metric can be judged, because a build must not pass unchecked.
+    """
+    tolerance = real_number(tolerance_percent)
+    if tolerance is None or not 0 <= tolerance < math.inf:
+        raise BadArgument(f"a tolerance of {tolerance_percent!r}: expected a percentage, 0 or more")
+    main = [it for it in found if it.metric in MAIN_METRICS and it.system.startswith(OWN_PREFIX)]
+    if all(change.verdict == Significance.UNKNOWN for change in main):
+        raise BadArgument(
+            "nothing can be judged: this run and an earlier one need a case in common, with at"
+            f" least {MIN_ROUNDS} rounds in each"
+        )
+    return [
+        change
+        for change in main
+        if change.verdict in (Significance.WORSE, MISSING)
+        if change.percent is None or abs(change.percent) > tolerance
+    ]
+
+
+def _lost_results(before: LoadedSuite, after: LoadedSuite) -> Iterator[Result]:
+    """The earlier results of the cases that have now failed, or stopped short of a verdict."""
+    planned = {} if after.suite is None else after.suite.rounds
+    for old, new in matching_results(before.results, after.results):
+        needed = min(MIN_ROUNDS, len(old.rounds), planned.get(new.case.name, 0))
+        if not new.absent and (len(new.rounds) < needed or (new.problem and not old.problem)):
+            yield old
+    unmeasured = planned.keys() - {result.case.name for result in after.results}
+    yield from (old for old in before.results if old.case.name in unmeasured)
+
+
+def _record(
+    before: Result, figure: str, after: float | None, percent: float | None, verdict: str
+) -> MetricChange:
+    case = before.case
+    return MetricChange(
+        case.name,
+        case.subject,
+        dict(case.parameters),
+        _column(case, figure),
+        before.value(figure),
+        after,
+        None if percent is None else round(percent, 1),
+        verdict,
+    )
+
+
+def _column(case: Case, figure: str) -> str:
+    return FAILOVER_COLUMNS.get(figure, figure) if case.family in POOLED_FAMILIES else figure

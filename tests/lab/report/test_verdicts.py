@@ -1,0 +1,129 @@
+"""A comparison with an earlier run reaches programs, builds and the first charts."""
+
+from __future__ import annotations
+
+import json
+import pickle
+import re
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+import pytest
+from msgspec.structs import replace
+
+from raycons.cli import main
+from raycons.lab import load
+from raycons.lab.bench.suite.records import ResultStore
+from raycons.lab.report.highlights import highlights
+from raycons.lab.report.loading import read
+from tests.lab.report.models import Model, sweep
+from tests.lab.report.suites import SuiteBuilder
+
+
+def run(path: Path, pace: float, rounds: int = 3) -> str:
+    builder = SuiteBuilder(path, pace, rounds)
+    for clients in (1, 64):
+        builder.load("throughput", "raycons, Raft", 1.0, clients)
+    return str(path)
+
+
+def gate(after: object, before: object, *more: str) -> int:
+    return main.run(["report", str(after), "--against", str(before), "--fail-if-worse", *more])
+
+
+def test_python_and_json_get_the_same_changes(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    before, after = run(tmp_path / "before", 1), run(tmp_path / "after", 0.25)
+    report = pickle.loads(pickle.dumps(load(after).report(against=before)))
+    page, summary, problems = report
+    assert page.exists() and summary.exists() and not problems
+    table = pd.DataFrame(report.changes)
+    assert set(table.verdict) == {"worse"}
+    lost = table[table.metric == "operations_per_second"]
+    assert lost.percent.tolist() == pytest.approx([-75, -75], abs=1.5)
+    assert {it.metric for it in report.regressions()} == {"operations_per_second", "p50_ms"}
+    assert main.run(["report", after, "--against", before, "--format", "json"]) == 0
+    assert pd.DataFrame(json.loads(capsys.readouterr().out)["changes"]).equals(table)
+    assert gate(after, before, "--format", "json") == 1
+    assert len(json.loads(capsys.readouterr().out)["regressions"]) == 4
+    assert gate(after, before) == 1
+    assert re.search(r"throughput-1: p50_ms was 1\.\d+, now [67]\.", capsys.readouterr().out)
+    assert not load(after).report().changes
+
+
+@pytest.mark.parametrize(
+    ("pace", "options", "code"),
+    [(1.001, [], 0), (4, [], 0), (0.85, [], 0), (0.85, ["--tolerance", "10"], 1), (0.6, [], 1)],
+)
+def test_only_a_large_loss_fails(
+    pace: float, options: list[str], code: int, tmp_path: Path
+) -> None:
+    assert gate(run(tmp_path / "after", pace), run(tmp_path / "before", 1), *options) == code
+
+
+def test_tails_and_other_systems_do_not_fail_but_a_failover_does(tmp_path: Path) -> None:
+    for name, factor in ("before", 1), ("after", 3):
+        builder = SuiteBuilder(tmp_path / name)
+        builder.case("throughput", "raycons, Raft", {}, {"p50_ms": 1, "p99_ms": 2 * factor})
+        builder.case("peer", "etcd", {}, {"p50_ms": factor})
+        builder.case("election", "raycons, Raft", {"fault": "kill"}, {"p50_ms": 20 * factor})
+    report = load(tmp_path / "after").report(against=tmp_path / "before")
+    assert sum(change.verdict == "worse" for change in report.changes) == 3
+    assert [change.metric for change in report.regressions()] == ["failover_ms"]
+
+
+@pytest.mark.parametrize("fate", ["failed", "interrupted", "never began"])
+def test_a_case_that_is_no_longer_measured_fails(fate: str, tmp_path: Path) -> None:
+    before, after = run(tmp_path / "before", 1), run(tmp_path / "after", 1)
+    records = ResultStore(after)
+    last = [*records.results()][1]
+    if fate == "failed":
+        records.save(replace(last, rounds=(), problem="it did not start"))
+    elif fate == "interrupted":
+        records.save(replace(last, rounds=last.rounds[:2]))
+    else:
+        Path(after, "results", "throughput-1.json").unlink()
+    found = load(after).report(against=before).regressions()
+    assert {(it.case, it.verdict) for it in found} == {("throughput-1", "not measured")}
+    assert gate(after, before) == 1
+    assert gate(after, after) == 0
+
+
+def test_a_build_does_not_pass_unchecked(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    before = run(tmp_path / "before", 1)
+    for after in run(tmp_path / "short", 0.1, rounds=2), sweep(tmp_path / "other", Model(900, 1)):
+        assert gate(after, before) == 2
+        assert "at least 3 rounds" in capsys.readouterr().err
+    assert main.run(["report", before, "--fail-if-worse"]) == 2
+    assert main.run(["report", before, "--against", before, "--tolerance", "5"]) == 2
+    assert gate(before, before, "--tolerance", "nan") == 2
+
+
+@pytest.mark.parametrize(
+    "grid",
+    [{"fault": [None, "kill"]}, {"replicas": [3, 5]}, {"replicas": [3, 5], "rate": "auto"}],
+)
+def test_the_first_charts_show_the_earlier_run(grid: dict[str, Any], tmp_path: Path) -> None:
+    before = sweep(tmp_path / "before", Model(16_000, 1), **grid)
+    after = sweep(tmp_path / "after", Model(4000, 4), **grid)
+    pictures = highlights(read(after), read(before)).pictures
+    assert len(pictures) >= 2
+    for picture in pictures:
+        names = [entry.name for entry in picture.legend]
+        now = names[: len(names) // 2]
+        assert names == [*now, *(f"{name}, earlier run" for name in now)]
+    assert pictures[0].svg in load(after).report(against=before).page.read_text()
+    if "rate" in grid:  # at the same rate
+        assert "Raft: from 8 at 3 to 8 at 5; Raft, earlier run: from 2 at 3" in pictures[1].svg
+
+
+def test_an_untrusted_notebook_keeps_a_chart_and_the_table(tmp_path: Path) -> None:
+    results = load(sweep(tmp_path / "grid", Model(4000, 4), replicas=[3, 5]))
+    for shown in results, results.report(), load(run(tmp_path / "suite", 1)):
+        kept = re.sub(r"(?s)<(iframe|style)\b.*?</\1>", "", shown._repr_html_())
+        assert '<img src="data:image/svg+xml' in kept
+        assert re.search("<td>(5 replicas|64 clients)</td><td>[0-9]", kept)
