@@ -100,8 +100,11 @@ class Store(Protocol):
     def sync_deferred(self) -> None:
         """Write and sync what can wait until the disk is idle; raises as `sync` does."""
 
-    def view(self) -> StoreView:
-        """A consistent view of the present content."""
+    def view(self, *, fatal: bool = True) -> StoreView:
+        """A consistent view of the present content.
+
+        Unless `fatal`, an error in a scan of the view leaves the store usable.
+        """
 
     def size_bytes(self, spaces: Iterable[Space] = Space) -> int:
         """The approximate size of these spaces on disk."""

@@ -72,7 +72,7 @@ class MemoryStore:
     def sync_deferred(self) -> None:
         """Do nothing, because there is no log."""
 
-    def view(self) -> MemoryView:
+    def view(self, *, fatal: bool = True) -> MemoryView:
         """A consistent view of the present content."""
         view = MemoryView(self)
         self._views.append(view)

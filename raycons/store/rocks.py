@@ -257,15 +257,20 @@ class RocksStore:
             except Exception as error:
                 raise self._fail(error) from error
 
-    def view(self) -> RocksView:
-        """A consistent view of the present content."""
+    @property
+    def position(self) -> wal.WalPosition:
+        """The position after the newest batch, for `integrity.check_files`."""
+        return self._log.position
+
+    def view(self, *, fatal: bool = True) -> RocksView:
+        """See `Store`."""
         if self._failure is not None:
             raise self._repeat_error()
         try:
             self._apply_pending()
         except Exception as error:
             raise self._fail(error) from error
-        view = RocksView(self)
+        view = RocksView(self, fatal=fatal)
         self._views.add(view)
         return view
 
@@ -471,8 +476,9 @@ def preallocate_log(path: Path) -> None:
 class RocksView:
     """One iterator for each space, opened together on the loop's thread, positioned when needed."""
 
-    def __init__(self, store: RocksStore) -> None:
+    def __init__(self, store: RocksStore, *, fatal: bool = True) -> None:
         self._store: RocksStore | None = store
+        self._fatal = fatal
         once = ReadOptions()  # a view is read once from start to end, and must not empty the cache
         once.fill_cache(False)  # type: ignore[call-arg]  # the stub lacks the argument
         once.set_readahead_size(READAHEAD_BYTES)
@@ -506,7 +512,8 @@ class RocksView:
         except StoreError:
             raise
         except Exception as error:
-            raise store._fail(error) from error
+            failure = store._fail(error) if self._fatal else store_error(error, store.path)
+            raise failure from error
 
     def close(self) -> None:
         """Release the files and buffers that the view keeps."""

@@ -43,7 +43,7 @@ import os
 import threading
 import zlib
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from mmap import PAGESIZE, mmap
 from pathlib import Path
 from struct import Struct
@@ -360,6 +360,12 @@ def recover(segments: Mapping[str, bytes], salt: int, after: int) -> tuple[list[
                 "replace it with a new one"
             )
     return found, end
+
+
+def last_readable(segments: Iterable[bytes], position: WalPosition) -> int:
+    """The number of the last record that follows `position` without a gap."""
+    views = [memoryview(raw) for raw in segments]
+    return _contiguous_records(views, position.salt, position.sequence)[1]
 
 
 def _files(directory: Path) -> list[Path]:

@@ -1,9 +1,10 @@
-"""Syncs that reach the disk, reserved space, and mounts."""
+"""Syncs and reads that reach the disk, reserved space, and mounts."""
 
 from __future__ import annotations
 
 import errno
 import fcntl
+import mmap
 import os
 import re
 from functools import partial
@@ -57,6 +58,29 @@ def complete_plain_syncs(descriptor: int) -> None:
     """
     if not LINUX:
         sync(descriptor)
+
+
+def read_uncached(file: Path) -> bytes:
+    """The content of a file; on Linux from the disk, as far as it is there. Raises OSError."""
+    with file.open("rb") as opened:
+        if LINUX:
+            os.posix_fadvise(opened.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        return opened.read()
+
+
+def supports_direct_reads(file: Path) -> bool:
+    """Whether the file system of `file` offers reads that bypass the kernel's cache."""
+    if not LINUX:
+        return False
+    try:
+        descriptor = os.open(file, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)
+        try:
+            os.readv(descriptor, [mmap.mmap(-1, mmap.PAGESIZE)])  # the buffer must be aligned
+        finally:
+            os.close(descriptor)
+    except OSError:
+        return False
+    return True
 
 
 def reserve(descriptor: int, size_bytes: int) -> None:

@@ -106,7 +106,7 @@ class Disk:
     def sync_deferred(self) -> None:
         """See Store; there is nothing to wait for here."""
 
-    def view(self) -> StoreView:
+    def view(self, *, fatal: bool = True) -> StoreView:
         """See Store."""
         view = self._content.view()
         return VerifyingView(view, self._verify_each) if self._rotten else view
