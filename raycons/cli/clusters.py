@@ -19,6 +19,7 @@ from rich.table import Table
 from raycons.cli import local_ray, open_transactions
 from raycons.cli.archive_status import show_archive
 from raycons.cli.etcd import gateway_options
+from raycons.cli.integrity import show_integrity
 from raycons.cli.output import Format, Text, emit, format_option, note, stdout
 from raycons.cli.quorums import FORMS, parse_quorums
 from raycons.cli.session import (
@@ -376,14 +377,26 @@ def _clean_up_failed_start(name: str) -> None:
     help="Show this archive instead. This is read-only and does not need Ray.",
 )
 @click.option("--watch", is_flag=True, help="Repeat until interrupted.")
+@click.option(
+    "--verify",
+    is_flag=True,
+    help="Have each member read its whole store, and compare their states. Exits with 1 on damage "
+    "or a disagreement. The default timeout is then an hour.",
+)
 @timeout_option(10.0)
 @format_option
-def status(name: str | None, archive: str | None, watch: bool, timeout: float, form: Format) -> int:
+def status(
+    name: str | None, archive: str | None, watch: bool, verify: bool, timeout: float, form: Format
+) -> int:
     """Show every replica's role, term, log and lag.
 
     For a stopped cluster, show where its data is. For an archive, show its owner, its size and the
     progress of its jobs.
     """
+    if verify:
+        if watch or archive is not None:
+            raise click.UsageError("--verify cannot be combined with --watch or --archive")
+        return show_integrity(name, form, timeout, status_table)
     if archive is not None:
         return show_archive(archive, name, form, timeout, watch=watch)
     with connected_read_only(name) as cluster:

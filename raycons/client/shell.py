@@ -37,6 +37,7 @@ from raycons.member.protocol import (
     MembershipChanged,
     ReadLevel,
     StatusReply,
+    VerifyRequest,
 )
 from raycons.numeric import real_number
 from raycons.transport.contract import Address, PeerId
@@ -230,6 +231,7 @@ class AsyncClient(ClientDriver):
         copy: tuple[int, int] = (0, 0),
         history: bool = False,
         archive: ArchiveRequest | None = None,
+        verify: VerifyRequest | None = None,
         timeout_s: float | None = None,
     ) -> dict[str, Any]:
         """The status of `member` (None: the leader; 0: any member); see `raycons.cluster.status`.
@@ -237,7 +239,8 @@ class AsyncClient(ClientDriver):
         With `digest`, it includes a digest of the member's state. In a cluster of registers,
         `behind` requests some of the registers after that key (`raycons.member.caspaxos.listing`).
         `copy` requests a piece of a copy of the state instead: the copy's id, and the piece;
-        with `history`, it includes that. `archive` is a request about the cluster's archive.
+        with `history`, it includes that. `archive` is a request about the cluster's archive, and
+        `verify` one about the integrity of the member's data.
 
         Raises:
             Unavailable: the member did not answer within the timeout.
@@ -246,7 +249,7 @@ class AsyncClient(ClientDriver):
         self._join_turn()
         pending = self._core.inspect(
             member,
-            GetStatus(0, digest, behind, *copy, history, archive),
+            GetStatus(0, digest, behind, *copy, history, archive, verify=verify),
             self._deadline(timeout_s),
             done,
         )

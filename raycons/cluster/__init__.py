@@ -13,6 +13,8 @@ naming           its name, and the actors under it
 status           its status, from the members' answers
 member_statuses  asks the members for them
 troubles         the members that serve, but are no spares
+integrity        what `status --verify` found, and what to do about it
+integrity_check  has the members read their stores and compare their states
 listing          the clusters that run, or have data
 hosts            the hosts of Ray, and the stores on them
 eligibility      which hosts may hold replicas

@@ -68,6 +68,7 @@ from raycons.member.monitoring.report import (
 from raycons.member.ports import EnginePorts
 from raycons.member.protocol import StatusReply, Submit
 from raycons.member.protocols import ANSWERS, PROTOCOLS, MakeReplica
+from raycons.member.serving.announced_digests import AnnouncedDigests
 from raycons.member.serving.applier import BACKLOG_BYTES, MACHINE, Applier, OutdatedRelease
 from raycons.member.serving.backups import Backups
 from raycons.member.serving.digests import Digests
@@ -168,7 +169,8 @@ class Engine:
         )
         self._digests = Digests(self.state, self._machine)
         backups = Backups(self.state, ports, chunk_bytes)
-        self._streams = StateStreams(self._snapshots, backups, self._digests)
+        self._announced = AnnouncedDigests(self._storage, self._machine)
+        self._streams = StateStreams(self._snapshots, backups, self._digests, self._announced)
         self._room = SnapshotRoom()
         self.replica.admit_chunk = self._room.admit
         self._service = make_service(
@@ -195,6 +197,7 @@ class Engine:
             version,
             self._service.configuration_changed,
         )
+        self._applier.after_entry = self._announced.awaited
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -486,6 +489,8 @@ class Engine:
                     self._applier.flush_chunk(now)
             if not self.state.pending_chunks():
                 self._streams.open_views(self._storage.snapshot_meta(), now)
+        if not self._digests.has_work:
+            self._announced.step()
         task = self._digests.step()
         if task is not None:
             status = self.status(now)

@@ -16,6 +16,7 @@ The client chooses `request`, which is unique in its connection and returned in 
 from __future__ import annotations
 
 import enum
+from typing import Literal
 
 import msgspec
 
@@ -265,6 +266,36 @@ class AwaitSync(_Message, tag=4, frozen=True):
 ArchiveRequest = ReadLog | ArchiveReport | AwaitArchived | AwaitSync
 
 
+# --- `raycons status --verify` --------------------------------------------------------------------
+
+
+class CheckStore(_Message, tag=1, frozen=True):
+    """Read the whole store, once per connection. Repeat the request until the check has ended."""
+
+
+class DigestAt(_Message, tag=2, frozen=True):
+    """Compute the digest of the state after entry `index`, in place of the client's earlier one.
+
+    Repeat the request until the digest is complete.
+    """
+
+    index: int
+
+
+VerifyRequest = CheckStore | DigestAt
+# waiting: for the index; missed: the member was past it; failed: the check itself did not work
+CheckState = Literal["waiting", "missed", "running", "done", "damaged", "failed"]
+
+
+class CheckProgress(msgspec.Struct, frozen=True):
+    """The immediate answer to a `VerifyRequest`. The work ends if the client disconnects."""
+
+    check: CheckState
+    detail: str = ""  # the digest, or what went wrong
+    applied: int = 0  # for `DigestAt`
+    folder: str = ""  # for `CheckStore`; empty for a store in memory
+
+
 # --- status, and copies ---------------------------------------------------------------------------
 
 
@@ -274,7 +305,7 @@ class GetStatus(_Message, frozen=True):
     With `copy`, a number that the client chose, ask for a piece of a copy of the state instead: for
     piece 0 first, and for each next one when the last has arrived. The state includes everything
     that was acknowledged before the first request. Earlier releases do not know
-    copies, and answer with their status; so they do for a request about the `archive` or a `probe`.
+    copies, and answer with their status; so they do for `archive`, `probe` and `verify`.
     """
 
     request: int
@@ -286,6 +317,7 @@ class GetStatus(_Message, frozen=True):
     archive: ArchiveRequest | None = None
     probe: bool = False  # if any member can serve, ask for a `ProbeReply` instead
     preferred: tuple[PeerId, ...] = ()  # with `probe`: the client's member, and any faster ones
+    verify: VerifyRequest | None = None  # ask for a `CheckProgress` instead
 
 
 class StatusReply(_Message, frozen=True):

@@ -17,7 +17,7 @@ import logging
 import os
 import random
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
@@ -37,6 +37,7 @@ from raycons.member.opening import open_engine
 from raycons.member.protocol import (
     GROUP,
     Answer,
+    CheckStore,
     DiskFull,
     GetStatus,
     RefusalCode,
@@ -55,6 +56,9 @@ from raycons.store.contract import Store
 from raycons.store.free_space import FreeSpace, SpaceLevel
 from raycons.transport.contract import Address, ClientId, Greeting, MemberTransport, PeerId
 from raycons.transport.network_filter import NetworkFilter
+
+if TYPE_CHECKING:
+    from raycons.member.process.store_checks import StoreChecks
 
 log = logging.getLogger(__name__)
 
@@ -132,6 +136,7 @@ class EngineRunner:
         self._load = LoadMeter(boottime())
         self._room = GroupDiskSpace()
         self.archiving = Archiving(self)
+        self.store_checks: StoreChecks | None = None  # the process sets them
         self._recorder: TraceRecorder | None = None  # records events for a tracing tool
         self.engine: GroupEngine = open_engine(
             group=GROUP,
@@ -189,6 +194,8 @@ class EngineRunner:
         self._stopped = True
         if self._timer is not None:
             self._timer.cancel()
+        if self.store_checks is not None:
+            self.store_checks.close()
         await self._syncer.close()
         if self._transport is not None:
             await self._transport.close()
@@ -320,6 +327,10 @@ class EngineRunner:
             status = msgspec.msgpack.encode(self.status())
             self.respond(client, StatusReply(message.request, status))
             return
+        if type(message) is GetStatus and type(message.verify) is CheckStore and self.store_checks:
+            progress = msgspec.msgpack.encode(self.store_checks.poll(client))
+            self.respond(client, StatusReply(message.request, progress))
+            return
         if self.archiving.link is not None and self.archiving.takes(client, message, now):
             return
         if type(message) is Submit:
@@ -346,6 +357,8 @@ class EngineRunner:
 
     def client_disconnected(self, client: ClientId, died: bool = False) -> None:
         """The client's connection ended; `died`: its process certainly ended."""
+        if self.store_checks is not None:
+            self.store_checks.cancel(client)
         if not self._stopped:
             self.archiving.gone(client)
             self._call_engine(self.engine.client_disconnected, client, died)

@@ -35,6 +35,7 @@ SAMPLES: dict[Any, Any] = {
     str: "näme",
     bytes: b"\x00payload",
     protocol.ArchiveRequest | None: protocol.ReadLog(7, 1000),
+    protocol.VerifyRequest | None: protocol.DigestAt(7),
     bytes | None: b"key",
     tuple[int, int]: (7, 2),
     tuple[int, int] | None: (7, 2),

@@ -156,6 +156,7 @@ UNRECORDED = {
     "safety/test_failed_sync.py": "its process ends, and a recorder's last operations with it",
     "member/test_snapshot_room.py": "its history would be as large as its stores",
     "safety/test_memory.py": "its history would be as large as its stores",
+    "cli/test_verify.py": "the same",
     "safety/test_million_keys.py": "its history would be as large as its stores",
     "lab/chaos/test_run.py::test_each_proof_fails_where_its_claim_is_not_true": (
         "behind the recorder"

@@ -38,6 +38,7 @@ from raycons.member.process import status as member_status
 from raycons.member.process.disk_watch import monitor_disk_space, monitor_files
 from raycons.member.process.faults import InjectedFaults
 from raycons.member.process.local_store import LocalStore
+from raycons.member.process.store_checks import StoreChecks
 from raycons.member.process.trace_subscription import TraceSubscription
 from raycons.member.process.transports import MemberTransports, start_transports
 from raycons.member.protocol import GROUP
@@ -234,6 +235,7 @@ class MemberProcess:
             process_status=partial(member_status.process_status, self),
         )
         self.shell = shell
+        shell.store_checks = StoreChecks(self.local)
         if self.local.link is not None:
             shell.archiving.open(self.local.link, boottime())
         self._transports = await start_transports(spec, greeting, shell, store)

@@ -14,6 +14,7 @@ snapshots        whole states for followers
 send_window      the pieces of a snapshot in flight
 backups          whole states for clients
 digests          digests of whole states
+announced_digests   those at an index that a client has announced
 archiving        whom a cluster with an archive serves, and who waits for that
 management       changes of the members
 separate_roles   requests in MultiPaxos with separate roles

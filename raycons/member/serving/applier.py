@@ -10,7 +10,7 @@ and commits need not wait. A short entry can change large values, so a full chun
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 import msgspec
@@ -87,6 +87,7 @@ class Applier:
         self._configured = configured
         self.waiting: deque[Entry] = deque()  # committed entries that are not applied yet
         self.waiting_bytes = 0
+        self.after_entry: Mapping[Index, Callable[[], None]] = {}  # to call before the next entry
         self._coming = self._find_pending_configurations()
 
     def _find_pending_configurations(self) -> deque[tuple[Index, Index, Configuration]]:
@@ -125,6 +126,8 @@ class Applier:
                 break
             entry = committed.popleft()
             self._apply_entry(entry)
+            if entry.index in self.after_entry:
+                self.after_entry[entry.index]()
             entries += 1
             size_bytes += len(entry.data)
         self.waiting_bytes -= size_bytes

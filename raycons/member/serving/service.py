@@ -28,6 +28,7 @@ from raycons.member.protocol import (
     PROBED,
     Answer,
     ChangeMembership,
+    DigestAt,
     GetStatus,
     HeldLeases,
     LeaderHint,
@@ -401,6 +402,9 @@ class ClientService:
         elif type(message.archive) is ReadLog:
             read = Read(message.request, MACHINE, LOGGED, _encode(message.archive))
             self._replica.read(self._requests.add_read(client, read), now)
+        elif type(message.verify) is DigestAt:
+            progress = self._streams.announce_digest(client, message.verify.index)
+            self._ports.respond(client, StatusReply(message.request, _encode(progress)))
         elif message.digest:
             self._streams.request_digest(client, message.request)
         else:

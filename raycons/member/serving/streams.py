@@ -1,4 +1,4 @@
-"""Schedules the readers of whole states: `snapshots`, `backups` and `digests`.
+"""Schedules the readers of whole states: `snapshots`, `backups` and both kinds of digests.
 
 All need a consistent view, which requires that the store has the whole applied state. Each turn of
 the loop does about a millisecond of this work.
@@ -7,7 +7,9 @@ the loop does about a millisecond of this work.
 from __future__ import annotations
 
 from raycons.consensus.contract import NEVER, SnapshotMeta, StreamSnapshot
-from raycons.member.protocol import Read
+from raycons.consensus.quorum import Index
+from raycons.member.protocol import CheckProgress, Read
+from raycons.member.serving.announced_digests import AnnouncedDigests
 from raycons.member.serving.backups import Backups
 from raycons.member.serving.digests import Digests
 from raycons.member.serving.snapshots import SnapshotStream, SnapshotTransfers
@@ -19,10 +21,17 @@ READ_PAUSE_S = 0.01  # between slices that are read ahead, because commits have 
 class StateStreams:
     """All snapshots, copies and digests in progress. Start them here, which sets `in_use`."""
 
-    def __init__(self, snapshots: SnapshotTransfers, backups: Backups, digests: Digests) -> None:
+    def __init__(
+        self,
+        snapshots: SnapshotTransfers,
+        backups: Backups,
+        digests: Digests,
+        announced: AnnouncedDigests,
+    ) -> None:
         self.snapshots = snapshots
         self.backups = backups
         self.digests = digests
+        self.announced = announced
         self.in_use = False  # whether there are any; the engine checks only this in most turns
         self._read_at = 0.0
 
@@ -34,7 +43,8 @@ class StateStreams:
     @property
     def has_work(self) -> bool:
         """Whether there is work for the next turn of the loop."""
-        return self.snapshots.may_send or self.needs_view or self.digests.has_work
+        digesting = self.digests.has_work or self.announced.has_work
+        return digesting or self.snapshots.may_send or self.needs_view
 
     @property
     def read_at(self) -> float:
@@ -57,9 +67,15 @@ class StateStreams:
         self.digests.request(client, request)
         self.in_use = True
 
+    def announce_digest(self, client: ClientId, index: Index) -> CheckProgress:
+        """See `AnnouncedDigests.announce`."""
+        self.in_use = True
+        return self.announced.announce(client, index)
+
     def client_disconnected(self, client: ClientId) -> None:
         """End the work for a client."""
         self.backups.client_disconnected(client)
+        self.announced.cancel(client)
 
     def open_views(self, meta: SnapshotMeta, now: float) -> None:
         """Open the requested views. The store must have the whole state, which `meta` describes."""
@@ -70,7 +86,7 @@ class StateStreams:
     def send_pieces(self, now: float) -> None:
         """Continue the snapshots, and update `in_use`."""
         self.snapshots.send_pieces(now)
-        self.in_use = self.has_work or bool(self._streams())
+        self.in_use = self.has_work or bool(self._streams() or self.announced.awaited)
 
     def read_ahead(self, now: float) -> None:
         """Read more records for the next pieces, at intervals; slow followers get larger pieces."""
@@ -86,6 +102,7 @@ class StateStreams:
         self.snapshots.close()
         self.backups.close()
         self.digests.close()
+        self.announced.close()
 
     def _streams(self) -> list[SnapshotStream]:
         return [*self.snapshots.streams, *self.backups.streams]

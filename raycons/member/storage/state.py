@@ -309,10 +309,10 @@ class WriteBehindState:
         self._in_store = (chunk.index, chunk.term)
         return self._in_store
 
-    def view(self) -> StateView:
+    def view(self, *, fatal: bool = True) -> StateView:
         """A consistent view of the applied state, which must be in the store completely."""
         assert not self.pending_chunks(), "write out what is pending before opening a view"
-        return StateView(self._store.view(), self._group, self.generation)
+        return StateView(self._store.view(fatal=fatal), self._group, self.generation)
 
     # --- internals --------------------------------------------------------------------------------
 
