@@ -8,13 +8,13 @@ from pathlib import Path
 from raycons.archive.core.claims import read_claims
 from raycons.archive.core.format import Claim
 from raycons.archive.core.reader import read_copy
-from raycons.archive.core.replay import in_pieces
 from raycons.archive.running.scratch import Scratch
 from raycons.archive.stores import reach_bucket
 from raycons.backups.file import BackupHeader, BackupWriter
 from raycons.cluster.hosts import encode_settings
 from raycons.errors import ArchiveError, BadArgument
 from raycons.machines.contract import VERSION
+from raycons.member.replay import in_pieces
 from raycons.store.directory import FORMAT
 
 

@@ -7,6 +7,7 @@ are not promised (docs/reference/promises.md); those below stay, and follow thei
 """
 
 MOVED: dict[str, str] = {
+    "archive.core.replay": "member.replay",
     "batches.answers": "batches.storage.outcomes",
     "batches.answers:described": "batches.storage.outcomes:describe_failure",
     "batches.catalogue": "batches.storage.catalogue",

@@ -10,6 +10,7 @@ proxy_engine   the engine of a proxy leader
 caspaxos/      the engine for registers
 opening        chooses the engine of a store
 origin         reads a cluster's protocol and members from a store
+replay         applies entries to a state outside a running member
 shell          runs an engine on an event loop
 clock          its clock
 load           how busy its event loop is

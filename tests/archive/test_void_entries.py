@@ -11,13 +11,13 @@ from msgspec.msgpack import encode
 
 from raycons.archive.core import format
 from raycons.archive.core.claims import write_claim
-from raycons.archive.core.replay import Replay
 from raycons.archive.core.writer import Sizes, Writer, continues
 from raycons.archive.stores.folder import Folder
 from raycons.config import MemberSettings
 from raycons.consensus.contract import Entry, EntryKind
 from raycons.machines.sessions import OpenSession
 from raycons.member.protocol import BackupChunk, LogTail
+from raycons.member.replay import Replay
 from raycons.store.memory import MemoryStore
 
 from .test_planted_bugs import claim

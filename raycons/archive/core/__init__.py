@@ -8,7 +8,6 @@ writer         segments, snapshots and heartbeats of one run
 housekeeping   the entries for which the writer need not hurry
 reader         reads a chain
 status         what an archive shows to a person, without a Ray
-replay         rebuilds the state from it
 retrying       repeats the requests of a start while the bucket is away
 takeover       begins a run, rejoins one, and destroys the archive
 """

@@ -12,7 +12,6 @@ import msgspec
 from msgspec.structs import replace
 
 from raycons.archive.core.format import Claim
-from raycons.archive.core.replay import in_pieces
 from raycons.archive.core.takeover import Disks, Fallback, Members
 from raycons.archive.running import liveness
 from raycons.archive.running.aside import set_aside, set_aside_older, uuids_on
@@ -44,6 +43,7 @@ from raycons.errors import (
     Unsupported,
 )
 from raycons.member.clock import boottime
+from raycons.member.replay import in_pieces
 from raycons.member.runtime.lookup import call_in_thread
 from raycons.member.serving.archiving import Link
 from raycons.member.spec import with_run, without_run

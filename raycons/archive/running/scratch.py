@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from raycons.archive.core.format import Snapshot
-from raycons.archive.core.replay import Replay
 from raycons.cluster.hosts import decode_settings
 from raycons.cluster.settings import ClusterSettings
 from raycons.config import MIB
 from raycons.consensus.contract import Entry
 from raycons.errors import StoreFormatMismatch
 from raycons.machines.contract import VERSION
+from raycons.member.replay import Replay
 from raycons.member.storage.layout import LogBase
 from raycons.store.directory import FORMAT
 from raycons.store.failures import store_error

@@ -10,7 +10,6 @@ from typing import Any, cast
 
 import msgspec
 
-from raycons.archive.core.replay import Replay, in_pieces
 from raycons.config import MemberSettings
 from raycons.consensus.contract import Entry, EntryKind
 from raycons.lab.simulation.world import World
@@ -18,6 +17,7 @@ from raycons.machines.contract import VERSION, Table
 from raycons.machines.kv.keys import PAIR
 from raycons.member.ports import EnginePorts
 from raycons.member.protocol import BackupChunk, LogTail
+from raycons.member.replay import Replay, in_pieces
 from raycons.member.serving.archiving import Archiving, Link
 from raycons.member.storage.layout import LogBase
 from raycons.member.storage.state_view import Record

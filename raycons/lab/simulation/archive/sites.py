@@ -11,7 +11,6 @@ import msgspec
 
 from raycons.archive.core.claims import Superseded, read_claims
 from raycons.archive.core.format import Claim, Snapshot
-from raycons.archive.core.replay import Replay
 from raycons.archive.core.takeover import (
     Disks,
     Fallback,
@@ -40,6 +39,7 @@ from raycons.member.protocol import (
     StatusReply,
     Submit,
 )
+from raycons.member.replay import Replay
 from raycons.member.serving.archiving import Link
 from raycons.member.storage.layout import EMPTY
 from raycons.store.memory import MemoryStore

@@ -1,4 +1,4 @@
-"""Rebuilds the archived state in a store, with the state machine that members run.
+"""Applies entries to a state outside a running member: for an archive, or for a stopped store.
 
 Entries need the history and the sessions of the snapshot before them. Only the result drops both,
 and skips revisions and indexes, as a backup does (`machines.restored`).
@@ -28,19 +28,24 @@ PIECE_BYTES = MIB
 
 
 class Replay:
-    """A state in an empty `store`, whose records include all up to the entry `last`.
+    """A state that includes all entries up to `last`: in `store` already, or given to `add`.
 
     `member` has the limits of the cluster that wrote the entries; they affect their results.
     """
 
-    def __init__(self, store: Store, member: MemberSettings, last: LogBase) -> None:
+    def __init__(
+        self,
+        store: Store,
+        member: MemberSettings,
+        last: LogBase,
+        generation: int = FIRST_GENERATION,
+    ) -> None:
         self.last = last
         # Configurations do not affect the state, and Raft's entries pass through unchanged.
         self._interpreter = Interpreter(last.term, last.time_us)
-        self._staging = SnapshotInstaller(store, GROUP, FIRST_GENERATION)
-        self._state = WriteBehindState(
-            store, GROUP, FIRST_GENERATION, header_key=GroupKeys(GROUP).state
-        )
+        self._store = store
+        self._staging: SnapshotInstaller | None = None
+        self._state = WriteBehindState(store, GROUP, generation, header_key=GroupKeys(GROUP).state)
         self._machine = SessionTable(
             KeyValueMachine(self._state, key_value_limits(member)), self._state
         )
@@ -48,6 +53,8 @@ class Replay:
 
     def add(self, pieces: Sequence[bytes]) -> None:
         """Add records of the snapshot, before any entry."""
+        if self._staging is None:
+            self._staging = SnapshotInstaller(self._store, GROUP, self._state.generation)
         for piece in pieces:
             self._staging.add(piece)
 
@@ -62,7 +69,7 @@ class Replay:
             answer = self.machine.apply(command_of(entry))
         elif entry.kind not in (EntryKind.NOOP, EntryKind.CONFIGURATION):
             raise StoreFormatMismatch(
-                f"entry {entry.index} of the archive has format {entry.version}, but this version "
+                f"entry {entry.index} of the log has format {entry.version}, but this version "
                 f"reads only up to {VERSION}: upgrade raycons"
             )
         self._state.end_entry(entry.index, entry.term, entry.time_us)
