@@ -17,23 +17,44 @@ from rich.progress import (
 )
 
 from raycons.cli.clusters import join_or_start_ray, status_table
-from raycons.cli.output import Format, check_directory, emit, format_option, stderr
+from raycons.cli.output import Format, check_directory, emit, format_option, note, stderr
 from raycons.cli.session import configure_ray, connected, running_option
 
 
 @click.command()
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @running_option
+@click.option(
+    "--from-store",
+    "folder",
+    metavar="FOLDER",
+    type=click.Path(path_type=Path),
+    help="Back up the store of one stopped member on this host, without Ray or a quorum.",
+)
 @format_option
-def backup(file: Path, name: str | None, form: Format) -> None:
-    """Back up a running cluster to FILE.
+def backup(file: Path, name: str | None, folder: Path | None, form: Format) -> None:
+    """Back up a cluster to FILE.
 
     The backup is a consistent snapshot of the keys, queues, steps and durable actors, without the
     history of the keys. The cluster keeps serving requests.
+
+    If most disks are lost, stop the cluster with `raycons down`, and pass a surviving member's
+    folder, DATA_ROOT/NAME/replica-N, to --from-store. Such a backup may lack the latest writes,
+    and may contain writes that were never committed.
     """
     check_directory(file)
-    with connected(name) as cluster, _progress_bar("copied") as progress:
-        made = cluster.backup(file, progress=progress)
+    if folder is None:
+        with connected(name) as cluster, _progress_bar("copied") as progress:
+            made = cluster.backup(file, progress=progress)
+    else:
+        from raycons.backups.from_store import save_store
+
+        with _progress_bar("copied") as progress:
+            made = save_store(folder, file, name, progress)
+        note(
+            "This backup comes from a single member: the latest writes may be missing, and writes "
+            "that were never committed may appear. Stop all old members before you restore it."
+        )
     emit(
         made,
         form,

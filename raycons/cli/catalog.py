@@ -26,7 +26,7 @@ SECTIONS = {
         "clusters": Entry("clusters:clusters", "List running and stopped clusters."),
         "members": Entry("members:members", "Add and remove replicas, and transfer leadership."),
         "dashboard": Entry("dashboard:command", "Serve a web dashboard for a cluster."),
-        "backup": Entry("backup:backup", "Back up a running cluster to FILE."),
+        "backup": Entry("backup:backup", "Back up a cluster to FILE."),
         "restore": Entry("backup:restore", "Create a cluster from the backup FILE."),
         "runtime-env": Entry("runtime_env:command", "Print the runtime environment for a Ray job."),
     },

@@ -19,6 +19,9 @@ SKIPPED_REVISIONS = 1_000_000_000
 # Sessions, leases, claims and items are numbered by the index of their entry, and no id from after
 # the backup may name another one. Idle groups write entries, too, and these take no revision.
 SKIPPED_INDEXES = 10_000_000_000
+# One member's store does not show how far the others were ahead, so its backup also skips this many
+# revisions and indexes. A group needs over three months for them, at 100,000 per second.
+MAX_LAG = 1_000_000_000_000
 
 Pair = tuple[bytes, bytes]
 
@@ -46,6 +49,14 @@ def with_revisions(pairs: Iterable[Pair]) -> Iterator[Pair]:
         yield key, value
     if is_missing:
         yield REVISIONS, _REVISIONS.pack(0, 0)
+
+
+def with_higher_revision(key: bytes, value: bytes) -> bytes:
+    """The value of a record in the backup of one member's store; see `MAX_LAG`."""
+    if key != REVISIONS:
+        return value
+    revision, oldest = _REVISIONS.unpack(value)
+    return _REVISIONS.pack(revision + MAX_LAG, oldest)
 
 
 def revision_in(pairs: Iterable[Pair]) -> int:

@@ -13,6 +13,7 @@ integrity      reads all files of a store that is in use, to find damage
 faulty         a store with a slow, hung or failing disk, for tests
 
 directory      creates, opens and locks the directory of a store
+copying        copies it, without changing it
 incarnations   counts its openings, so that peers recognize an old copy
 host           a host's data root and id
 clones         hosts that share an id because they were made from one image

@@ -77,6 +77,7 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
         "archive/running/process.py",
         "archive/running/tasks.py",
         "clouds/aws.py",
+        "backups/from_store.py",
         "backups/saving.py",
         "batches/running/monitor.py",
         "batches/running/scheduler.py",
