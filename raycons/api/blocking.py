@@ -267,8 +267,9 @@ def start(
     Raises:
         BadArgument: an argument is invalid.
         ClusterExists: a cluster with this name has different settings or a different location.
-        MembersMissing: the cluster exists, but too few of its members started in time. Nothing was
-            created. The subclass ClusterHeld means that it is running in another Ray instance.
+        MembersMissing: the cluster exists, but too few of its members started in time, or too many
+            of their stores are lost. Nothing was created. The subclass ClusterHeld means that it is
+            running in another Ray instance.
         ArchiveError: the archive cannot be used. The subclass ArchiveHeld means that another
             running cluster owns it.
         InsideRayWorker: called in a task or actor.

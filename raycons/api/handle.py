@@ -185,7 +185,8 @@ class AsyncCluster(
         `progress` is called with the number of bytes copied so far and the estimated total, which
         is 0 until it is known.
 
-        Raises Unsupported for clusters without a log. Can also raise Unavailable or OSError.
+        Raises Unsupported for clusters without a log. Can also raise Unavailable or OSError. If too
+        many stores are known to be lost, it raises Unavailable at once, and says how to recover.
         """
         from raycons.backups.saving import save
 

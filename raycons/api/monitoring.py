@@ -11,6 +11,7 @@ from raycons.api.members import find_supervisor
 from raycons.client.notebooks import display_later
 from raycons.cluster.connection import find_live_members, has_supervisor
 from raycons.cluster.deadline import with_deadline
+from raycons.cluster.lost_quorum import lost_quorum_note
 from raycons.cluster.member_actors import MemberActors
 from raycons.cluster.member_statuses import collect_statuses, has_answered
 from raycons.cluster.naming import running_members
@@ -83,6 +84,8 @@ class AsyncMonitoring(AsyncHandleBase):
                 if ray_error or not had_actors or not await has_supervisor(self.name):
                     await find_live_members(self.cluster_spec)  # raises the reason
             self._known = newest_configuration(answers) or self._known
+        if lost := lost_quorum_note(self.cluster_spec, answers):
+            notes = (lost, *notes)
         return summarize(
             self.cluster_spec, answers, notes, self.client.leader, self._known, gateway_urls
         )

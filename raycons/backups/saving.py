@@ -15,9 +15,10 @@ from raycons.backups.file import BackupHeader, BackupWriter
 from raycons.client.calling_thread import in_calling_thread
 from raycons.client.shell import AsyncClient
 from raycons.cluster.hosts import encode_settings
+from raycons.cluster.lost_quorum import unless_quorum_lost
 from raycons.cluster.member_actors import ClusterSpec
 from raycons.config import WITH_A_LOG
-from raycons.errors import Unavailable, Unsupported
+from raycons.errors import MembersMissing, Unavailable, Unsupported
 from raycons.kv.handle import AsyncKv
 from raycons.machines.restored import revision_in
 from raycons.member.protocol import BackupChunk
@@ -46,7 +47,7 @@ async def save(
     """Write the cluster's present state into `file`, which is replaced only when this is complete.
 
     Raises Unsupported for clusters without a log, and while some members run an earlier release;
-    Unavailable if no member could be copied whole.
+    Unavailable if no member could be copied whole, or too many stores are lost.
     """
     if cluster_spec.settings.protocol not in WITH_A_LOG:
         raise Unsupported(
@@ -57,6 +58,8 @@ async def save(
         try:
             with BackupWriter(file) as writer:
                 return await _copy(cluster_spec, client, writer, progress)
+        except MembersMissing as error:
+            raise Unavailable(str(error)) from None
         except Unavailable:
             if not left:
                 raise
@@ -66,8 +69,8 @@ async def save(
 async def _copy(
     cluster_spec: ClusterSpec, client: AsyncClient, writer: BackupWriter, progress: Progress | None
 ) -> Backup:
-    member, copy = await _pick_source_member(client), random.getrandbits(62) + 1
-    piece = await _fetch_chunk(client, member, copy, 0)
+    copy = random.getrandbits(62) + 1
+    member, piece = await unless_quorum_lost(cluster_spec, _begin_copy(client, copy))
     made_at = time.time()
     records = ((key, value) for _, key, value in decode_chunk(piece.records))
     header = BackupHeader(
@@ -128,6 +131,12 @@ class BackupProgress:
     def close(self) -> None:
         """Stop counting."""
         self._counting.cancel()
+
+
+async def _begin_copy(client: AsyncClient, copy: int) -> tuple[int, BackupChunk]:
+    """The member to copy, and its first piece. Only this part of a backup needs a quorum."""
+    member = await _pick_source_member(client)
+    return member, await _fetch_chunk(client, member, copy, 0)
 
 
 async def _pick_source_member(client: AsyncClient) -> int:

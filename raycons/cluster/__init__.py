@@ -15,6 +15,7 @@ member_statuses  asks the members for them
 troubles         the members that serve, but are no spares
 integrity        what `status --verify` found, and what to do about it
 integrity_check  has the members read their stores and compare their states
+lost_quorum      recognizes that too many stores are lost
 listing          the clusters that run, or have data
 hosts            the hosts of Ray, and the stores on them
 eligibility      which hosts may hold replicas

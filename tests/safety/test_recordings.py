@@ -139,6 +139,8 @@ UNRECORDED = {
     "api/test_processes.py": "programs of a user's own",
     "cluster/test_two_programs.py::PROGRAM": "a program of a user's own",
     "backups/on_ray/test_backup.py": "a restored key has a history that no recorder saw",
+    "backups/on_ray/test_survivor.py": "the same",
+    "backups/crashed_member.py": "the same",
     "locks/on_ray/test_locks.py": "leases end keys, which no history holds",
     "queues/on_ray/test_queues.py::test_an_item_that_is_taken_away_guards_its_writes": (
         "writes depend on a lease, which no history holds"

@@ -18,6 +18,7 @@ from raycons.cluster.hosts import (
     inspect_hosts,
     kill_orphans_everywhere,
 )
+from raycons.cluster.lost_quorum import can_back_up_stores
 from raycons.cluster.member_actors import ClusterSpec, MemberActors, new_uuid
 from raycons.cluster.settings import (
     BOUND_TO_DATA,
@@ -292,9 +293,11 @@ def _describe_missing_members(
         for peer in (newest.peers if newest is not None else ())
         if peer.id not in statuses
     ]
+    otherwise = ". If their disks are lost, see `raycons backup --help` for how to recover"
     return (
         f"cluster {cluster_spec.name!r} has no leader, or no quorum: replicas {serving} are up; "
         "missing: "
         + ("; ".join(reasons) or "none is known by name")
         + ". Bring their hosts back and start again; nothing was created in their place"
+        + (otherwise if can_back_up_stores(cluster_spec.settings) else "")
     )

@@ -16,6 +16,7 @@ from typing import Any, TypeVar, cast
 from raycons.cluster.eligibility import DRAINING, exclusion_notes
 from raycons.cluster.host_count import head_warnings
 from raycons.cluster.hosts import ineligible, usable, why_unusable
+from raycons.cluster.lost_quorum import lost_quorum_note, unless_quorum_lost
 from raycons.cluster.member_actors import ClusterSpec, MemberActors, find_member_actors
 from raycons.cluster.runtime.nodes import excluded_nodes, ray_nodes
 from raycons.cluster.settings import COMPARED, ClusterSettings
@@ -101,7 +102,9 @@ class SupervisorLoop(MemberManager):
         deadline = boottime() + timeout_s
         try:
             actors = await self._open_cluster(settings, deadline, asked, may_create)
-            statuses = await wait_for_leader(actors, deadline, self._waits)
+            statuses = await unless_quorum_lost(
+                actors.cluster_spec, wait_for_leader(actors, deadline, self._waits)
+            )
         finally:
             self._waits("")
         for service in self._services.values():
@@ -204,7 +207,7 @@ class SupervisorLoop(MemberManager):
             # There is no leader to ask. If actors are missing, the group may need them to elect
             # one.
             await self._restart_missing(actors, statuses)
-            self._notes = ("no leader at present",)
+            self._notes = (self._no_leader_note(actors.cluster_spec, statuses),)
             return False
         self._leader = int(view["id"])
         configuration = configuration_of(view)
@@ -247,6 +250,14 @@ class SupervisorLoop(MemberManager):
         for step in decided.steps:
             await self._execute_step(step, actors, configuration, int(view["configuration_index"]))
         return False
+
+    def _no_leader_note(
+        self, cluster_spec: ClusterSpec, statuses: dict[PeerId, dict[str, Any]]
+    ) -> str:
+        """A status reports the lost stores that members show; this adds those that hosts show."""
+        lost = lost_quorum_note(cluster_spec, statuses, self._hosts)
+        is_news = lost and not lost_quorum_note(cluster_spec, statuses)
+        return lost if is_news else "no leader at present"
 
     async def _rebalance(
         self, actors: MemberActors, configuration: Configuration, homes: Mapping[PeerId, str]

@@ -70,6 +70,7 @@ def process_status(member_process: MemberProcess) -> dict[str, Any]:
         "incarnation": local.opening.incarnation,
         "host": local.host,
         "hostname": platform.node(),
+        "folder": str(local.path),
         "node": member_process.node,
         "node_address": member_process.node_address,
         "pid": os.getpid(),

@@ -1,0 +1,99 @@
+"""When a cluster is known to have lost too many stores, and what the operator is told."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from raycons.cluster.hosts import HostReport, StoreReport
+from raycons.cluster.lost_quorum import lost_quorum_note
+from raycons.cluster.settings import ClusterSettings
+from raycons.config import Roles
+from raycons.consensus.configuration import Configuration, Peer, Role, duties
+from raycons.consensus.shapes import Sizes
+from tests.cluster.test_status import CLUSTER_SPEC, THREE, away, serving
+from tests.deploy.commands import check
+
+COMMAND = "`raycons backup FILE --from-store '/my data/c/replica-1'`"
+
+
+def member(id: int, configuration: Configuration = THREE, **more: Any) -> dict[str, Any]:
+    return serving(id, **more) | {
+        "configuration": msgspec.to_builtins(configuration),
+        "folder": f"/my data/c/replica-{id}",
+        "hostname": f"node{id}",
+    }
+
+
+def note(*statuses: dict[str, Any], hosts: tuple[HostReport, ...] = (), **settings: Any) -> str:
+    spec = replace(CLUSTER_SPEC, settings=ClusterSettings(**settings))
+    return lost_quorum_note(spec, {said["id"]: said for said in statuses}, hosts)
+
+
+def host(id: str, *stores: StoreReport) -> HostReport:
+    return HostReport(host=id, node=id, hostname=id, root="/data", stores=stores)
+
+
+@pytest.mark.parametrize("role", ["follower", "leader"])
+def test_the_note_names_the_survivor_and_commands_that_exist(role: str) -> None:
+    said = note(member(1, role=role), away(2, "vacant"), away(3, "retired"))
+    assert f"save replica 1 on node1 with {COMMAND}" in said
+    assert said.endswith("replica 2: because; replica 3: because")
+    for command in re.findall("`(.*?)`", said):
+        check(command)
+
+
+@pytest.mark.parametrize("state", ["unreachable", "gone", "failed", "opening", "outdated"])
+def test_a_member_that_may_return_is_not_lost(state: str) -> None:
+    assert not note(member(1), away(2, "vacant"), away(3, state))
+
+
+def test_a_member_without_an_actor_is_lost_only_if_its_host_lacks_the_store() -> None:
+    def with_third(*hosts: HostReport) -> str:
+        return note(member(1), hosts=(host("h2"), *hosts))
+
+    intact = StoreReport(path="", id=3, uuid=CLUSTER_SPEC.uuid)
+    assert "replica 3: its store is no longer in /data on h3" in with_third(host("h3"))
+    assert with_third(host("h3", replace(intact, uuid="another cluster")))
+    assert not with_third()
+    assert not with_third(host("h3", intact))
+    assert not with_third(host("h3"), host("h4", intact)), "it was moved"
+    assert not with_third(host("h3", StoreReport(path="", problem="too many open files")))
+
+
+def test_an_outdated_configuration_proves_nothing() -> None:
+    assert not note(member(1), away(2, "vacant"), away(3, "vacant"), away(4, "opening"))
+    assert not note(member(4, Configuration((), 1)), away(2, "vacant"))
+
+
+def test_a_leader_continues_without_a_quorum_of_phase_one() -> None:
+    flexible = replace(THREE, shape=Sizes(3, 1))
+    assert not note(member(1, flexible, role="leader"), away(2, "vacant"))
+    assert note(member(1, flexible), away(2, "vacant"))
+
+
+def test_with_separate_roles_the_most_advanced_replica_is_named() -> None:
+    roles = duties(Roles(proposers=2, proxies=0, acceptors=1, replicas=2), 0)
+    peers = tuple(
+        Peer(id, id, Role.VOTER if duty.accepts else Role.LEARNER, duty=duty)
+        for id, duty in enumerate(roles, 1)
+    )
+    apart = Configuration(peers, 6)
+    others = [member(id, apart, commit=commit) for id, commit in ((3, 50), (4, 30), (5, 40))]
+    assert not note(away(1, "vacant"), *others)
+    assert "save replica 5 on" in note(away(1, "vacant"), away(2, "vacant"), *others)
+    without_keys = note(*(away(id, "vacant") for id in (1, 2, 4, 5)), others[0])
+    assert "restore a backup" in without_keys
+    assert "--from-store" not in without_keys
+
+
+def test_the_advice_fits_the_cluster() -> None:
+    lost = away(2, "vacant"), away(3, "vacant")
+    assert not note(member(1), *lost, protocol="caspaxos")
+    assert not note(member(1), *lost, storage="memory")
+    assert "--archive s3://b`" in note(member(1) | {"archive": {"url": "s3://b"}}, *lost)
+    assert "--from-store FOLDER" in note(serving(1), *lost), "a member of an earlier release"
