@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import random
 import time
 from collections.abc import Callable
@@ -15,8 +16,8 @@ from raycons.backups.file import BackupHeader, BackupWriter
 from raycons.client.calling_thread import in_calling_thread
 from raycons.client.shell import AsyncClient
 from raycons.cluster.hosts import encode_settings
-from raycons.cluster.lost_quorum import unless_quorum_lost
-from raycons.cluster.member_actors import ClusterSpec
+from raycons.cluster.lost_quorum import last_copy, unless_quorum_lost
+from raycons.cluster.member_actors import ClusterSpec, MemberActors
 from raycons.config import WITH_A_LOG
 from raycons.errors import MembersMissing, Unavailable, Unsupported
 from raycons.kv.handle import AsyncKv
@@ -24,6 +25,8 @@ from raycons.machines.restored import revision_in
 from raycons.member.protocol import BackupChunk
 from raycons.member.storage.state_view import decode_chunk
 from raycons.store.directory import FORMAT
+
+log = logging.getLogger(__name__)
 
 ATTEMPTS = 5  # to copy a member's state, each from its beginning
 CHUNK_S = 30.0  # the timeout for one piece
@@ -70,7 +73,12 @@ async def _copy(
     cluster_spec: ClusterSpec, client: AsyncClient, writer: BackupWriter, progress: Progress | None
 ) -> Backup:
     copy = random.getrandbits(62) + 1
-    member, piece = await unless_quorum_lost(cluster_spec, _begin_copy(client, copy))
+    try:
+        member, piece = await unless_quorum_lost(cluster_spec, _begin_copy(client, copy))
+    except MembersMissing:
+        if not (member := await _pick_without_quorum(cluster_spec)):
+            raise
+        piece = await _fetch_chunk(client, member, copy, 0, local=True)
     made_at = time.time()
     records = ((key, value) for _, key, value in decode_chunk(piece.records))
     header = BackupHeader(
@@ -147,8 +155,24 @@ async def _pick_source_member(client: AsyncClient) -> int:
     return random.choice(followers) if followers else int(leader["id"])
 
 
-async def _fetch_chunk(client: AsyncClient, member: int, copy: int, number: int) -> BackupChunk:
-    said = await client.inspect(member, copy=(copy, number), timeout_s=CHUNK_S)
+async def _pick_without_quorum(cluster_spec: ClusterSpec) -> int:
+    """The member to copy if the quorum was lost with the files of running members; otherwise 0."""
+    actors = MemberActors(cluster_spec)
+    await actors.refresh()
+    if member := last_copy(await actors.statuses()):
+        log.warning(
+            "cluster %r has no quorum, so the backup is of replica %d; it may lack the latest "
+            "writes if another member has ended or is unreachable",
+            cluster_spec.name,
+            member,
+        )
+    return member
+
+
+async def _fetch_chunk(
+    client: AsyncClient, member: int, copy: int, number: int, *, local: bool = False
+) -> BackupChunk:
+    said = await client.inspect(member, copy=(copy, number), local=local, timeout_s=CHUNK_S)
     if "records" not in said:
         raise Unsupported(f"member {member} runs an earlier release, which cannot be copied")
     piece = msgspec.convert(said, BackupChunk)

@@ -232,6 +232,7 @@ class AsyncClient(ClientDriver):
         history: bool = False,
         archive: ArchiveRequest | None = None,
         verify: VerifyRequest | None = None,
+        local: bool = False,
         timeout_s: float | None = None,
     ) -> dict[str, Any]:
         """The status of `member` (None: the leader; 0: any member); see `raycons.cluster.status`.
@@ -239,8 +240,9 @@ class AsyncClient(ClientDriver):
         With `digest`, it includes a digest of the member's state. In a cluster of registers,
         `behind` requests some of the registers after that key (`raycons.member.caspaxos.listing`).
         `copy` requests a piece of a copy of the state instead: the copy's id, and the piece;
-        with `history`, it includes that. `archive` is a request about the cluster's archive, and
-        `verify` one about the integrity of the member's data.
+        with `history`, it includes that, and with `local`, it needs no quorum. `archive` is a
+        request about the cluster's archive, and `verify` one about the integrity of the member's
+        data.
 
         Raises:
             Unavailable: the member did not answer within the timeout.
@@ -249,7 +251,7 @@ class AsyncClient(ClientDriver):
         self._join_turn()
         pending = self._core.inspect(
             member,
-            GetStatus(0, digest, behind, *copy, history, archive, verify=verify),
+            GetStatus(0, digest, behind, *copy, history, archive, verify=verify, local=local),
             self._deadline(timeout_s),
             done,
         )

@@ -95,7 +95,28 @@ def _may_serve(configuration: Configuration, statuses: Statuses, lost: Set[PeerI
     return has_quorum(configuration, remaining) and bool(configuration.proposers & remaining)
 
 
+def last_copy(statuses: Statuses) -> PeerId:
+    """The member with the newest state, if some member runs without its files; otherwise 0.
+
+    A member applies a write before it answers the client. So this state has every acknowledged
+    write, unless the member that answered has ended.
+    """
+    if not any("missing_file" in said for said in statuses.values()):
+        return 0
+    applied = {
+        id: said["applied"]
+        for id, said in statuses.items()
+        if "applied" in said and said.get("duty", "all") in ("all", "replica")
+    }
+    return max(applied, key=applied.__getitem__, default=0)
+
+
 def _advice(name: str, configuration: Configuration, statuses: Statuses, lost: Set[PeerId]) -> str:
+    if last_copy(statuses):
+        return (
+            "Members whose files are gone keep their data only while they run. Before you stop "
+            f"the cluster, save it with `raycons backup FILE --name {name}`; then restore that file"
+        )
     survivors = [
         statuses.get(peer.id, {"id": peer.id})
         for peer in configuration.peers

@@ -318,6 +318,7 @@ class GetStatus(_Message, frozen=True):
     probe: bool = False  # if any member can serve, ask for a `ProbeReply` instead
     preferred: tuple[PeerId, ...] = ()  # with `probe`: the client's member, and any faster ones
     verify: VerifyRequest | None = None  # ask for a `CheckProgress` instead
+    local: bool = False  # copy the member's state as it is, without asking a quorum
 
 
 class StatusReply(_Message, frozen=True):

@@ -398,7 +398,10 @@ class ClientService:
             if not self._streams.backups.continue_backup(client, message, now):
                 tables = WITH_HISTORY if message.history else b""
                 read = Read(message.request, MACHINE, COPIED, tables, revision=message.copy)
-                self._replica.read(self._requests.add_read(client, read), now)
+                if message.local:
+                    self._streams.begin_backup(client, read, now)
+                else:
+                    self._replica.read(self._requests.add_read(client, read), now)
         elif type(message.archive) is ReadLog:
             read = Read(message.request, MACHINE, LOGGED, _encode(message.archive))
             self._replica.read(self._requests.add_read(client, read), now)

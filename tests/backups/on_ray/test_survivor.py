@@ -142,3 +142,27 @@ def test_the_steps_of_the_guide_recover_a_cluster(sandbox: Sandbox, tmp_path: Pa
         )
         assert done.returncode == 0, (step, done.stderr.decode())
     assert sandbox.json("kv", "get", "key", "--name", "prod")["value"] == "value"
+
+
+def test_members_whose_files_are_gone_refuse_writes_and_can_still_be_backed_up(
+    cluster_factory: ClusterFactory, tmp_path: Path
+) -> None:
+    cluster = cluster_factory.start()
+    cluster.kv().put("key", b"value")
+    pids = [each.pid for each in cluster.status().replicas]
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)  # so that none is replaced in between
+    for id in 1, 2, 3:
+        shutil.rmtree(cluster_factory.store(id))
+    for pid in pids:
+        os.kill(pid, signal.SIGCONT)
+    eventually(lambda: {each.state for each in cluster.status().replicas} == {"retired"})
+    status_names(cluster, f"raycons backup FILE --name {cluster.name}")
+    with pytest.raises(Unavailable, match="is gone"):
+        cluster.kv().put("key", b"lost", timeout=3)
+
+    cluster.backup(tmp_path / "last.backup")
+    assert [each.pid for each in cluster.status().replicas] == pids
+    raycons.stop(cluster.name, destroy=True)
+    with raycons.restore(tmp_path / "last.backup", path=cluster_factory.root) as restored:
+        assert restored.kv().get("key") == b"value"
