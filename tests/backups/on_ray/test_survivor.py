@@ -20,6 +20,7 @@ from raycons.cluster import lost_quorum
 from raycons.errors import MembersMissing, Unavailable
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 from tests.cluster.cluster_factory import ClusterFactory
+from tests.disks import lose_store
 from tests.docs.pages import section
 from tests.waiting import eventually
 
@@ -124,7 +125,7 @@ def test_the_steps_of_the_guide_recover_a_cluster(sandbox: Sandbox, tmp_path: Pa
     sandbox.json("members", "transfer", "3", "--name", "prod")  # so that it has the write
     sandbox.json("kv", "put", "key", "value", "--name", "prod")
     for lost in status["replicas"][:2]:
-        shutil.rmtree(sandbox.root / "data" / "prod" / f"replica-{lost['id']}")
+        lose_store(sandbox.root / "data" / "prod" / f"replica-{lost['id']}")
     for lost in status["replicas"][:2]:
         os.kill(lost["pid"], signal.SIGKILL)
 
