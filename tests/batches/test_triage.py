@@ -214,22 +214,26 @@ def test_a_unit_that_breaks_its_worker_fails_alone(shape: Any, poison: set[int])
     "shape", [{}, {"slots": 4}, {"call_s": 5.0}, {"delays_s": (60.0,)}, {"max_deaths": 1}], ids=str
 )
 @pytest.mark.parametrize(
-    "poison", [{20, 23, 26}, {25, 26, 27}, {55, 57}, {*range(3, 60, 4)}], ids=str
+    "poison", [{20, 23, 26}, {25, 26, 27}, {55, 57}, {36, 54}, {*range(3, 60, 4)}], ids=str
 )
 def test_a_last_attempt_waits_for_a_healthy_worker(shape: Any, poison: set[int]) -> None:
     job = Job(poisoned_by(poison), 60, attempts=2, **shape)
     assert (job.run(), job.failed, max(job.calls.values())) == ("", poison, 2)
 
 
+@pytest.mark.parametrize("delay_s", [1.0, 600.0])
 @pytest.mark.parametrize("call_s", [0.01, 5.0])
-def test_after_a_broken_worker_not_every_bad_unit_costs_another(call_s: float) -> None:
+def test_after_a_broken_worker_scattered_bad_units_cost_few_others(
+    call_s: float, delay_s: float
+) -> None:
     def function(*arguments: Any) -> None:
         poisoned_by({20})(*arguments)
         raising(bad)(*arguments)
 
     bad = {*range(40, 240, 4)}
-    job = Job(function, 240, call_s=call_s, attempts=2, delays_s=(600.0,))
-    assert (job.run(), job.failed) == ("", bad | {20}) and job.replaced <= 12
+    job = Job(function, 240, call_s=call_s, attempts=2, delays_s=(delay_s,))
+    assert (job.run(), job.failed) == ("", bad | {20})
+    assert job.replaced < STREAK  # only the units that failed in a broken worker get healthy ones
 
 
 @pytest.mark.parametrize("shape", [{}, {"slots": 4}, {"concurrency": 20}], ids=str)

@@ -9,9 +9,10 @@ Rules of this file
   broken it, so that row is blamed if it begins a streak again.
 - With a strict `RetryPolicy`, a requeued row loses an attempt, too. The first row is then blamed at
   once, so that it runs after the others, and cannot use up their attempts.
-- After a replacement, a worker whose previous call has failed declines last retries. Their units
-  are parked until it succeeds, and it is replaced unless that happens soon. So that not every bad
-  row costs a worker, this has a budget. Each streak and each success of a requeued row adds to it.
+- A row may be good if its worker didn't succeed after its failure. After a replacement, a worker
+  whose previous call has failed declines the last retries of such rows. Their units are parked
+  until it succeeds, and it is replaced unless that happens soon. So that not every bad row in a
+  streak costs a worker, this has a budget. Each streak and each recovered row adds to it.
 - After several replacements without a success of a requeued row, rows that fail again are blamed.
 - Each replacement doubles the length that the next one needs, so bad rows cost few workers. The
   length is reset once most rows of the last streak have succeeded. If a streak costs attempts,
@@ -78,6 +79,7 @@ class _UnitRows:
     """What is known about the rows of one unit; see `Guidance`."""
 
     requeued: set[RowId] = field(default_factory=set)
+    maybe_good: set[RowId] = field(default_factory=set)  # their workers didn't succeed afterwards
     blamed: dict[RowId, Any] = field(default_factory=dict)
     retries: dict[RowId, tuple[int, int]] = field(default_factory=dict)
 
@@ -120,7 +122,7 @@ class FailureTracker:
     def guidance(self, units: Iterable[int]) -> Guidance:
         """That for a run which begins now. Units that were never released can be left out."""
         known = [self._units[unit] for unit in units if unit in self._units]
-        suspects_workers = self._has_replaced and not self._blames_rows
+        guards = self._has_replaced and not self._blames_rows and self._declines_left > 0
         return Guidance(
             self._limit,
             self._blames_rows,
@@ -131,7 +133,7 @@ class FailureTracker:
             self.gives_up,
             self.fails_reruns,
             has_charged_batch=self._has_charged_batch,
-            guards_last_retries=suspects_workers and self._declines_left > 0,
+            guarded=frozenset(row for each in known if guards for row in each.maybe_good),
         )
 
     def is_requeued(self, unit: int) -> bool:
@@ -318,6 +320,8 @@ class FailureTracker:
             known = self._units[each.row[0]]
             if is_blamed(each) or each.is_charged:
                 known.blamed[each.row] = each.outcome
+            if each.at > worker.proven_at:
+                known.maybe_good.add(each.row)
             if not is_blamed(each):
                 known.requeued.add(each.row)
             elif each.is_charged:

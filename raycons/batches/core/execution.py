@@ -190,8 +190,8 @@ class RunExecution:
 
     def _skip_declined(self, streak: Streak, now: float) -> None:
         """Move a unit that this worker accepts to the front, or else begin no more units."""
-        waiting, tries = self._waiting, self._run.tries
-        declined = [*takewhile(lambda at: streak.declines(tries.get(at, 0)), waiting)]
+        waiting, tries, row = self._waiting, self._run.tries, self._row
+        declined = [*takewhile(lambda at: streak.declines(row(at), tries.get(at, 0)), waiting)]
         if not declined:
             return
         for _ in declined:

@@ -7,7 +7,7 @@ Rules of this file
 - Any other failure is held until its process succeeds in a call that began later, or such a call
   takes long. The failures that are still held at the end of a run go to `attribution`.
 - A run stops after a streak: too many new rows have failed without a success between them.
-- If the guidance says so, a worker whose previous call has failed *declines* a row's last retry.
+- A worker whose previous call has failed *declines* the last retry of a guarded row.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class Guidance(NamedTuple):
     fails_reruns: frozenset[Symptom] = frozenset()  # nor do earlier failures, after these errors
     limits_calls: bool = False  # the user has passed `attempts`
     has_charged_batch: bool = False  # so a row that has used an attempt may still be good
-    guards_last_retries: bool = False  # a suspect worker declines them
+    guarded: frozenset[RowId] = frozenset()  # a suspect worker declines their last retries
 
 
 class RetryPolicy(NamedTuple):
@@ -200,10 +200,10 @@ class Streak:
         if is_fresh and self.policy.calls_once:  # the only sign that a replacement has helped
             self._recovered.add(row)
 
-    def declines(self, tries: int) -> bool:
+    def declines(self, row: RowId, tries: int) -> bool:
         """Whether a row with so many failed attempts has to wait for a healthy worker."""
         guidance, policy = self.guidance, self.policy
-        is_guarded = guidance.guards_last_retries and policy.is_strict and not guidance.probe
+        is_guarded = row in guidance.guarded and policy.is_strict and not guidance.probe
         return is_guarded and self.health.is_suspect and policy.is_last_retry(tries)
 
     def attempts(self, row: RowId, call: FailedCall) -> int:

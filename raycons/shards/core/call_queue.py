@@ -108,7 +108,9 @@ class CallQueue:
     def decline_next(self) -> bool:
         """Set the next row aside if the worker declines it. `settle` makes it ready again."""
         at = self.ready[0].first
-        if is_declined := at in self.tries and self._streak.declines(self.tries[at]):
+        if is_declined := at in self.tries and self._streak.declines(
+            (self._unit, at), self.tries[at]
+        ):
             self.declined[at] = self.ready.popleft()
         return is_declined
 
