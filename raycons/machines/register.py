@@ -85,7 +85,7 @@ class RegisterRecord(msgspec.Struct, array_like=True, gc=False):
     forgotten: int = 0
 
 
-class Request(msgspec.Struct, frozen=True):
+class Request(msgspec.Struct):
     """One operation on a key, with its unique id."""
 
     operation: Operation
@@ -94,6 +94,7 @@ class Request(msgspec.Struct, frozen=True):
     place: int
     acknowledged: int
     token: Any = None  # identifies the caller; the register ignores it
+    is_applied: bool = False  # set by each change that doesn't refuse it, whether chosen or not
 
 
 class Quiesce(NamedTuple):
@@ -153,7 +154,8 @@ class RegisterMachine:
             elif request.session == 0:
                 outcomes.append(draft.read(request.operation))
             else:
-                outcomes.append(self._apply_once(draft, opened, request, round))
+                outcomes.append(outcome := self._apply_once(draft, opened, request, round))
+                request.is_applied |= outcome is not FORGOTTEN
         for session, answers in opened.values():
             session.answers = tuple(answers.values())
         encoded, bounds = _encode(draft), self._bounds

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
+import pytest
 
 from raycons import errors
 from raycons.client.requests.outcome import failure_to_exception as error_of
@@ -184,6 +185,40 @@ def test_an_attempt_that_may_have_been_applied_has_an_unknown_outcome() -> None:
     driver.reply(2, opening, sessions.SessionOpened(SESSION + 1, 60.0))
     [(_, again)] = driver.turn()
     assert [operation.key for operation in operations(again)] == [b"b"]
+
+
+def sent_twice(*names: str) -> tuple[Driver, Submit, Submit]:
+    """A frame with attempts at members 2 and 3."""
+    driver = opened()
+    for name in names:
+        driver.put(name, deadline=driver.now + 60)
+    [(_, first)] = driver.turn()
+    [(_, second)] = driver.tick(after=0.31)
+    return driver, first, second
+
+
+def test_an_operation_moves_to_a_new_session_only_if_every_attempt_was_refused() -> None:
+    driver, first, second = sent_twice("a", "b", "c", "d", "e")
+    done, forgotten, doubtful = commands.PutDone(5), commands.FORGOTTEN, commands.DOUBTFUL
+    tell_from(driver, 3, second, done, forgotten, doubtful, forgotten, forgotten)
+    assert [*driver.results] == ["a", "c"] and driver.turn() == []
+    tell_from(driver, 2, first, forgotten, done, forgotten, doubtful, forgotten)
+    assert driver.results["a"] == driver.results["b"] == done
+    assert {type(driver.results[name]) for name in "cd"} == {errors.SessionExpired}
+    [(member, opening)] = driver.turn()
+    driver.reply(member, opening, sessions.SessionOpened(SESSION + 1, 60.0))
+    [(_, again)] = driver.turn()
+    assert [operation.key for operation in operations(again)] == [b"e"]
+
+
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_an_attempt_that_is_never_answered_leaves_the_outcome_unknown(is_lost: bool) -> None:
+    driver, _, second = sent_twice("a")
+    tell_from(driver, 3, second, commands.FORGOTTEN)
+    if is_lost:
+        driver.lose(2)
+    assert driver.tick(after=0 if is_lost else 61) == []
+    assert isinstance(driver.results["a"], errors.OutcomeUnknown)
 
 
 def tell_from(driver: Driver, member: int, message: Submit, *results: commands.Result) -> None:

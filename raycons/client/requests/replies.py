@@ -323,6 +323,8 @@ class ReplyHandler:
             places = range(len(frame.operations))
             self._pending_ops.requeue(frame, [place >= len(results) for place in places])
         if commands.FORGOTTEN in results or commands.DOUBTFUL in results:
+            if self._awaits_other_attempts(frame, answer, results, now):
+                return
             results = self._requeue_forgotten(frame, results, now)
         self.complete(frame, results)
 
@@ -378,12 +380,31 @@ class ReplyHandler:
             if frame.session is session:
                 self._end_with_session(frame, now)
 
+    def _awaits_other_attempts(
+        self, frame: CommandBatch, answer: Answer, results: Sequence[Any], now: float
+    ) -> bool:
+        """Let the forgotten operations wait, if other answers may show that they had no effect."""
+        if not 1 < frame.unresolved == len(frame.requests):
+            return False
+        for pending, result in zip(frame.operations, results, strict=False):
+            if result != commands.FORGOTTEN and pending.done is not None:
+                if result == commands.DOUBTFUL:
+                    self._seen.note_error(result := outcome.session_expired_error())
+                frame.live -= 1
+                self._pending_ops.finish(pending, result)
+        self._attempts.refused(answer.request)
+        if not frame.live:
+            self._outbox.remove(frame)
+        if not frame.session.ended:
+            self._session_ended(frame.session, now)
+        return True
+
     def _requeue_forgotten(
         self, frame: CommandBatch, results: Sequence[Any], now: float
     ) -> Sequence[Any]:
         """End the session, because the group cannot tell whether some operations are repeated.
 
-        If this was the frame's only attempt, they had no effect, and join a frame of the next
+        If no other attempt of the frame can have had an effect, they join a frame of the next
         session. Returns the results of the others.
         """
         if frame.unresolved == 1:
@@ -398,11 +419,15 @@ class ReplyHandler:
         return [expired if result in forgotten else result for result in results]
 
     def _end_with_session(self, frame: CommandBatch, now: float) -> None:
-        """Stop retrying `frame`, whose session has ended."""
+        """Stop retrying `frame`, whose session has ended.
+
+        Without a log, a mere erasure ends sessions, and slow attempts often overlap. So if all that
+        may have had an effect can still be answered, their answers decide.
+        """
         if frame.unresolved == 0:
             self._outbox.remove(frame)
             self._pending_ops.requeue_all(frame)
-        else:
+        elif self._routing.has_log or frame.unresolved > len(frame.requests):
             self._fail(frame, outcome.session_expired_error(), now)
 
 

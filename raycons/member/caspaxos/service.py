@@ -312,7 +312,7 @@ class RegisterService:
             size_bytes = len(outcome.pairs[0].value or b"")
             if size_bytes > SMALL_BYTES and self._restarts(frame, size_bytes, now):
                 return
-        if outcome == FORGOTTEN and effect.repeated:
+        if outcome == FORGOTTEN and effect.repeated and effect.request.is_applied:
             outcome = DOUBTFUL  # an earlier attempt of this member may have been chosen
         if not frame.touched:
             frame.touched = outcome != FORGOTTEN
@@ -338,7 +338,7 @@ class RegisterService:
         """No quorum accepted an operation in time."""
         frame, _ = effect.request.token
         frame.lost = True
-        frame.touched = frame.touched or not effect.harmless
+        frame.touched = frame.touched or (not effect.harmless and effect.request.is_applied)
         self._count_down(frame, now)
 
     def _count_down(self, frame: OperationBatch, now: float) -> None:
