@@ -82,8 +82,8 @@ class GroupEngine(Protocol):
         normal.
         """
 
-    def set_free_space(self, free_bytes: int, spare_bytes: int) -> None:
-        """The disk has `free_bytes`, of which `spare_bytes` should stay free."""
+    def set_free_space(self, free_bytes: int, margin_bytes: int) -> None:
+        """The disk has `free_bytes`, of which a snapshot must leave `margin_bytes`."""
 
     def shutdown(self) -> None:
         """Prepare for an orderly end."""

@@ -388,9 +388,9 @@ class Engine:
         """See GroupEngine: keep a shorter log."""
         self._storage.set_disk_pressure(scarce=scarce)
 
-    def set_free_space(self, free_bytes: int, spare_bytes: int) -> None:
+    def set_free_space(self, free_bytes: int, margin_bytes: int) -> None:
         """See GroupEngine: decline snapshots that do not fit."""
-        self._room.measured(free_bytes, spare_bytes)
+        self._room.measured(free_bytes, margin_bytes)
 
     def shutdown(self) -> None:
         """See GroupEngine: write the state, so that a restart replays almost nothing."""

@@ -131,7 +131,7 @@ class ProxyEngine:
     def set_load(self, load: float) -> None:
         """See GroupEngine: it has no entries to fill."""
 
-    def set_free_space(self, free_bytes: int, spare_bytes: int) -> None:
+    def set_free_space(self, free_bytes: int, margin_bytes: int) -> None:
         """See GroupEngine: this member receives no snapshots."""
 
     def set_disk_pressure(self, *, scarce: bool) -> None:

@@ -481,7 +481,7 @@ class EngineRunner:
                 self.send(peer, own)
         self._room.update(configuration, now, None if left.room is SpaceLevel.NONE else own)
         self.engine.set_disk_pressure(scarce=left.room is not SpaceLevel.ENOUGH)
-        self.engine.set_free_space(left.free_bytes, left.spare_bytes)
+        self.engine.set_free_space(left.free_bytes, left.margin_bytes)
         if self._room.full != before:
             data = "refused" if self._room.full else "taken"
             log.warning("event=room replica=%d data=%s", self._greeting.id, data)

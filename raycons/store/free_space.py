@@ -51,6 +51,11 @@ class FreeSpace(NamedTuple):
     free_bytes: int
     spare_bytes: int  # of these, how many should stay free
 
+    @property
+    def margin_bytes(self) -> int:
+        """The room that the store needs to write out its buffers, or to merge their tables."""
+        return self.spare_bytes // 4  # the size of four buffers, on any disk (`tuning`)
+
 
 class SpaceReserve:
     """The reserve of the store in `directory`, which must exist. Methods raise OSError."""

@@ -103,7 +103,8 @@ def test_a_member_on_a_small_disk_stays_up_and_catches_up_once_there_is_room(
             cluster.members[3].faults.heal()
             await wait_until(lambda: cluster.status(3)["declines_snapshot"], "it declines")
             assert shutil.disk_usage(disk).free > 10 * MIB
-            (disk / "other").unlink()
+            # Half as much again as the snapshot is enough.
+            os.truncate(disk / "other", (disk / "other").stat().st_size - 25 * MIB)
             await wait_until(lambda: cluster.status(3)["applied"] >= missed, "it catches up")
 
     with mounted(tmp_path / "host-3", size_mib=160) as disk:

@@ -21,15 +21,15 @@ class SnapshotRoom:
 
     def __init__(self) -> None:
         self._free_bytes: int | None = None  # None: not measured yet, or the store is in memory
-        self._spare_bytes = 0
+        self._margin_bytes = 0
         self._free_at_start: int | None = None  # of the current transfer
         self._staged_bytes = 0
         self._abandoned_bytes, self._abandoned_at = 0, -NEVER  # what that transfer had used
         self.declined_bytes = 0  # the size of the last snapshot, if it was declined
 
-    def measured(self, free_bytes: int, spare_bytes: int) -> None:
-        """The disk has `free_bytes`, of which `spare_bytes` should stay free."""
-        self._free_bytes, self._spare_bytes = free_bytes, spare_bytes
+    def measured(self, free_bytes: int, margin_bytes: int) -> None:
+        """The disk has `free_bytes`, of which a snapshot must leave `margin_bytes`."""
+        self._free_bytes, self._margin_bytes = free_bytes, margin_bytes
 
     @property
     def is_limited(self) -> bool:
@@ -69,4 +69,4 @@ class SnapshotRoom:
 
     def _margin(self, size_bytes: int) -> int:
         """The room to write out the store's buffers, and to merge its new tables."""
-        return min(size_bytes, self._spare_bytes)
+        return min(size_bytes, self._margin_bytes)
