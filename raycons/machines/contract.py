@@ -119,7 +119,7 @@ class Machine(Protocol):
         """
 
     def delay_poll(self, ticket: Ticket) -> None:
-        """A new question has arrived, for which `long_poll` or `cancel_poll` is called later."""
+        """A question has just arrived or woken, but `long_poll` is called for it only later."""
 
     def cancel_poll(self, ticket: Ticket) -> None:
         """Remove a question whose answer is no longer needed."""

@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
-from raycons.config import KIB
-from raycons.machines.kv.commands import Compact, FailureCode, Put
+from raycons.config import KIB, MIB
+from raycons.machines.kv.commands import Compact, Delete, FailureCode, Put
 from raycons.machines.kv.coordination import GetChanges, WaitForLeaseEnd
+from raycons.machines.kv.mvcc import pinned
 from raycons.member.protocol import BOUNDED, LONG_POLL_S, Read, ReadLevel, RefusalCode
 from raycons.member.serving import pacing
 from tests.member import harness, test_watches
@@ -103,6 +104,52 @@ def test_a_delayed_watch_survives_the_compaction_of_changes_to_other_keys() -> N
     member.serve(1.0, 2.0)
     _, request, reply = member.take()[-1]
     assert (request, [change.value for change in reply.changes]) == (9, [b"new"])
+
+
+def compacted_while_paused(member: Member, count: int, watches: int = 1) -> None:
+    """The client watches `count` keys, and reads nothing while they are set, deleted, compacted."""
+    keys, start = [b"%d" % number for number in range(count)], member.group.machine.revision
+    for request, key in enumerate(keys * watches):
+        member.ask(CLIENT, request, GetChanges(key, None, start))
+    for operation in (*(Put(key, bytes(MIB)) for key in keys), *map(Delete, keys)):
+        member.group.do(operation)
+        member.watches.serve(0.0)
+    for _ in range(9):  # more than the recent changes in memory
+        member.group.do(Put(b"other", bytes(MIB)))
+    member.group.do(Compact(member.group.machine.revision))
+
+
+def first_values(member: Member) -> list[bytes | None]:
+    """The first value in each answer, if it has one."""
+    replies: list[Any] = []
+    while member.watches.in_use:
+        replies += [reply for _, _, reply in member.take()]
+        member.watches.serve(1.0 + len(replies) / 10)
+    replies += [reply for _, _, reply in member.take()]
+    return [reply.changes[0].value if hasattr(reply, "changes") else None for reply in replies]
+
+
+def test_a_watch_that_was_waiting_gets_its_change_despite_a_compaction() -> None:
+    compacted_while_paused(member := Member(), 16)
+    assert first_values(member) == [bytes(MIB)] * 16
+
+
+def test_a_paused_client_pins_bounded_memory_and_releases_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(pinned, "MAX_PINNED_BYTES", 3 * MIB)
+    member = Member()
+    for end in (
+        lambda: member.watches.disconnected(CLIENT),
+        lambda: member.watches.leadership_lost(2),
+        lambda: first_values(member),
+    ):
+        compacted_while_paused(member, 5, watches=2)
+        end()
+        member.take()
+        member.watches.serve(LONG_POLL_S + 1)
+    compacted_while_paused(member, 5, watches=2)
+    assert first_values(member) == [bytes(MIB)] * 6 + [None] * 4
 
 
 def test_a_compaction_fails_only_the_watches_that_ask_after_it() -> None:

@@ -33,7 +33,8 @@ from raycons.machines.kv.etcd.messages import GetEvents, ProgressRequested, Requ
 from raycons.machines.kv.etcd.views import EtcdReads
 from raycons.machines.kv.formats import Question, Reply
 from raycons.machines.kv.leases import LeaseTable
-from raycons.machines.kv.mvcc.changes import read_changes, validate_changes
+from raycons.machines.kv.mvcc.changes import read_changes, read_pinned, validate_changes
+from raycons.machines.kv.mvcc.pinned import PinnedChanges
 from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.queues.messages import (
     GetItemState,
@@ -77,6 +78,7 @@ class LongPolls:
         self._settings = settings
         self._waiting = Waiters()
         self._delayed: dict[Ticket, int] = {}  # the oldest revision when each question arrived
+        self._pinned = PinnedChanges(versions)
         self._compacted = 0  # when the last command ended
         # A question that was withdrawn at this revision, and had no answer until then.
         self._quiet: Question | None = None
@@ -190,7 +192,7 @@ class LongPolls:
         """See Machine."""
         waited = self._waiting.get(ticket)
         quiet_until = self._waiting.taken.get(ticket, self._waiting.quiet_until)
-        oldest = self._delayed.pop(ticket, None)
+        oldest, pin = self._delayed.pop(ticket, None), self._pinned.release(ticket)
         is_hurried = ticket in self._waiting.hurried
         self._waiting.remove(ticket)
         try:
@@ -207,6 +209,8 @@ class LongPolls:
         if type(since) is GetChanges:
             # A watch that asked in time must not fail because this member answers late.
             reply: Reply = self._changes(since, room_bytes, 0 if asked == waited else oldest)
+            if pin is not None and asked == waited and type(reply) is Failed:
+                reply = read_pinned(pin, since, room_bytes) or reply
         else:
             reply = self._reply(since, room_bytes)
         if is_hurried or ends_wait(reply, asked):
@@ -216,11 +220,18 @@ class LongPolls:
 
     def delay_poll(self, ticket: Ticket) -> None:
         """See Machine."""
-        self._delayed[ticket] = self._versions.compacted
+        asked = self._waiting.get(ticket)
+        if asked is None:
+            self._delayed[ticket] = self._versions.compacted
+        elif type(asked) is GetChanges:
+            after = max(asked.after, self._waiting.taken[ticket])
+            if self._versions.recent.has(replace(asked, after=after)):
+                self._pinned.pin(ticket, after)
 
     def cancel_poll(self, ticket: Ticket) -> None:
         """See Machine."""
         self._delayed.pop(ticket, None)
+        self._pinned.release(ticket)
         if ticket not in self._waiting.woken and ticket not in self._waiting.taken:
             self._quiet = self._waiting.get(ticket)
         self._waiting.remove(ticket)
@@ -229,6 +240,7 @@ class LongPolls:
         """See Machine: if the client asked `WaitForLeaseEnd`, the command ends its lease."""
         asked = self._waiting.get(ticket)
         self._waiting.remove(ticket)
+        self._pinned.release(ticket)
         if not isinstance(asked, WaitForLeaseEnd):
             return None
         if asked.lease in self._leases.owners:  # it has already moved to another connection

@@ -187,8 +187,11 @@ class PendingPolls:
 
     def _serve_woken(self, now: float) -> None:
         for ticket in self._machine.woken_tickets():
+            client = self._asked[ticket].client
             self._woken.add(ticket)
-            self._pacer.submit(self._asked[ticket].client, ticket, now)
+            if not self._pacer.has_room(client):
+                self._machine.delay_poll(ticket)
+            self._pacer.submit(client, ticket, now)
 
     def _ask_again(self, ticket: Ticket, now: float) -> None:
         """Answer a question if there is news, or if its time is up."""

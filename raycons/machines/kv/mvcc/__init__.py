@@ -6,6 +6,7 @@ ranges            reads pairs, now and at older revisions
 undo              the undo log, which leads to earlier records
 changes           the changes after a revision, for watches
 recent            the last ones, in memory
+pinned            those that watches have not received yet
 history           the earlier ones, from the store
 history_details   their leases, and the order of a transaction's steps
 history_size      counts the bytes of the history

@@ -15,6 +15,7 @@ from operator import itemgetter
 from raycons.machines.kv.commands import Failed, FailureCode
 from raycons.machines.kv.coordination import Change, ChangesDone, ChangesPart, GetChanges
 from raycons.machines.kv.mvcc import history
+from raycons.machines.kv.mvcc.pinned import Pin
 from raycons.machines.kv.mvcc.recent import Event, in_watch_range
 from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.records import HEADER_BYTES, unpack_numbers
@@ -59,6 +60,12 @@ def read_changes(
     if asked.parts:
         return _part(versions, asked, history.WHOLE, revision, work)
     return _reply_from(asked, history.read_all(versions, asked), revision, room_bytes)
+
+
+def read_pinned(pin: Pin, asked: GetChanges, room_bytes: int) -> ChangesDone | None:
+    """The answer that `asked` would have got when it woke; None if that had no changes."""
+    events = [event for event in pin.events if in_watch_range(event[1], asked)]
+    return _reply_from(asked, events, pin.revision, room_bytes) if events else None
 
 
 def _part(

@@ -18,7 +18,7 @@ from raycons.machines.kv.coordination import GetChanges
 # One change: the revision, the key, and the new record (None: the key was deleted).
 Event = tuple[int, bytes, bytes | None]
 
-_EVENT_BYTES = 200  # the memory of an event, without its key and record
+EVENT_BYTES = 200  # the memory of an event, without its key and record
 _IDLE_BYTES = 1024 * 1024  # of events, while there are no watches
 _MAX_ERASED = 100  # deletions of long ranges that are remembered
 _REVISION = itemgetter(0)
@@ -62,12 +62,12 @@ class RecentChanges:
 
     def add(self, revision: int, key: bytes, record: bytes | None) -> None:
         """Add a change, which is not older than the last one."""
-        size_bytes = len(key) + len(record or b"") + _EVENT_BYTES
+        size_bytes = len(key) + len(record or b"") + EVENT_BYTES
         self._add(_ChangeChunk(revision, size_bytes, [(revision, key, record)]))
 
     def add_puts(self, revisions: Sequence[int], puts: Sequence[Put], records: list[bytes]) -> None:
         """Add the puts of a command, each with its revision and record."""
-        size_bytes = sum(map(len, records)) + _EVENT_BYTES * len(records)
+        size_bytes = sum(map(len, records)) + EVENT_BYTES * len(records)
         events = zip(revisions, map(_KEY, puts), records, strict=True)
         self._add(_ChangeChunk(revisions[-1], size_bytes, events))
 
