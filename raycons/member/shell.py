@@ -340,7 +340,7 @@ class EngineRunner:
                 return
             if self._room.guarded:
                 if self.engine.state is not None:  # reserve no room for operations that are cut
-                    message, _ = cut_to_size(self.engine.state, message)
+                    message, _ = cut_to_size(self.engine.state, message, {})
                 reason = self._room.rejection_reason(message, self.engine.state)
                 if reason is not None:
                     self.respond(client, Refused(message.request, reason[0], 0, reason[1]))

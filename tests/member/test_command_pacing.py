@@ -9,9 +9,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.config import KIB
+from raycons.client.settings import ClientSettings
+from raycons.config import KIB, MIB
 from raycons.machines.kv import KeyValueMachine
-from raycons.machines.kv.commands import Delete, Put, Range, Txn
+from raycons.machines.kv.commands import Append, Compare, Delete, Put, Range, Relation, Target, Txn
 from raycons.machines.kv.coordination import (
     DeferredWrite,
     GrantLease,
@@ -19,7 +20,13 @@ from raycons.machines.kv.coordination import (
     RenewLeases,
     RevokeLease,
 )
-from raycons.machines.kv.etcd.messages import EtcdDelete, EtcdLeaseRenew, EtcdTxn
+from raycons.machines.kv.etcd.messages import (
+    CompareTarget,
+    EtcdCompare,
+    EtcdDelete,
+    EtcdLeaseRenew,
+    EtcdTxn,
+)
 from raycons.machines.kv.formats import AnyOperation, AnyResults
 from raycons.machines.sessions import Execute, OpenSession, SessionAnswer, SessionTable
 from raycons.member.protocol import RefusalCode, Refused, Submit
@@ -31,6 +38,8 @@ encode, decode = msgspec.msgpack.encode, msgspec.msgpack.decode
 VALUE = bytes(64 * KIB)
 KEYS = [b"%02d" % number for number in range(20)]
 AT_ONCE = 4  # values
+FRAME = ClientSettings().max_frame_operations
+COMMAND_BYTES, TURN_BYTES = command_pacing.COMMAND_BYTES, pacing.TURN_BYTES
 
 
 @pytest.fixture(autouse=True)
@@ -40,6 +49,12 @@ def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         Node, "_make_machine", lambda _, state: SessionTable(KeyValueMachine(state), state)
     )
+
+
+@pytest.fixture
+def shipped_limits(small_limits: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(command_pacing, "COMMAND_BYTES", COMMAND_BYTES)
+    monkeypatch.setattr(pacing, "TURN_BYTES", TURN_BYTES)
 
 
 class Group:
@@ -72,12 +87,24 @@ class Group:
         return [each.code for _, each in self.world.responses if isinstance(each, Refused)]
 
 
+def exists(key: bytes) -> Compare:
+    return Compare(key, Target.VERSION, Relation.GREATER, 0)
+
+
+GUARDS: dict[str, Callable[[bytes], AnyOperation]] = {
+    "guard": lambda key: Txn((exists(key),), (Put(b"small", b""),), ()),
+    "etcd guard": lambda key: EtcdTxn(
+        (EtcdCompare(key, None, CompareTarget.VERSION, Relation.GREATER, 0),), ()
+    ),
+}
 OPERATIONS: dict[str, Callable[[bytes], AnyOperation]] = {
     "delete": Delete,
     "prefix": lambda key: DeferredWrite(Delete(key, key + b"\xff")),
     "overwrite": lambda key: Put(key, b""),
     "get": lambda key: Txn((), (Range(key),), ()),
     "etcd": lambda key: EtcdTxn((), (EtcdDelete(key),)),
+    "guarded overwrite": lambda key: Txn((exists(key),), (Put(key, b""),), (Range(key),)),
+    **GUARDS,
 }
 
 
@@ -87,6 +114,45 @@ def test_a_command_is_cut_only_if_its_values_are_large(name: str) -> None:
     assert len(group.do(*operations)) == AT_ONCE
     group.do(Txn((), tuple(Put(key, b"small") for key in KEYS), ()))
     assert len(group.do(*operations)) == len(KEYS)
+
+
+@pytest.mark.usefixtures("shipped_limits")
+@pytest.mark.parametrize("value_bytes", [20_000, 64 * KIB, 100_000])
+def test_full_frames_of_appends_keep_their_order(value_bytes: int) -> None:
+    group, lines = Group(), [b" %d" % number for number in range(2 * FRAME)]
+    group.do(Put(b"log", bytes(value_bytes)))
+    for frame in (lines[:FRAME], lines[FRAME:]):
+        group.send(1, *[Append(b"log", line) for line in frame])
+    [found] = group.do(Range(b"log"))
+    assert found.pairs[0].value[value_bytes:] == b"".join(lines)
+
+
+@pytest.mark.usefixtures("shipped_limits")
+def test_a_full_frame_of_deletes_is_applied_before_later_puts() -> None:
+    group, keys = Group(), [b"%03d" % number for number in range(FRAME)]
+    for first in range(0, FRAME, 8):
+        group.do(*[Put(key, VALUE) for key in keys[first : first + 8]])
+    deletes = group.send(1, *map(Delete, keys))
+    puts = group.do(*[Put(key, b"new") for key in keys])
+    deleted = decode(group.answer(deletes).body, type=AnyResults)
+    assert len(deleted) == len(puts) == FRAME and deleted[-1].revision < puts[0].revision
+
+
+@pytest.mark.usefixtures("shipped_limits")
+def test_a_command_that_threatens_an_election_is_cut_to_one_turn() -> None:
+    group = Group()
+    group.do(Put(b"log", bytes(MIB // 2)))
+    assert len(group.do(*[Append(b"log", b"x")] * FRAME)) == TURN_BYTES // (MIB // 2)
+
+
+@pytest.mark.parametrize("name", GUARDS)
+def test_comparisons_of_one_large_key_are_neither_cut_nor_held(name: str) -> None:
+    group, guarded = Group(), GUARDS[name](KEYS[0])
+    assert len(group.do(*[guarded] * FRAME)) == FRAME
+    group.world.sync_s = 0.05
+    requests = {group.send(client, guarded) for client in range(1, 10 * AT_ONCE)}
+    group.world.run(0.12)  # two syncs
+    assert requests <= group.world.answers().keys()
 
 
 def test_concurrent_puts_that_replace_one_large_value_keep_their_order() -> None:

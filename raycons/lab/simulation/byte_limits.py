@@ -32,7 +32,7 @@ class ByteLimit(NamedTuple):
 
 
 LIMITS = {
-    "TURN_BYTES": ByteLimit((pacing,), (0.1, 1, 4)),
+    "TURN_BYTES": ByteLimit((pacing, command_pacing), (0.1, 1, 4)),
     "TOTAL_BYTES": ByteLimit((pacing, command_pacing), (2, 32)),
     "HEAVY_BYTES": ByteLimit((command_pacing,), (0.1, 0.5)),
     "COMMAND_BYTES": ByteLimit((command_pacing,), (0.1, 1)),

@@ -40,6 +40,7 @@ from raycons.machines.kv.mvcc.ranges import (
     validate_range,
 )
 from raycons.machines.kv.mvcc.versions import MvccStore
+from raycons.machines.kv.records import HEADER_BYTES, unpack_numbers
 from raycons.machines.kv.settings import (
     KeyValueSettings,
     appended_value,
@@ -230,17 +231,18 @@ def _covers(delete: Delete, key: bytes) -> bool:
 
 
 def _compare_holds(versions: MvccStore, compare: Compare) -> bool:
-    pair = versions.get(compare.key)
+    record = versions.record(compare.key)  # `get` would copy the value
+    mod, create, version = (0, 0, 0) if record is None else unpack_numbers(record)
     actual: int | bytes | None
     match compare.target:
         case Target.VALUE:
-            actual = None if pair is None else pair.value
+            actual = None if record is None else record[HEADER_BYTES:]
         case Target.VERSION:
-            actual = 0 if pair is None else pair.version
+            actual = version
         case Target.CREATE_REVISION:
-            actual = 0 if pair is None else pair.create_revision
+            actual = create
         case Target.MOD_REVISION:
-            actual = 0 if pair is None else pair.mod_revision
+            actual = mod
     operand = compare.operand
     match compare.relation:
         case Relation.EQUAL:

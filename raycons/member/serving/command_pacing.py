@@ -4,8 +4,9 @@ A command of 128 deletes takes 2 KiB in the log, but can copy 128 MiB to the his
 must apply it in one turn, and before all later entries. So the member that receives a command
 estimates this work before the command enters the log:
 
-- It drops the operations after `COMMAND_BYTES`. They get no result, and clients of every release
-  send those again. A retry may be cut elsewhere, but the session applies only one version.
+- If the work exceeds `COMMAND_BYTES`, it keeps only the operations that fit into a turn. The others
+  get no result, and clients of every release send those again, behind their later commands. A retry
+  may be cut elsewhere, but the session applies only one version.
 - It holds a heavy command until the earlier ones are applied, and the clients' buffers have room
   for its answer. Light commands of other clients pass, and so do all renewals of leases.
 
@@ -14,6 +15,7 @@ The estimate never changes the effect of an entry, so a wrong one costs only tim
 
 from __future__ import annotations
 
+from collections import ChainMap
 from collections.abc import Callable, Sequence
 
 import msgspec
@@ -28,16 +30,18 @@ from raycons.machines.kv.coordination import RenewLeases
 from raycons.machines.kv.decoding import MALFORMED
 from raycons.machines.kv.etcd.messages import EtcdLeaseRenew
 from raycons.machines.kv.formats import AnyOperation, AnyOperations
-from raycons.machines.kv.touched_size import touched_bytes
+from raycons.machines.kv.touched_size import ComparedKeys, touched_bytes
 from raycons.machines.sessions.commands import EXECUTE_TAG, SharedExecute
 from raycons.member.ports import EnginePorts
 from raycons.member.protocol import RefusalCode, Refused, Submit
 from raycons.member.serving.applier import PREPARED_BYTES
-from raycons.member.serving.pacing import FIRST_PAUSE_S, TOTAL_BYTES, AnswerPacer
+from raycons.member.serving.pacing import FIRST_PAUSE_S, TOTAL_BYTES, TURN_BYTES, AnswerPacer
 from raycons.transport.contract import ClientId
 
 HEAVY_BYTES = 32 * KIB  # a heavy command touches this much more than its own size
-COMMAND_BYTES = 2 * MIB
+# About 0.1 s of work, or half of the default election timeout. A cut changes the order of a
+# client's writes, so smaller commands stay whole.
+COMMAND_BYTES = 13 * MIB
 MIN_OPERATIONS = 2  # a client takes a single `Failed` as the result of all its operations
 MAX_HELD_BYTES = 32 * MIB
 LOST_S = 1.0  # how long to wait for the last heavy command, which may have been lost
@@ -80,6 +84,7 @@ class CommandPacer:
         )
         self._held_bytes = 0
         self._last_heavy = 0, 0, -NEVER  # client, request, time
+        self._compared: ComparedKeys = {}  # by the heavy commands since the last `held.resume`
         self._next_sample = 0  # the number of puts before it
         self._all_puts_until = -NEVER
 
@@ -105,6 +110,7 @@ class CommandPacer:
         if now < admitted_at + LOST_S and self._is_pending(client, request):
             self.held.resume_at = now + FIRST_PAUSE_S
         else:
+            self._compared = {}
             self.held.resume(now)
 
     def forget(self, client: ClientId) -> None:
@@ -123,14 +129,15 @@ class CommandPacer:
             first = self._next_sample
             self._next_sample = (first - len(operations)) % PUTS_PER_SAMPLE
             for put in operations[first::PUTS_PER_SAMPLE]:
-                if touched_bytes(self._state, put, HEAVY_BYTES) >= HEAVY_BYTES:
+                if touched_bytes(self._state, put, HEAVY_BYTES, {}) >= HEAVY_BYTES:
                     self._all_puts_until = now + ALL_PUTS_S
                     break
             if now >= self._all_puts_until:
                 return False
         room_bytes = len(message.payload) + HEAVY_BYTES
+        compared = ChainMap({}, self._compared)  # only `_release` counts a key, and so may add it
         for operation in operations:
-            room_bytes -= touched_bytes(self._state, operation, room_bytes)
+            room_bytes -= touched_bytes(self._state, operation, room_bytes, compared)
             if room_bytes <= 0:
                 return True
         return False
@@ -140,24 +147,31 @@ class CommandPacer:
         self._held_bytes -= len(message.payload)
         if self.held.sheds(client, message, now - since):
             return
-        message, size_bytes = cut_to_size(self._state, message)
+        message, size_bytes = cut_to_size(self._state, message, self._compared)
         self.held.count(client, size_bytes, now)
         self._last_heavy = client, message.request, now
         self._admit(client, message, now)
 
 
-def cut_to_size(state: State, message: Submit) -> tuple[Submit, int]:
-    """The command up to the operation that reaches `COMMAND_BYTES`, and the bytes it touches."""
-    size_bytes = 0
+def cut_to_size(state: State, message: Submit, compared: ComparedKeys) -> tuple[Submit, int]:
+    """The command, cut if it exceeds `COMMAND_BYTES`, and the bytes that it touches.
+
+    If it stays whole, the keys that it compares are added to `compared`.
+    """
+    size_bytes = kept = kept_bytes = 0
     replaced: set[bytes] = set()
+    known = ChainMap({}, compared)
     for count, operation in enumerate(_operations(message.payload)):
         if type(operation) is Put:
             if operation.key in replaced:  # it copies only a value of this command
                 continue
             replaced.add(operation.key)
-        if size_bytes >= COMMAND_BYTES and count >= MIN_OPERATIONS:
-            return _shortened(message, count), size_bytes
-        size_bytes += touched_bytes(state, operation, COMMAND_BYTES)
+        if kept < MIN_OPERATIONS or kept_bytes < TURN_BYTES:
+            kept, kept_bytes = count, size_bytes
+        if size_bytes >= COMMAND_BYTES and kept >= MIN_OPERATIONS:
+            return _shortened(message, kept), kept_bytes
+        size_bytes += touched_bytes(state, operation, COMMAND_BYTES, known)
+    compared.update(known.maps[0])
     return message, size_bytes
 
 
