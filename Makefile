@@ -46,7 +46,7 @@ export RAY_USAGE_STATS_ENABLED := 0
 
 .DEFAULT_GOAL := help
 .PHONY: figures help setup demo test test-rest test-all test-full newest-ray lower-bounds kubernetes
-.PHONY: slurm buckets benchmark behavior branches notebooks docs dist pictures check format clean
+.PHONY: slurm buckets benchmark behavior branches regressions notebooks docs dist pictures check format clean
 # Each target uses all cores, and several install into the same environment.
 .NOTPARALLEL:
 
@@ -105,7 +105,7 @@ test-all: test test-rest ## run test and test-rest; about 50 minutes on two core
 
 # The long campaigns begin with another seed each time, unless it is named.
 test-full: FIRST_SEED := $(shell date +%s)
-test-full: check branches setup newest-ray lower-bounds kubernetes slurm buckets docs ## run everything, including the long tests
+test-full: check branches regressions setup newest-ray lower-bounds kubernetes slurm buckets docs ## run everything, including the long tests
 	@echo "The long campaigns begin with seed $(FIRST_SEED). To repeat them: make test-full FIRST_SEED=$(FIRST_SEED)"
 	@$(PINNED) '.[dev-aws,dev-etcd,dev-frameworks,dev-models]'
 	FIRST_SEED=$(FIRST_SEED) $(PYTEST) --fresh-workers -m 'not alone'
@@ -113,6 +113,10 @@ test-full: check branches setup newest-ray lower-bounds kubernetes slurm buckets
 
 branches: $(STAMP) ## list the branches of raycons/consensus that no scripted test reaches; fail if one has no reason
 	$(BIN)/python -m tools.branches
+
+regressions: $(STAMP) ## compare the results and the work of ordinary programs with the last release, or commit OLD with NEW
+	@$(NEEDS_LINUX)
+	$(BIN)/python -m tools.regressions $(if $(OLD),--old $(OLD)) $(if $(NEW),--new $(NEW)) $(ONLY)
 
 newest-ray: setup ## run the getting-started tests with the latest Ray release
 	@test -x $(NEWEST)/bin/python || $(BIN)/python -m venv $(NEWEST)
