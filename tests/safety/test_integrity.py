@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import os
 import shutil
 from pathlib import Path
@@ -10,26 +12,35 @@ from typing import Any
 import psutil
 import pytest
 
+from raycons.client.shell import AsyncClient
 from raycons.cluster.integrity import IntegrityReport
 from raycons.cluster.integrity_check import IntegrityCheck
 from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.settings import WINDOW, ClusterSettings
 from raycons.cluster.status import summarize
-from raycons.consensus.configuration import Configuration, Peer, Role
+from raycons.consensus.configuration import Configuration, Duty, Peer, Role
 from raycons.kv.handle import AsyncKv
 from raycons.machines.contract import VERSION
 from raycons.member.protocol import CheckStore
+from tests import releases
 from tests.waiting import wait_until
 
 from .local_cluster import CLUSTER, SECRET, UUID, LocalCluster, local_cluster, run_async
+from .process_cluster import Process, connect, found
 
 pytestmark = pytest.mark.usefixtures("processes")
 
 
 async def verify(members: LocalCluster) -> IntegrityReport:
-    spec = ClusterSpec(name=CLUSTER, uuid=UUID, secret=SECRET, settings=ClusterSettings())
-    status = summarize(spec, {id: members.status(id) for id in members.members}, ())
-    clients = {id: members.client(only_member=id) for id in members.members}
+    return await verify_through({id: members.client(only_member=id) for id in members.members})
+
+
+async def verify_through(
+    clients: dict[int, AsyncClient], protocol: Any = "raft"
+) -> IntegrityReport:
+    settings = ClusterSettings(protocol=protocol)
+    spec = ClusterSpec(name=CLUSTER, uuid=UUID, secret=SECRET, settings=settings)
+    status = summarize(spec, {id: await each.inspect(id) for id, each in clients.items()}, ())
 
     async def inspect(id: int, **asked: Any) -> dict[str, Any]:
         return await clients[id].inspect(id, **asked)
@@ -74,6 +85,45 @@ def test_a_member_that_returns_from_an_image_causes_a_disagreement(
             assert {members.status(id)["state"] for id in (1, 2, 3)} == {"serving"}
 
     run_async(story)
+
+
+ROLES = (Duty.PROPOSER, Duty.ACCEPTOR, Duty.REPLICA, Duty.REPLICA)
+# The protocol, the roles, and the results; replica 2 has a flipped bit, unless it runs 0.7.0.
+FORMS = {
+    "caspaxos": ("caspaxos", (), ["intact", "damaged", "intact"], []),
+    "roles": ("multipaxos", ROLES, ["intact", "damaged", "intact", "intact"], [3, 4]),
+    "0.7.0": ("raft", (), ["intact", "not read", "intact"], [1, 3]),
+}
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_who_reads_and_who_compares(tmp_path: Path, form: str) -> None:
+    protocol, duties, stores, agreeing = FORMS[form]
+    members = [Process(tmp_path, id + 1, protocol=protocol) for id in range(len(stores))]
+    if form == "0.7.0":
+        old = releases.check_out("b9933a3f", tmp_path / "old")
+        members[1] = Process(tmp_path, 2, launcher=("env", f"PYTHONPATH={old}:{releases.ROOT}"))
+
+    async def story() -> None:
+        async with contextlib.AsyncExitStack() as stack:
+            for member in members:
+                stack.push_async_callback(member.kill)
+            addresses = await found(members, version=6, duties=duties)
+            clients = {id: connect({id: at}) for id, at in addresses.items()}
+            writer = connect({id: at for id, at in addresses.items() if not duties or id > 2})
+            for client in (writer, *clients.values()):
+                stack.push_async_callback(client.close)
+            await AsyncKv(writer).put("key", b"value")
+            if form != "0.7.0":
+                with (tmp_path / CLUSTER / "replica-2/db/wal/1").open("r+b") as segment:
+                    os.pwrite(segment.fileno(), bytes([segment.read(41)[40] ^ 1]), 40)
+            report = await verify_through(clients, protocol)
+            assert [each.store for each in report.members] == stores, report
+            assert [each.id for each in report.members if each.comparison == "agrees"] == agreeing
+            assert report.ok == (form == "0.7.0")
+            assert (await members[1].ask("status"))["state"] == "serving"
+
+    asyncio.run(story())
 
 
 def test_a_changed_identity_is_damage(tmp_path: Path) -> None:
