@@ -15,6 +15,7 @@ PINNED := $(BIN)/python $(INSTALL) -c constraints.txt --no-build-isolation -e
 # server. A host that lacks one gets that of conda-forge: $(call conda,FOLDER,PACKAGE).
 POSTGRES := $(VENV)/postgres
 ETCD := $(VENV)/etcd
+DEBIAN_ETCD := $(VENV)/debian-etcd
 MINIO := $(VENV)/minio
 KUBERNETES := $(VENV)/kubernetes
 CHROMIUM := $(VENV)/chromium
@@ -45,7 +46,7 @@ unexport RAY_ADDRESS RAYCONS_ARCHIVE
 export RAY_USAGE_STATS_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: figures help setup demo test test-rest test-all test-full newest-ray lower-bounds kubernetes
+.PHONY: figures debian-etcd help setup demo test test-rest test-all test-full newest-ray lower-bounds kubernetes
 .PHONY: slurm buckets benchmark behavior branches regressions notebooks docs dist pictures check format clean
 # Each target uses all cores, and several install into the same environment.
 .NOTPARALLEL:
@@ -170,8 +171,14 @@ benchmark: $(STAMP) ## benchmark components and whole clusters, save the results
 notebooks: setup ## execute the notebooks in place, and strip host-specific output
 	$(BIN)/python -m tests.notebooks.refresh
 
-figures: setup ## rerun the benchmarks for the manual's tables, or those in ONLY; requires Redis and a quiet host
-	$(BIN)/python -m tools.figures $(ONLY)
+debian-etcd: $(STAMP) ## unpack the etcd of Debian 13 into .venv, for the published comparisons
+	@test -x $(DEBIAN_ETCD)/bin/etcd || $(BIN)/python tools/debian.py etcd $(DEBIAN_ETCD) || \
+	echo "The comparisons with etcd need its release 3.5 or later on the PATH" >&2
+
+# The README's picture is taken with its table, so that both show the same host and code.
+figures: setup debian-etcd ## rerun the benchmarks for the manual's tables, or those in ONLY; requires Redis and a quiet host
+	PATH="$(CURDIR)/$(DEBIAN_ETCD)/bin:$$PATH" $(BIN)/python -m tools.figures $(ONLY)
+	$(if $(filter protocols,$(or $(ONLY),protocols)),$(BIN)/python -m tests.dashboard.pictures docs/images report.png)
 
 behavior: $(STAMP) ## rewrite the table of each protocol under each fault, or its rows with the words in ONLY
 	$(BIN)/python -m tools.behavior $(ONLY)

@@ -1,7 +1,7 @@
-"""The protocols and etcd between virtual hosts: `python -m benchmarks.protocols [ROUNDS]`.
+"""The protocols and etcd between virtual hosts: `python -m benchmarks.protocols [ROUNDS [TRIALS]]`.
 
 It needs Linux, root, etcd and grpcio, and prints the samples of each system as JSON. The host's
-speed changes within seconds, so each protocol alternates with etcd in short rounds.
+speed changes within seconds, so all systems run at the same time, and take turns in short rounds.
 """
 
 from __future__ import annotations
@@ -28,14 +28,16 @@ from raycons.lab.bench.harness.connections import open_connections
 from raycons.lab.bench.harness.costs import costs_per_commit, read_usage
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.harness.workload import Operation, closed_loop
-from raycons.lab.bench.keys.reading import KEYS, WARM_UP_S
+from raycons.lab.bench.keys.reading import KEYS
 from raycons.lab.bench.runs import failover_report, write_operation
 from raycons.lab.bench.suite.elections.cases import COMPARED_FAULTS
+from raycons.lab.bench.suite.elections.etcd import measure_trial
 from raycons.lab.bench.suite.elections.hosts import remote_cluster
 from raycons.lab.bench.suite.peers import etcd
 from raycons.lab.bench.suite.peers.grpc_client import dial
 from raycons.lab.bench.suite.peers.processes import ProcessGroup
 from raycons.lab.bench.suite.peers.serving import worker_niceness
+from raycons.lab.bench.suite.setups import Setup
 from raycons.lab.chaos.hosts import LocalHosts
 from raycons.transport.contract import Address
 
@@ -49,9 +51,11 @@ SHAPES = {
 ETCD, GRPCIO, BARE = "etcd", "etcd with grpcio", "bare actor calls"
 CLIENTS = 64
 VALUE = b"x" * 64
-SECONDS = 1.0
+ROUNDS = 10
+SECONDS = 0.5
+WARM_UP_S = 0.3
 TIMEOUT_S = 10.0  # of a call with grpcio, as in raycons
-TRIALS = 7  # of each fault
+TRIALS = 5  # of each fault
 
 Figures = dict[str, float]
 Load = Callable[[], Awaitable[Figures]]
@@ -84,7 +88,7 @@ async def independent(writes: Sequence[Operation], members: Sequence[int]) -> Fi
 
 async def rate(name: str, operation: Operation) -> Figures:
     """All clients on one connection."""
-    done = await closed_loop(operation, clients=CLIENTS, seconds=SECONDS, warm_up_s=WARM_UP_S / 2)
+    done = await closed_loop(operation, clients=CLIENTS, seconds=SECONDS, warm_up_s=WARM_UP_S)
     return {name: done.operations_per_second}
 
 
@@ -163,38 +167,39 @@ async def alternate(loads: dict[str, list[Load]], rounds: int) -> Samples:
         for name, load in turns:
             for figure, value in (await load()).items():
                 samples[name][figure].append(value)
-        for each in samples.values():
-            each["times etcd"].append(each["independent"][-1] / samples[ETCD]["independent"][-1])
         turns.reverse()
     return samples
 
 
-async def measure(hosts: LocalHosts, name: str, rounds: int) -> Samples:
-    """One protocol and its peers. Raft gets twice the rounds, and provides the rows of etcd."""
-    async with remote_cluster(hosts, SHAPES[name]) as cluster:
-        async with AsyncExitStack() as stack:
-            loads = {name: await raycons_loads(stack, cluster)}
-            theirs = await etcd_loads(stack, hosts)
-            if name == "Raft":  # `raycons bench failover --between-hosts` has their failovers
-                return await alternate(loads | theirs, 2 * rounds)
-            loads[ETCD] = theirs[ETCD][:1]
-            if SHAPES[name].transport == "actor":
-                loads[BARE] = [await bare_calls(stack)]
-            samples = await alternate(loads, rounds)
+async def add_failovers(
+    samples: Samples, clusters: dict[str, AsyncCluster], hosts: LocalHosts, trials: int
+) -> None:
+    """Give each system one trial of each fault per round. etcd gets Raft's election timeout."""
+    timeout_ms, niceness = Setup(SHAPES["Raft"]).election_timeout_ms, await worker_niceness()
+    for _ in range(trials):
         for fault in COMPARED_FAULTS:
-            failovers = await failover_report(cluster, fault=fault, count=TRIALS)
-            samples[name][fault] += failovers.failover_ms.samples
-    return {system: each for system, each in samples.items() if system != ETCD}
+            for name, cluster in clusters.items():
+                report = await failover_report(cluster, fault=fault, count=1)
+                samples[name][fault] += report.failover_ms.samples
+            seconds = await measure_trial(fault, timeout_ms, niceness, hosts)
+            samples[ETCD][fault].append(1e3 * seconds)
 
 
-async def main(hosts: LocalHosts, rounds: int = 5) -> None:
-    """Measure all systems."""
-    samples: Samples = {}
-    for name in SHAPES:
-        sys.stderr.write(f"measuring {name}\n")
-        samples |= await measure(hosts, name, rounds)
-    ordered = {name: samples[name] for name in (*SHAPES, BARE, ETCD, GRPCIO)}
-    sys.stdout.write(f"{json.dumps(ordered)}\n")
+async def main(hosts: LocalHosts, rounds: int = ROUNDS, trials: int = TRIALS) -> None:
+    """Measure all systems. The faults come last, so that they do not disturb the loads."""
+    async with AsyncExitStack() as running:
+        clusters = {}
+        for name, shape in SHAPES.items():
+            sys.stderr.write(f"starting {name}\n")
+            clusters[name] = await running.enter_async_context(remote_cluster(hosts, shape))
+        async with AsyncExitStack() as stack:
+            loads = {name: await raycons_loads(stack, each) for name, each in clusters.items()}
+            loads |= {BARE: [await bare_calls(stack)], **await etcd_loads(stack, hosts)}
+            sys.stderr.write("measuring the loads\n")
+            samples = await alternate(loads, rounds)
+        sys.stderr.write("measuring the failovers\n")
+        await add_failovers(samples, clusters, hosts, trials)
+    sys.stdout.write(f"{json.dumps(samples)}\n")
 
 
 if __name__ == "__main__":

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import json
+import os
 import re
+import subprocess
+import sys
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -17,7 +22,8 @@ from raycons.lab.simulation.coordination.scenario import SHARE_OF_SEEDS as SHARI
 from raycons.lab.simulation.processes import read_levels
 from tests.deploy import commands
 from tools.figures import readme
-from tools.figures.pages import has_table, page_of, table_text, with_table
+from tools.figures.benches import ROOT, etcd_version
+from tools.figures.pages import has_table, page_of, read_table, table_text, with_table
 from tools.figures.tables import TABLES
 
 from .pages import PAGES, prose, quoted, read, rows
@@ -69,6 +75,45 @@ def test_make_figures_replaces_a_table_and_nothing_else() -> None:
     written = with_table(page, "queues", table_text("queues", bench, "today"))
     assert [row[1] for row in rows(written, "taken at once")] == ["12,300 (9,880 to 13,000)"] * 2
     assert re.sub(r"(?s)\n\| taken.*today\.\n", "", written) == page
+
+
+def test_the_readme_gets_ratios_that_follow_from_its_rates_and_failovers_of_the_same_run() -> None:
+    samples = {  # the median of Raft's ratios is 1.33
+        "Raft": {"independent": [4004, 8000, 3000], "kill": [11], "pause": [222]},
+        "etcd": {"independent": [3000, 4000, 3600], "kill": [333], "pause": [444]},
+    }
+
+    def bench(kind: Any, arguments: str, turn: int = 1) -> Any:
+        return json.dumps(samples)
+
+    manual = with_table(read(MEASURING), "protocols", table_text("protocols", bench, "etcd 3.5.1"))
+    assert read_table(readme.with_figures(read("README.md"), manual), "protocols")[1:] == [
+        ["Raft", "4,000", "1.11", "", "11", "222"],
+        ["etcd", "3,600", "1", "", "333", "444"],
+    ]
+
+
+@pytest.mark.usefixtures("processes")
+def test_no_table_is_measured_against_an_old_etcd(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def install(version: str) -> None:
+        program = tmp_path / version / "etcd"
+        program.parent.mkdir()
+        program.write_text(f"#!/bin/sh\necho 'etcd Version: {version}'\n")
+        program.chmod(0o755)
+        monkeypatch.setenv("PATH", os.fspath(program.parent))
+
+    for version in "3.5.0", "3.10.1":
+        install(version)
+        assert etcd_version() == version
+    install("3.4.37")
+    command = [sys.executable, "-m", "tools.figures", "queues", "protocols"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 1 and "3.5 or later, but the PATH has 3.4.37" in done.stderr
+    monkeypatch.setenv("PATH", os.fspath(tmp_path))
+    with pytest.raises(SystemExit, match="the PATH has none"):
+        etcd_version()
 
 
 @pytest.mark.parametrize("page", [page for page in PAGES if page != MEASURING])

@@ -7,19 +7,21 @@ from __future__ import annotations
 
 import sys
 
-from tools.figures.benches import ROOT, Benches
+from tools.figures.benches import ROOT, Benches, etcd_version
 from tools.figures.pages import page_of, table_text, with_table
 from tools.figures.readme import with_figures
-from tools.figures.tables import TABLES
+from tools.figures.tables import TABLES, WITH_ETCD
 
 names = [name for name in sys.argv[1:] or TABLES if name != "readme"]
 if unknown := [name for name in names if name not in TABLES]:
     raise SystemExit(f"there is no table {unknown[0]!r}, only {', '.join(TABLES)}")
 manual, readme = ROOT / "docs/reference/measuring.md", ROOT / "README.md"
 if names:
-    benches = Benches()
+    etcd = f"etcd {etcd_version()}" if WITH_ETCD.intersection(names) else ""
+    benches = Benches(etcd)
     for name in names:
-        page, table = page_of(name), table_text(name, benches, benches.origin)
+        origin = f"{benches.origin}, {etcd}" if name in WITH_ETCD else benches.origin
+        page, table = page_of(name), table_text(name, benches, origin)
         page.write_text(with_table(page.read_text(), name, table))
     benches.forget()
 readme.write_text(with_figures(readme.read_text(), manual.read_text()))

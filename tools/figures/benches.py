@@ -14,23 +14,26 @@ from typing import TypeVar, cast
 
 import msgspec
 
+from raycons.lab.bench.suite.peers.etcd import ETCD
+from raycons.lab.bench.suite.plan import NotInstalled
 from tools.figures.cells import command
 
 T = TypeVar("T")
 
 ROOT = Path(__file__).parents[2]
+OLDEST_ETCD = (3, 5)  # older releases would be an unfair peer
 
 
 class Benches:
-    """The reports of this commit's package, with this interpreter."""
+    """The reports of this commit's package, with this interpreter and this version of etcd."""
 
-    def __init__(self) -> None:
+    def __init__(self, etcd: str = "") -> None:
         if _git("status", "--porcelain", "raycons"):
             raise SystemExit("commit your changes in raycons/ first: the tables name their commit")
         commit = _git("log", "-1", "--format=%h", "--", "raycons")
         python = interpreter()
         self.origin = f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d}, commit {commit}, {python}"
-        self._folder = ROOT / "build" / "figures" / _file_name(f"{commit} {python}")
+        self._folder = ROOT / "build" / "figures" / _file_name(f"{commit} {python} {etcd}")
 
     def __call__(self, kind: type[T], arguments: str, turn: int = 1) -> T:
         """See Bench."""
@@ -55,6 +58,21 @@ class Benches:
     def forget(self) -> None:
         """Delete the reports, so that the next run measures anew."""
         shutil.rmtree(self._folder)
+
+
+def etcd_version() -> str:
+    """The version of the etcd on the PATH. Exits if it is missing, or too old to publish."""
+    try:
+        version = ETCD.find()
+    except NotInstalled:
+        version = ""
+    if tuple(map(int, re.findall(r"\d+", version))) < OLDEST_ETCD:
+        raise SystemExit(
+            f"the tables need etcd {'.'.join(map(str, OLDEST_ETCD))} or later, but the PATH has "
+            f"{version or 'none'}: on Debian, `make figures` fetches one; elsewhere, put one first "
+            "on the PATH"
+        )
+    return version
 
 
 def interpreter() -> str:

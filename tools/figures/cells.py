@@ -20,6 +20,11 @@ class Bench(Protocol):
         """The command's report, or with `str` its output; each `turn` is a run of its own."""
 
 
+def rounded(value: float) -> float:
+    """Round to three significant digits."""
+    return float(f"{value:.3g}")
+
+
 def number(value: float | None) -> str:
     """Three digits, or two decimals below 1.
 
@@ -30,8 +35,8 @@ def number(value: float | None) -> str:
         return ""
     if 0 < abs(value) < 1:
         return f"{value:.2f}" if abs(value) >= 0.01 else f"{value:.1g}"
-    rounded = float(f"{value:.3g}")
-    return f"{rounded:,.0f}" if abs(rounded) >= 100 else f"{rounded:g}"
+    value = rounded(value)
+    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:g}"
 
 
 def median(figure: Spread | None) -> str:

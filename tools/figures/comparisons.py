@@ -5,20 +5,22 @@ from __future__ import annotations
 import json
 import re
 import statistics
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from raycons.cli.bench.peers import PeerReport, Row
 from raycons.lab.bench.availability.elections import ElectionsReport
-from raycons.lab.bench.runs import spread
+from raycons.lab.bench.runs import Spread, spread
 from raycons.lab.bench.suite.elections.cases import COMPARED_FAULTS
 from raycons.lab.bench.suite.elections.hosts import HostsReport
-from tools.figures.cells import Bench, Rows, median, number, printed, ranged
+from tools.figures.cells import Bench, Rows, median, number, printed, ranged, rounded
 
 PROCESSES = "compare --peers redis,etcd --processes 1,16,64 --seconds 1 --rounds 3"
 WRITES = "compare --peers etcd --clients 1,256 --seconds 1 --rounds 3"
 READS = "compare --peers etcd --operation read --clients 1,256 --seconds 1 --rounds 3"
 
 OURS, GATEWAY = "raycons, Raft", "raycons, etcd's protocol"
+
+Samples = dict[str, list[float]]  # of one system, by figure
 
 
 def loads(report: PeerReport) -> dict[tuple[str, int], dict[str, Row]]:
@@ -60,31 +62,51 @@ def gateway(bench: Bench) -> Rows:
     yield "50,000 keys in pages of 500", "1", *times, ranged(rows["etcd"].p50_ratio)
 
 
-def _sampled(bench: Bench, columns: dict[str, str]) -> Rows:
+def _samples(bench: Bench) -> dict[str, Samples]:
     [line] = re.findall(r"(?m)^\{.*", bench(str, "benchmarks.protocols"))
-    for system, samples in json.loads(line).items():
-        yield system, *(ranged(spread(samples[it])) if it in samples else "" for it in columns)
+    return dict(json.loads(line))
+
+
+def _cells(samples: Samples, figures: Iterable[str]) -> list[str]:
+    return [ranged(spread(samples[it])) if it in samples else "" for it in figures]
+
+
+def ratio_of_medians(ours: Sequence[float], theirs: Sequence[float]) -> Spread:
+    """The ratio of the medians as a table shows them, with the range of the rounds' ratios.
+
+    The median of the rounds' ratios would not follow from the rates beside it.
+
+    >>> ranged(ratio_of_medians([3004, 8000, 2000], [2000, 4000, 2500]))
+    '1.2 (0.80 to 2)'
+    """
+    rounds = [one / other for one, other in zip(ours, theirs, strict=True)]
+    ratio = rounded(statistics.median(ours)) / rounded(statistics.median(theirs))
+    return Spread(ratio, min(rounds), max(rounds))
 
 
 def protocols(bench: Bench) -> Rows:
     """The protocols and etcd between virtual hosts."""
     columns: dict[str, str] = {
-        "independent": "writes/s, independent",
-        "times etcd": "times etcd",
         "batching": "writes/s, batching",
         "messages_per_commit": "messages per write",
         "cpu": "CPU per write, µs",
         **{fault: f"{fault}, ms" for fault in COMPARED_FAULTS},
     }
-    yield "protocol", *columns.values()
-    yield from _sampled(bench, columns)
+    yield "protocol", "writes/s, independent", "times etcd", *columns.values()
+    systems = _samples(bench)
+    for system, samples in systems.items():
+        rates = samples["independent"]
+        ratio = ratio_of_medians(rates, systems["etcd"]["independent"])
+        yield system, ranged(spread(rates)), ranged(ratio), *_cells(samples, columns)
 
 
 def cpu(bench: Bench) -> Rows:
     """Which process spends the CPU time of a write, in Raft and etcd."""
     columns = {"clients cpu": "clients", "leader cpu": "leader", "follower cpu": "each follower"}
     yield "CPU per write, µs", *columns.values()
-    yield from (it for it in _sampled(bench, columns) if it[0] == "Raft" or "etcd" in it[0])
+    for system, samples in _samples(bench).items():
+        if system == "Raft" or "etcd" in system:
+            yield system, *_cells(samples, columns)
 
 
 def experiments(bench: Bench) -> Rows:

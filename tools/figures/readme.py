@@ -25,9 +25,10 @@ def protocols(manual: str) -> Rows:
     compared = {"Raft": ours, "etcd": theirs}  # in a table of their own
 
     def failover(name: str, fault: str) -> str:
-        if name in compared:
-            return figure(manual, "etcd", (fault, compared[name]), "failover, ms")
-        return figure(manual, "protocols", (name,), f"{fault}, ms")
+        own = figure(manual, "protocols", (name,), f"{fault}, ms")
+        if own or name not in compared:
+            return own
+        return figure(manual, "etcd", (fault, compared[name]), "failover, ms")
 
     yield "protocol", *rates, "kill, ms", "pause, ms"
     for name, *_ in read_table(manual, "protocols")[1:]:
