@@ -5,9 +5,9 @@ compared. Each pair of rounds yields one relative difference, in which the drift
 differ if the 95 % confidence interval of the mean difference (Student's t) lies entirely beyond
 5 %. That margin allows for what all rounds of a cluster share, such as the layout of its memory.
 
-Equal cases with normally distributed noise pass this test in at most 5 % of comparisons, whatever
-the number of rounds. With a noise of 15 % in each round, they pass in about 4 % of comparisons of
-three rounds, and in under 1 % of fifteen (`tests/lab/report/test_paired.py`).
+Equal cases with normally distributed noise pass this test in at most about 5 % of comparisons,
+whatever the number of rounds. With a noise of 15 % in each round, they pass in about 3 % of
+comparisons of three rounds, and in under 1 % of fifteen (`tests/lab/report/test_paired.py`).
 """
 
 from __future__ import annotations
