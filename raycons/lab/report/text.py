@@ -13,9 +13,9 @@ from raycons.lab.report.loading import OLD_METHOD, LoadedSuite
 from raycons.lab.report.parts import Table
 
 ROUNDS = (
-    "Each case is measured in several rounds that alternate with the other cases, so a temporary "
-    "slowdown of the host affects all of them. Each result is the median of the rounds, followed "
-    "by the minimum and maximum. Error bars show the same range."
+    "Each case is measured in several rounds. Where those alternate with the other cases, a "
+    "temporary slowdown of the host affects all of them. Each result is the median of the rounds, "
+    "followed by the minimum and maximum. Error bars show the same range."
 )
 ONCE = "Each case was measured once, so the run-to-run variation is unknown."
 CLOCK = (
