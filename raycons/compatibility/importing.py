@@ -48,6 +48,7 @@ class Finder:
         self._attributes: dict[str, dict[str, str]] = {}  # present module: former names and paths
         self._pickled: dict[str, list[str]] = {}  # present module: former paths
         self._aliases: dict[str, set[str]] = {}  # present module: former ones that pickles name
+        self._finding: set[str] = set()  # Python holds its import lock while it calls a finder
         for former in MOVED:
             module, _, name = former.partition(":") if ":" in former else former.rpartition(".")
             self._attributes.setdefault(present_path(module), {})[name] = former
@@ -62,18 +63,22 @@ class Finder:
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
         """See `importlib.abc.MetaPathFinder`."""
-        if not name.startswith(_PREFIX):
+        if not name.startswith(_PREFIX) or name in self._finding:
             return None
         inner = name.removeprefix(_PREFIX)
         if present_path(inner) != inner:
             return ModuleSpec(name, _AliasLoader())  # type: ignore[arg-type]  # not of the ABC
         if not any(inner in each for each in (self._attributes, self._pickled, self._aliases)):
             return None
-        for finder in sys.meta_path:
-            if not isinstance(finder, Finder) and (spec := finder.find_spec(name, path, target)):
-                spec.loader = _CompletingLoader(spec, self.complete)  # type: ignore[assignment]
-                return spec
-        return None
+        self._finding.add(name)  # another hook may ask all finders in turn, including this one
+        try:
+            others = (finder for finder in sys.meta_path if not isinstance(finder, Finder))
+            spec = next(filter(None, (it.find_spec(name, path, target) for it in others)), None)
+        finally:
+            self._finding.remove(name)
+        if spec:
+            spec.loader = _CompletingLoader(spec, self.complete)  # type: ignore[assignment]
+        return spec
 
     def complete(self, module: ModuleType) -> None:
         """Give a loaded module its former names, and its classes their released paths."""

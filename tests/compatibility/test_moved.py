@@ -55,6 +55,17 @@ else:
     raise AssertionError("a module that never existed was imported")
 """
 
+WITH_ANOTHER_HOOK = """
+import sys
+
+class AsksTheOthers:
+    def find_spec(self, name, path, target=None):
+        others = (finder for finder in sys.meta_path if finder is not self)
+        return next(filter(None, (it.find_spec(name, path, target) for it in others)), None)
+
+sys.meta_path.insert(0, AsksTheOthers())
+"""
+
 IN_THREADS = """
 from concurrent.futures import ThreadPoolExecutor
 import raycons
@@ -139,8 +150,13 @@ def test_inspect_finds_the_source_of_each_public_class(name: str) -> None:
 
 
 @pytest.mark.usefixtures("processes")
-def test_every_form_of_import_works_in_a_new_process() -> None:
-    subprocess.run([sys.executable, "-c", FORMS_OF_IMPORT], check=True, timeout=120)
+@pytest.mark.parametrize(
+    "prelude",
+    ["", WITH_ANOTHER_HOOK, "import raycons" + WITH_ANOTHER_HOOK],
+    ids=["alone", "after another hook", "before another hook"],
+)
+def test_every_form_of_import_works_in_a_new_process(prelude: str) -> None:
+    subprocess.run([sys.executable, "-c", prelude + FORMS_OF_IMPORT], check=True, timeout=120)
 
 
 @pytest.mark.usefixtures("processes")
