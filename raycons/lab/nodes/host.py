@@ -15,7 +15,6 @@ from bdb import BdbQuit
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from random import Random
-from types import CodeType
 from typing import Any, TypeGuard
 
 import msgspec
@@ -156,7 +155,7 @@ class Host:
         self._effects = Effects()
         self._announced: tuple[str, Any] | None = None
         self._sent: dict[str, int] = {}  # by kind
-        self._senders: dict[str, tuple[CodeType, int]] = {}  # a line that has sent each kind
+        self._senders: dict[str, Line] = {}  # a line that has sent each kind
         self.node = node = protocol.__new__(protocol)  # `start` calls `__init__`
         node._host, node.name, node.members, node.random = self, name, list(members), random
         node.peers = [member for member in members if member != name]
@@ -215,11 +214,10 @@ class Host:
     def storm(self) -> NodeError:
         """The error for a back end that has too many messages in flight after this node's send."""
         count, kind = max((count, kind) for kind, count in self._sent.items())
-        code, number = self._senders[kind]
         return storm_error(
             f'A storm of messages: {self.name} has sent "{kind}" {count:,} times. Check for '
             "handlers that answer each other forever, and use a timer for anything periodic.\n"
-            f"{Line(code.co_filename, number, code.co_name)}"
+            f"{self._senders[kind]}"
         )
 
     def _call(
@@ -267,7 +265,8 @@ class Host:
         self._sent[kind] = count + len(receivers)
         if count % SAMPLED_SENDS < len(receivers):
             caller = sys._getframe(2)
-            self._senders[kind] = caller.f_code, caller.f_lineno
+            code = caller.f_code
+            self._senders[kind] = Line(code.co_filename, caller.f_lineno, code.co_name)
         if len(sends) > MAX_SENDS:
             raise storm_error(f"a storm of messages: one call sent more than {MAX_SENDS:,}")
 

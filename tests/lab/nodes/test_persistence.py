@@ -278,3 +278,17 @@ def test_the_fields_of_a_pickled_scenario_stay_persistent():
         each.restart("m1")
         assert each.nodes["m1"].log == [[1, 2]] and each.check().remarks == ()
     assert str(copy) == str(x)
+
+
+class Greets(Node):
+    def on_start(self):
+        self.send(self.peers, "hello", known=[self.name])
+
+    def on_hello(self, sender, known):
+        self.known = known
+
+
+def test_a_scenario_with_messages_in_flight_needs_no_cloudpickle():
+    copy = pickle.loads(pickle.dumps(Scenario(Greets)))
+    copy.deliver("m1", "m2", "hello")
+    assert copy.nodes["m2"].known == ["m1"]
