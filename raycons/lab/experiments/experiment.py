@@ -25,7 +25,7 @@ from raycons.lab.experiments.spec import (
     experiment_workload,
     member_name,
 )
-from raycons.lab.nodes.inspection import mentions, real_clock_remarks, refers_to
+from raycons.lab.nodes.inspection import mentions, names_class, real_clock_remarks, refers_to
 from raycons.lab.nodes.node import Node
 from raycons.lab.variants.links import RoundTrips
 from raycons.lab.variants.rules import Rules
@@ -232,8 +232,10 @@ class Experiment(ObservedCluster):
     def _wait_until_serving(self) -> None:
         backend, workload, node = self._backend, self._workload, self._spec.node
         needs_leader = self._spec.has_leader
-        if node and (workload.clients or not mentions(node, "leader")):
+        if node and workload.clients:
             needs_leader = False
+        elif node and not mentions(node, "leader"):
+            needs_leader = needs_leader and names_class(node, "leader")
         # Announcements that inspection has missed suggest an election, but do not promise one.
         if node and not workload.clients and not refers_to(node, "announce"):
             needs_leader = bool(roles := self._roles()) and roles <= ELECTING
@@ -249,7 +251,7 @@ class Experiment(ObservedCluster):
             return
         if node and not workload.clients:
             roles = self._roles()
-            is_promised = refers_to(node, "announce", helpers=False)
+            is_promised = refers_to(node, "announce", helpers=False) and mentions(node, "leader")
             if not is_promised or (roles and roles.isdisjoint(ELECTING)):  # it holds no elections
                 return
         self._record_from_start()

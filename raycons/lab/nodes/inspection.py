@@ -77,7 +77,9 @@ def announces(protocol: type[Node]) -> bool:
     """Whether the class announces roles, or has a helper that announces a leader."""
     if refers_to(protocol, "announce", helpers=False):
         return True
-    return refers_to(protocol, "announce") and mentions(protocol, "leader")
+    return refers_to(protocol, "announce") and (
+        mentions(protocol, "leader") or names_class(protocol, "leader")
+    )
 
 
 def assigns(protocol: type[Node], attribute: str) -> bool:
@@ -101,6 +103,13 @@ def mentions(protocol: type[Node], word: str) -> bool:
     values += [inspect.getattr_static(each, word, None) for each in values]  # `roles.leader`
     values += [list(each) for each in values if isinstance(each, EnumType)]
     return any(word in str(v).lower() for v in values if isinstance(v, str | tuple | list | dict))
+
+
+def names_class(protocol: type[Node], word: str) -> bool:
+    """Whether the code reads `__name__`, and uses a class whose name is this word, in any case."""
+    program = _Program(protocol)
+    reads_name = any("__name__" in code.co_names for code, _ in program.code)
+    return reads_name and any(kind.__name__.lower() == word for kind in program.classes)
 
 
 def real_clock_remarks(protocol: type[Node]) -> list[str]:
@@ -127,6 +136,7 @@ class _Program:
         kinds = [kind for kind in protocol.__mro__ if kind not in (Node, object)]
         self.attributes = [each for kind in kinds for each in vars(kind).items()]
         self.code: list[tuple[CodeType, FunctionType]] = []
+        self.classes: list[type] = []
         self._helpers = helpers
         self._protocol = protocol
         self._names: set[str] = set()  # that the code so far uses
@@ -178,6 +188,7 @@ class _Program:
 
     def _visit_helper(self, value: Any) -> Iterator[object]:
         if isinstance(value, type):
+            self.classes.append(value)
             if is_users(value.__module__, self._protocol) and not issubclass(value, Node):
                 self._unused += [
                     it for it in vars(value).items() if not _is_generated(value, it[0])

@@ -183,3 +183,46 @@ def test_roles_count_in_any_case_and_keep_their_spelling():
     assert x.elections()["leader"].iloc[0] == "m1"
     for result in x.check(), check(Shouts, seeds=1, liveness=False):
         assert "they are the leader of term 1" in str(result.remarks)
+
+
+class State:
+    def enter(self, node):
+        node.announce(type(self).__name__.lower(), 1)
+
+
+class Follower(State):
+    pass
+
+
+class Leader(State):
+    pass
+
+
+class Bully(Node):
+    winner = "m3"
+
+    def on_start(self):
+        self.become(Follower())
+        self.set_timer("silence", 0.5)
+
+    def on_silence(self):
+        if self.name == self.winner:
+            self.become(Leader())
+
+    def become(self, state):
+        state.enter(self)
+
+
+class AnnouncesItself(Bully):
+    def become(self, state):
+        self.announce(type(state).__name__.lower(), 1)
+
+
+@pytest.mark.parametrize("protocol", [Bully, AnnouncesItself])
+def test_an_experiment_waits_for_a_leader_whose_role_is_the_name_of_a_class(protocol):
+    assert Experiment(protocol).leader == "m3"
+    assert Experiment(type("NobodyWins", (protocol,), {"winner": None})).leader is None
+
+
+def test_a_class_named_leader_is_no_role_by_itself():
+    assert Experiment(starting(lambda self: [self.announce("follower"), Leader()])).now < 1
