@@ -20,7 +20,7 @@ from raycons.cluster.hosts import HostReport, ineligible, inspect_hosts, usable,
 from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.naming import running_members
 from raycons.cluster.runtime.heads import joined_head
-from raycons.cluster.runtime.nodes import excluded_nodes, ray_nodes
+from raycons.cluster.runtime.nodes import excluded_nodes, find_autoscaler, ray_nodes
 from raycons.cluster.runtime.ray_record import read_ray_record
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.start_notice import waits_for
@@ -102,14 +102,24 @@ async def warn_of_shared_hosts(spec: ClusterSpec, client: AsyncClient) -> None:
 
 async def head_warnings() -> tuple[str, ...]:
     """What to tell the user if Ray's head would not know the other hosts after a restart."""
-    # The supervisor has the head's environment. See deploy/ray.env for why this head must forget.
-    is_v2 = os.environ.get("RAY_enable_autoscaler_v2") == "1"  # noqa: SIM112 (Ray's spelling)
-    if is_v2 and os.environ.get("RAY_CLOUD_INSTANCE_ID"):
-        return ()
     with contextlib.suppress(RayconsError, TimeoutError):
-        if await asyncio.wait_for(call_in_thread(_head_lacks_persistence), INSPECT_S):
+        if await asyncio.wait_for(call_in_thread(_head_needs_persistence), INSPECT_S):
             return (NO_PERSISTENCE_WARNING,)
     return ()
+
+
+def _head_needs_persistence() -> bool:
+    """Under autoscaler v2, the head must forget its nodes. See deploy/ray.env for the reason."""
+    return _head_lacks_persistence() and not _has_autoscaler_v2()
+
+
+def _has_autoscaler_v2() -> bool:
+    """Only the supervisor can tell, because it has the head's environment."""
+    is_v2 = os.environ.get("RAY_enable_autoscaler_v2") == "1"  # noqa: SIM112 (Ray's spelling)
+    if not (is_v2 and os.environ.get("RAY_CLOUD_INSTANCE_ID")):
+        return False
+    # On KubeRay, the head has both variables even without an autoscaler.
+    return "RAY_USAGE_STATS_KUBERAY_IN_USE" not in os.environ or find_autoscaler() is not None
 
 
 def _head_lacks_persistence() -> bool:

@@ -11,6 +11,7 @@ import ray
 from ray._common.usage import usage_lib
 
 from raycons.cluster import host_count
+from raycons.cluster.eligibility import Autoscaler
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.supervision import supervising
 from raycons.cluster.supervision.repair import DowntimeTracker, Rebalancer
@@ -46,6 +47,18 @@ def test_persistence_is_not_recommended_where_it_would_stop_the_head(
     monkeypatch.setenv("RAY_CLOUD_INSTANCE_ID", "head")
     monkeypatch.setenv("RAY_enable_autoscaler_v2", str(int(is_v2)))
     assert bool(asyncio.run(host_count.head_warnings())) is not is_v2
+
+
+@pytest.mark.parametrize("autoscaler", [None, Autoscaler()])
+def test_the_variables_of_kuberay_do_not_imply_an_autoscaler(
+    autoscaler: Autoscaler | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(host_count, "_head_lacks_persistence", lambda: True)
+    monkeypatch.setattr(host_count, "find_autoscaler", lambda: autoscaler)
+    monkeypatch.setenv("RAY_USAGE_STATS_KUBERAY_IN_USE", "1")
+    monkeypatch.setenv("RAY_CLOUD_INSTANCE_ID", "head-pod")
+    monkeypatch.setenv("RAY_enable_autoscaler_v2", "1")
+    assert bool(asyncio.run(host_count.head_warnings())) is (autoscaler is None)
 
 
 @pytest.mark.usefixtures("ray_session")

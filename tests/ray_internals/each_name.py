@@ -113,7 +113,7 @@ def callers(name: str) -> dict[Any, Callable[[], object]]:
         patches.skip_sigterm_handler: join_again,
         process.client_connection: ask_ray_client,
         process.head_address: addresses.is_head_down,
-        process.log_directory: lambda: (ray_log_directory(), nodes._autoscaler()),
+        process.log_directory: lambda: (ray_log_directory(), nodes.find_autoscaler()),
         process.raylet_socket: addresses.is_node_gone,
         process.reload_worker_settings: fail_broken_calls_at_once,
     }

@@ -66,10 +66,11 @@ def _exclusions_on_head(nodes: list[Node], selector: Selector | None) -> dict[st
     types = {id: {GROUP: name} for id, name in gcs.node_types().items()}
     nodes = [node._replace(labels={**types.get(node.id, {}), **node.labels}) for node in nodes]
     draining = gcs.draining_nodes()
-    return exclusions(nodes, selector, draining, _autoscaler() if selector is None else None)
+    return exclusions(nodes, selector, draining, find_autoscaler() if selector is None else None)
 
 
-def _autoscaler() -> Autoscaler | None:
+def find_autoscaler() -> Autoscaler | None:
+    """The autoscaler, if there is one that may end workers. Call it on the head."""
     import yaml
 
     logs = log_directory()
