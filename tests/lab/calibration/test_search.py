@@ -95,14 +95,15 @@ def test_a_few_slow_answers_are_no_backlog_to_recover_from(rate: float) -> None:
     assert is_sustained(measured.figures, rate) == (rate < server.sustained_rate)
 
 
-def test_a_collapse_after_a_recovery_is_an_overload() -> None:
-    server = ModelServer(capacity=100, stall=Stall(at_s=1, seconds=0.5))
+@pytest.mark.parametrize(("stall_s", "capacity"), [(0.5, 25), (1.1, 40), (2, 35)])
+def test_a_slowdown_after_a_recovery_is_an_overload(stall_s: float, capacity: float) -> None:
+    server = ModelServer(capacity=150, stall=Stall(at_s=1, seconds=stall_s))
 
-    async def collapse() -> Measurement:
-        asyncio.get_running_loop().call_later(7, setattr, server, "capacity", 25)
+    async def slow_down() -> Measurement:
+        asyncio.get_running_loop().call_later(7, setattr, server, "capacity", capacity)
         return await offer(server, 50, seconds=10)
 
-    assert not is_sustained(virtual_time.run(collapse()).figures, 50)
+    assert not is_sustained(virtual_time.run(slow_down()).figures, 50)
 
 
 @pytest.mark.slow

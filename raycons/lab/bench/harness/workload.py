@@ -97,10 +97,11 @@ class OpenLoopResult(msgspec.Struct, frozen=True):
 
     @property
     def has_recovered(self) -> bool:
-        """Whether a backlog was gone in the second half, and no clearly larger one followed.
+        """Whether a backlog was gone in the second half, and at most a similar stall followed.
 
         A load that ends in a recurring stall has missing answers and a rising latency, just like an
-        overload. But an overloaded system never catches up.
+        overload. But an overloaded system never catches up. And a stall delays its first operations
+        the most, whereas an overload delays each one more than the last.
         """
         count = min(BACKLOG_PERIODS, len(self.latencies_s) // MIN_TREND_SAMPLES)
         if not count:
@@ -111,7 +112,11 @@ class OpenLoopResult(msgspec.Struct, frozen=True):
         peaks_s = np.maximum.accumulate(levels_s)
         is_clear = levels_s < BACKLOG_TOLERANCE * peaks_s
         is_worst_over = peaks_s[-1] <= (1 + BACKLOG_TOLERANCE) * peaks_s
-        return bool((is_clear & is_worst_over)[count // 2 :].any())
+        if not (is_clear & is_worst_over)[count // 2 :].any():
+            return False
+        last_s = levels_s[np.flatnonzero(is_clear)[-1] + 1 :]  # the backlog at the end, if any
+        # A stall may begin in the middle of the first period.
+        return not len(last_s) or bool(last_s[-1] <= (1 + BACKLOG_TOLERANCE) * last_s[:2].max())
 
     @property
     def completed(self) -> int:
