@@ -6,7 +6,7 @@ import pytest
 from raycons.errors import BadArgument
 from raycons.lab import Faults, Node, Scenario, check
 from raycons.lab.checking.nodes.search import NodeSearch
-from tests.lab.nodes.bugs import RAFT_BUGS, buggy, example
+from tests.lab.nodes.bugs import RAFT_BUGS, buggy, example, load
 from tests.lab.nodes.styles import STYLES, restyled
 from tests.lab.nodes.test_check import Server, assert_program_fails, shortest
 from tests.lab.nodes.test_examples import LONG, first_violation
@@ -124,6 +124,33 @@ def test_figure_8_is_found_early_and_its_fix_passes(style):
     assert found.seed < 100
     assert_program_fails(found, protocol)
     assert check(restyled(example("Raft"), style), seeds=12, strict=True)
+
+
+def backing_off():
+    """The election timeout doubles until a leader is heard."""
+    return example(
+        "Raft",
+        ("    def on_start(", "    tries = 0\n\n    def on_start("),
+        ("uniform(0.2, 0.4)", "uniform(0.2, 0.4) * min(75, 2**self.tries)"),
+        ("self.votes = []", "self.votes, self.tries = [], self.tries + 1"),
+        (
+            "self.wait_for_leader()\n        if after",
+            "self.tries = 0; self.wait_for_leader()\n        if after",
+        ),
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("style", STYLES)
+@pytest.mark.parametrize(
+    "make", [lambda: load("synod")["Synod"], backing_off], ids=["decides", "backs off"]
+)
+def test_a_timer_that_stays_idle_costs_few_ticks(make, style):
+    search, ticks = NodeSearch(restyled(make(), style), {}), 0
+    for seed in range(24):
+        run = search.run(seed)
+        ticks += run.exercised["calls of on_tick"]
+        assert run.recovered and not run.violation and ticks < 24 * 1700
 
 
 def only_elections():

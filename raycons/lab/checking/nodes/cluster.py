@@ -244,7 +244,8 @@ class Cluster:
                 self.idle.add(step.id)
                 return effects
             self.repeats[step.id], calls = calls, calls + 1
-            step = replace(step, detail=timer)
+            if timer != step.detail:
+                step = replace(step, detail=timer)
 
     def _backs_off(self, step: Step, delay_s: float) -> bool:
         """Note the delay after an idle tick, and return whether it exceeds all earlier ones."""
@@ -318,6 +319,8 @@ def _next_tick(timer: str, effects: Effects, before: dict[str, float]) -> str | 
     """The timer's new key, unless the call had another effect. Its fields may count the ticks."""
     if effects.sends or effects.replies or effects.announcements:
         return None
+    if len(effects.timers) == 1 and effects.timers.get(timer) is not None:  # as usual, and faster
+        return timer
     started = []
     for key, deadline in effects.timers.items():
         if deadline is None:

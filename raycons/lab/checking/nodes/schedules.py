@@ -17,6 +17,7 @@ from raycons.lab.checking.nodes.links import Message
 from raycons.lab.checking.nodes.ticks import Ticks
 
 STEPS_PER_MEMBER = 70
+FREE_TIMEOUTS = 8  # per member, whose idle ticks do not count as steps if timers fire on time
 MAX_OPEN_WRITES = 10  # the cost of checking a history grows exponentially with them
 
 
@@ -30,6 +31,7 @@ class Schedule:
         self._cluster, self._random, self._keys = cluster, random, keys
         self._members, self._ticks = cluster.members, ticks
         self._max_steps = STEPS_PER_MEMBER * len(cluster.members)
+        self._free_ticks = 0  # idle steps that do not count
         self._writes = [op for op in cluster.operations if op != "get"]
         if "append" in self._writes and self._chance(0.7):
             self._writes = ["append"]  # a put erases the evidence of lost and repeated writes
@@ -66,9 +68,7 @@ class Schedule:
     def _is_over(self) -> bool:
         cluster, limit = self._cluster, self._max_steps
         is_flooded = len(cluster.bodies) > 100 * limit
-        steps = len(cluster.steps)
-        if cluster.idle:  # those that lead up to a timeout are free
-            steps -= min(len(cluster.idle), limit * sum(self._ticks.calls.values()))
+        steps = len(cluster.steps) - min(len(cluster.idle), self._free_ticks)
         return cluster.violation is not None or steps >= limit or is_flooded
 
     def _chance(self, probability: float) -> bool:
@@ -252,6 +252,8 @@ class Timed(Schedule):
     def __init__(self, cluster: Cluster, random: Random, keys: Sequence[str], ticks: Ticks) -> None:
         super().__init__(cluster, random, keys, ticks)
         self._max_steps += self._max_steps // 2
+        # Here each tick is a step, because the members tick in turns.
+        self._free_ticks = FREE_TIMEOUTS * len(self._members) * sum(ticks.calls.values())
         # The protocol's own time scale.
         self._timeout_s = max(cluster.longest_timer_s, ticks.timeout_s) or 0.4
         self._delay = random.choice([0.005, 0.025, 0.1])  # these three are means, in timeouts

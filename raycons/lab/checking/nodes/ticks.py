@@ -1,7 +1,8 @@
 """Gets a schedule past the idle ticks of a node that polls a deadline or counts ticks.
 
 Repeating a timer that never has an effect is slow, and lets every lease expire. So the search
-learns in a few trial runs which timers are worth repeating, and for how long.
+learns in a few trial runs which timers are worth repeating, and for how long. Even those timers can
+stay idle for good, for example after a decision, so a run rarely repeats them in vain again.
 """
 
 from __future__ import annotations
@@ -13,9 +14,10 @@ from random import Random
 from msgspec.structs import replace
 
 from raycons.lab.checking.nodes.cluster import MAX_TIMER_CALLS, Cluster, Step
-from raycons.lab.nodes.host import timer_name
+from raycons.lab.nodes.host import Host, timer_name
 
 EARLY_STOPS = 0.05  # the share of steps that may end between two idle ticks
+STEPS_PER_RETRY = 40  # a run earns another try of a timer that stayed idle with so many steps
 
 
 class Ticks:
@@ -26,25 +28,41 @@ class Ticks:
         self.calls: dict[str, int] = dict(earlier.calls) if earlier else {}
         self.timeout_s: float = earlier.timeout_s if earlier else 0.0  # the longest such wait
         self._random, self._budget = Random(f"{seed}/ticks"), budget
+        self._dormant: set[tuple[Host, str]] = set()  # stayed idle, and have had no effect since
+        self._retries = 0  # of those, in vain
+        self._expired: set[tuple[str, str, str]] = set()  # by member, timer and message kind
 
     def fire(self, cluster: Cluster, member: str, timer: str) -> bool:
         """Take one step, and return whether it had only idle ticks."""
         name, start_s, random = timer_name(timer), cluster.now, self._random
-        limit = min(2 * self.calls.get(name, 0), MAX_TIMER_CALLS)
-        if limit and random.random() < EARLY_STOPS:
+        limit = usual = min(2 * self.calls.get(name, 0), MAX_TIMER_CALLS)
+        is_dormant = (key := (cluster.hosts[member], name)) in self._dormant
+        may_retry = len(cluster.steps) - len(cluster.idle) >= self._retries * STEPS_PER_RETRY
+        if is_dormant and not may_retry and self._budget <= 0:
+            limit = 1
+        elif limit and random.random() < EARLY_STOPS:
             limit = random.randrange(limit // 2)
         elif self._budget > 0:
             limit = max(limit, self._budget // random.choice([2, 8, 32]))
-        if cluster.do("fire", member, timer, limit or 1) is None:
+        if (effects := cluster.do("fire", member, timer, limit or 1)) is None:
             return False
         step = cluster.steps[-1].id
-        repeats = cluster.repeats.get(step, 0)
-        if step in cluster.idle:
+        repeats, is_idle = cluster.repeats.get(step, 0), step in cluster.idle
+        if is_idle or repeats >= usual:
             self._budget -= repeats
-        elif repeats:
+        if is_idle:
+            if 0 < usual <= limit:
+                self._dormant.add(key)
+                self._retries += is_dormant
+            return True
+        self._dormant.discard(key)
+        # Learn only from the first timeout of each kind, or the limit would chase a backoff.
+        timeout = member, name, effects.sends[0].kind if effects.sends else ""
+        if repeats and not (usual and timeout in self._expired):
             self.calls[name] = max(self.calls.get(name, 0), repeats + 1)
             self.timeout_s = max(self.timeout_s, cluster.now - start_s)
-        return step in cluster.idle
+        self._expired.add(timeout)
+        return False
 
 
 def foldings(cluster: Cluster, steps: list[Step]) -> Iterator[list[Step]]:
