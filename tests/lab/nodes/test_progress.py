@@ -4,9 +4,10 @@ import numpy as np
 import pytest
 
 from raycons.errors import BadArgument
-from raycons.lab import Faults, Node, check
+from raycons.lab import Faults, Node, Scenario, check
 from raycons.lab.checking import driver
 from raycons.lab.checking.nodes import progress
+from raycons.lab.checking.nodes.search import NodeSearch
 from tests.lab.nodes.bugs import example
 from tests.lab.nodes.styles import STYLES, restyled
 from tests.lab.nodes.test_check import Server, assert_program_fails, shortest
@@ -24,6 +25,37 @@ def test_a_healthy_run_remarks_on_endless_elections(edit, remark, style):
     protocol = example("Raft", edit)
     result = check(restyled(protocol, style) if style else protocol, seeds=1)
     assert result and remark in result.remarks[0]
+
+
+class HandsOver(Node):
+    faults = Faults(crashes=0, loss=False, duplicates=False)
+
+    def on_start(self):
+        if self.name == "m1":
+            self.on_turn("m1", 0)
+
+    def on_turn(self, sender, slot):
+        self.announce("leader", slot)
+        self.decide(slot, self.name)
+        self.set_timer("next", 0.5, slot=slot + 1)
+
+    def on_next(self, slot):
+        self.send(self.members[slot % len(self.members)], "turn", slot=slot)
+
+
+class FollowsTheClock(HandsOver):
+    def on_start(self):
+        self.on_next(0)
+
+    def on_next(self, slot):
+        self.set_timer("next", 0.5, slot=slot + 1)
+        if self.name == self.members[slot % len(self.members)]:
+            self.on_turn(self.name, slot)
+
+
+@pytest.mark.parametrize("protocol", [HandsOver, FollowsTheClock])
+def test_leaders_may_take_turns(protocol):
+    assert NodeSearch(protocol, {}).run_healthy(0).remarks == {}
 
 
 def test_a_violation_in_the_healthy_run_counts():
@@ -78,6 +110,43 @@ def test_a_pass_that_ran_out_of_timer_calls_has_a_remark():
     assert result and "could not check that the predicates stay true" in result.remarks[0]
     result = check(ServesLate, always=bool, liveness=False, seeds=1)
     assert result and "could not check that the protocol makes progress" in result.remarks[0]
+
+
+class BacksOff(Node):
+    """Polls a deadline that doubles each time, and succeeds at the sixth."""
+
+    replicas = 1
+    tries, deadline, needed = 0, 1, 6
+
+    def on_start(self):
+        self.set_timer("poll", 0.1)
+
+    def on_poll(self):
+        self.on_start()
+        if self.now >= self.deadline:
+            self.tries += 1
+            self.deadline = self.now + 2**self.tries
+            self.announce("candidate", self.tries)
+        if self.tries >= self.needed:
+            self.decide(0, 0)
+
+
+@pytest.mark.parametrize(
+    "eventually", [None, lambda nodes: nodes["m1"].tries >= nodes["m1"].needed]
+)
+def test_a_polled_backoff_extends_the_deadline_while_the_timer_calls_last(eventually, monkeypatch):
+    def verdict(protocol):
+        x = Scenario(protocol, eventually=eventually)
+        for _ in range(5):
+            x.tick("m1", "poll")
+        x.settle()
+        return x.check().invariant
+
+    stall = "eventually" if eventually else "progress"
+    assert verdict(BacksOff) is None
+    assert verdict(type("Stuck", (BacksOff,), {"needed": 100})) == stall
+    monkeypatch.setattr(progress, "MAX_TIMER_CALLS", 200)
+    assert verdict(BacksOff) == stall
 
 
 def test_the_result_says_if_progress_was_not_checked():

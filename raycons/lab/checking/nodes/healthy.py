@@ -7,7 +7,6 @@ end, messages take no time, so the first candidate wins even if all have the sam
 from __future__ import annotations
 
 from collections import deque
-from itertools import pairwise
 from random import Random
 
 from raycons.lab.checking.nodes.cluster import MAX_TIMER_CALLS, Cluster
@@ -27,7 +26,9 @@ class HealthyRun:
         self._cluster, self._random = cluster, Random(f"{cluster.seed}/healthy")
         timeout_s = max(timeout_s, cluster.longest_timer_s)
         self._latency_s = min(MAX_LATENCY_S, LATENCY_IN_TIMEOUTS * timeout_s) or MAX_LATENCY_S
-        self._in_flight: deque[tuple[float, Message]] = deque()  # with the times of arrival
+        # Each with its time of arrival, and the member whose timer led to it, if any.
+        self._in_flight: deque[tuple[float, Message, str]] = deque()
+        self._elections = 0  # that replaced a leader
         self._max_steps = 2 * MAX_TIMER_CALLS * len(cluster.members)
 
     def run(self) -> dict[str, str]:
@@ -53,13 +54,12 @@ class HealthyRun:
                 "healthy": f"{setting} {missing} in {cluster.now:.3g} s. If members time out "
                 "together and preempt each other, draw their timeouts from self.random."
             }
-        start_s, first = cluster.now, max(0, len(cluster.leaders) - 1)
+        start_s, self._elections = cluster.now, 0
         self._run_until(start_s + patience(cluster) / 2)
-        changes = sum(old[0] != new[0] for old, new in pairwise(cluster.leaders[first:]))
-        if changes <= MAX_LEADER_CHANGES:
+        if self._elections <= MAX_LEADER_CHANGES:
             return {}
         return {
-            "healthy": f"{setting} {changes} elections replaced a working leader in "
+            "healthy": f"{setting} {self._elections} elections replaced a working leader in "
             f"{cluster.now - start_s:.3g} s. Check that heartbeats reset the election timer, and "
             "arrive well before it expires."
         }
@@ -75,17 +75,31 @@ class HealthyRun:
 
     def _run_until(self, end_s: float) -> bool:
         """Return False if a violation or the limit on steps ends the run first."""
-        cluster, in_flight = self._cluster, self._in_flight
+        cluster, in_flight, origin = self._cluster, self._in_flight, ""
         while max(len(cluster.steps), len(cluster.bodies)) < self._max_steps:
             if cluster.violation:
                 break
             for message in cluster.take_outbox():
                 delay_s = self._latency_s * self._random.uniform(0.8, 1.2)
-                in_flight.append((cluster.now + delay_s, message))
+                in_flight.append((cluster.now + delay_s, message, origin))
             next_s = min(in_flight[0][0], end_s) if in_flight else end_s
-            if not cluster.fire_next(next_s):
-                cluster.now = max(cluster.now, next_s)
-                if next_s == end_s:
-                    return True
-                cluster.deliver(in_flight.popleft()[1])
+            if cluster.fire_next(next_s):
+                origin = cluster.steps[-1].member
+                continue
+            cluster.now = max(cluster.now, next_s)
+            if next_s == end_s:
+                return True
+            _, message, origin = in_flight.popleft()
+            self._deliver(message, origin)
         return False
+
+    def _deliver(self, message: Message, origin: str) -> None:
+        """Count an election if a follower's timer has led to a message that makes a new leader.
+
+        Leaders that take turns on purpose hand over, or begin their turn without asking anyone.
+        """
+        leaders = self._cluster.leaders
+        old = leaders[-1][0] if leaders else ""
+        self._cluster.deliver(message)
+        if old and leaders[-1][0] != old and origin not in ("", old):
+            self._elections += 1

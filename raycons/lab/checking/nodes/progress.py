@@ -15,6 +15,7 @@ from raycons.lab.checking.nodes.cluster import MAX_TIMER_CALLS, Cluster, Violati
 
 MIN_PATIENCE_S = 10.0
 PATIENCE_IN_TIMERS = 20  # times the longest timer that the protocol has set
+PATIENCE_IN_RUNS = 4  # times the run so far, if a node polls
 MAX_PATIENCE_GROWTH = 100  # through later timers, which a backoff could lengthen forever
 MAX_MESSAGES_PER_LINK = 1000  # on average, caused by one timer or request
 STABLE_IN_TIMERS = 3  # for so long, `eventually` must stay true
@@ -31,15 +32,18 @@ PROGRESS_UNKNOWN = Violation(INCONCLUSIVE, _UNCHECKED.format("the protocol makes
 def settle(cluster: Cluster, must_decide: bool = False) -> Violation | None:
     """Run until `eventually` holds and each kind of request succeeds, or return a violation.
 
-    That is INCONCLUSIVE if the timer calls ran out before the deadline.
+    That is INCONCLUSIVE if the timer calls ran out before the deadline. A node that polls gets
+    further time for a backoff, as long as the timer calls last.
     """
     cluster.outbox = cluster.owed()
     spec, random = cluster.spec, Random(f"{cluster.seed}/settle")
+    # A deadline that a node polls is invisible, but no backoff is much longer than the run so far.
+    backoff_s = PATIENCE_IN_RUNS * cluster.now if cluster.idle or cluster.repeats else 0.0
     drain(cluster, random)
     must_decide = must_decide or spec.must_decide or bool(cluster.deciders and not spec.operations)
     # This comes before any request, because a new write could repair replicas that had diverged.
     if spec.eventually or not (spec.operations or must_decide):
-        if (failure := _converge(cluster, random)) and not cluster.violation:
+        if (failure := _converge(cluster, random, backoff_s)) and not cluster.violation:
             return failure
     keys = sorted({request.key for request in cluster.history.requests.values()}) or ["x"]
     reads = [("get", key) for key in keys if "get" in cluster.operations]
@@ -47,7 +51,7 @@ def settle(cluster: Cluster, must_decide: bool = False) -> Violation | None:
     goals: list[tuple[str, str] | None] = [*reads, *writes[:1], *reads[:1], *writes[1:]]
     for request in [None] * must_decide + goals:
         start_s, start = cluster.now, len(cluster.steps)
-        if not (outcome := _pursue(cluster, random, request)) and not cluster.violation:
+        if not (outcome := _pursue(cluster, random, request, backoff_s)) and not cluster.violation:
             if outcome is None:
                 return PROGRESS_UNKNOWN
             nobody = "No running member" if cluster.down else "No member"
@@ -72,7 +76,7 @@ def _circumstances(cluster: Cluster) -> str:
     return "although the faults had ended"
 
 
-def _converge(cluster: Cluster, random: Random) -> Violation | None:
+def _converge(cluster: Cluster, random: Random, backoff_s: float) -> Violation | None:
     """Run without clients until `eventually` has stayed true, or is false after the deadline."""
     start_s, patience_s = cluster.now, patience(cluster)
     max_patience_s = MAX_PATIENCE_GROWTH * patience_s
@@ -92,7 +96,7 @@ def _converge(cluster: Cluster, random: Random) -> Violation | None:
 
     observe()
     for _ in range(MAX_TIMER_CALLS * len(cluster.members)):
-        until_s = start_s + patience_s if stable_at_s is None else stable_at_s
+        until_s = start_s + max(patience_s, backoff_s) if stable_at_s is None else stable_at_s
         if not (fired := cluster.fire_next(until_s)):
             cluster.now = max(cluster.now, until_s)
         observe()
@@ -100,27 +104,31 @@ def _converge(cluster: Cluster, random: Random) -> Violation | None:
         if cluster.violation or (not fired and stable_at_s == until_s):
             return None
         patience_s = min(patience(cluster), max_patience_s)
-        if false_at_s >= start_s + patience_s:
+        if false_at_s >= start_s + max(patience_s, backoff_s):
             break
     else:
         if stable_at_s is not None and (not relapses or false_at_s < (start_s + cluster.now) / 2):
             claim = f"the predicates stay true after {cluster.now - start_s:.3g} s"
             cluster.remarks["timer calls"] = _UNCHECKED.format(claim)
             return None
-        return Violation(INCONCLUSIVE, _UNCHECKED.format("eventually= becomes and stays true"))
+        if false_at_s < start_s + patience_s:
+            return Violation(INCONCLUSIVE, _UNCHECKED.format("eventually= becomes and stays true"))
     outcome = "did not stay true" if relapses else "did not become true"
     text = f"A predicate {outcome} in {cluster.now - start_s:.3g} s without clients"
     return Violation("eventually", f"{text}, {_circumstances(cluster)}: {objection}")
 
 
-def _pursue(cluster: Cluster, random: Random, request: tuple[str, str] | None) -> bool | None:
+def _pursue(
+    cluster: Cluster, random: Random, request: tuple[str, str] | None, backoff_s: float
+) -> bool | None:
     """Retry a request with backoff until it succeeds. Without one, wait for a decision.
 
     Returns None if the timer calls run out first.
     """
     history, gap_s = cluster.history, 0.05
     first = len(history.requests) + 1
-    end_s = cluster.now + patience(cluster)
+    due_s = cluster.now + patience(cluster)
+    end_s = max(due_s, cluster.now + backoff_s)
     timers_left = MAX_TIMER_CALLS * len(cluster.members)
 
     def is_done() -> bool:
@@ -128,7 +136,7 @@ def _pursue(cluster: Cluster, random: Random, request: tuple[str, str] | None) -
             return bool(cluster.deciders - cluster.down)
         return any(map(history.succeeded, range(first, len(history.requests) + 1)))
 
-    while cluster.now < end_s and timers_left and not cluster.violation:
+    while cluster.now < end_s and not cluster.violation:
         for member in cluster.members:
             if request and (request[0] == "get" or not is_done()):
                 cluster.do("request", member, request)
@@ -141,8 +149,10 @@ def _pursue(cluster: Cluster, random: Random, request: tuple[str, str] | None) -
             drain(cluster, random)
         if is_done():
             return True
+        if not timers_left:
+            return None if cluster.now < due_s else False
         cluster.now = max(cluster.now, retry_s)
-    return False if timers_left else None
+    return False
 
 
 def drain(cluster: Cluster, random: Random, observe: Callable[[], None] | None = None) -> None:
