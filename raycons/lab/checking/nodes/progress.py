@@ -16,6 +16,7 @@ from raycons.lab.checking.nodes.cluster import MAX_TIMER_CALLS, Cluster, Violati
 MIN_PATIENCE_S = 10.0
 PATIENCE_IN_TIMERS = 20  # times the longest timer that the protocol has set
 PATIENCE_IN_RUNS = 4  # times the run so far, if a node polls
+QUIET_MESSAGES_PER_LINK = 50  # a cluster that sends more in that time is not backing off
 MAX_PATIENCE_GROWTH = 100  # through later timers, which a backoff could lengthen forever
 MAX_MESSAGES_PER_LINK = 1000  # on average, caused by one timer or request
 STABLE_IN_TIMERS = 3  # for so long, `eventually` must stay true
@@ -130,6 +131,7 @@ def _pursue(
     due_s = cluster.now + patience(cluster)
     end_s = max(due_s, cluster.now + backoff_s)
     timers_left = MAX_TIMER_CALLS * len(cluster.members)
+    max_messages = len(cluster.bodies) + QUIET_MESSAGES_PER_LINK * len(cluster.members) ** 2
 
     def is_done() -> bool:
         if request is None:
@@ -143,6 +145,8 @@ def _pursue(
                 drain(cluster, random)
         if request and is_done():
             return True
+        if len(cluster.bodies) > max_messages:
+            end_s = due_s
         retry_s, gap_s = min(cluster.now + gap_s, end_s), gap_s * 1.5
         while timers_left and cluster.fire_next(retry_s):
             timers_left -= 1
