@@ -14,8 +14,9 @@ A record begins at a multiple of 8 bytes, is little endian, and is padded with z
     durable   8 bytes  the newest record that was on disk when this one was written
     payload            the batch's operations, in MessagePack
 
-A mark is a record without a batch. The file `wal.end`, beside the segments' directory, holds one
-that says what the last sync covered. Releases up to 0.7.0 wrote their marks between the records.
+The mark, in the file `wal.end` beside the segments' directory, says what the last sync covered: the
+number of that record and, as a check, its complement, in 8 bytes each. Releases up to 0.7.0 wrote
+their marks into the segments, as records without a batch.
 
 Rules of this file:
 
@@ -65,6 +66,7 @@ ALIGNMENT = 8
 CHECKSUM = Struct("<I")
 FIELDS = Struct("<IQQQ")  # length, salt, sequence, durable
 SALT = Struct("<Q")
+MARK = Struct("<qq")
 SALT_OFFSET = 8  # in a record
 HEADER_BYTES = CHECKSUM.size + FIELDS.size
 
@@ -123,7 +125,7 @@ class WriteAheadLog:
         # The batches and segments that the current sync, or the last one, makes durable.
         self._covered = start.sequence, self._segments_durable
         self._current = self._begin_segment()
-        self._mark = _Mark(_mark_file(directory), start.salt, start.sequence)
+        self._mark = _Mark(_mark_file(directory), start.sequence)
 
     @property
     def position(self) -> WalPosition:
@@ -175,7 +177,7 @@ class WriteAheadLog:
         with self._lock:
             if self._marked != self._durable:
                 self._marked = self._durable
-                self._mark.write()
+                self._mark.write(self._marked)
                 self._unsynced.append(self._mark)
 
     def trim(self) -> None:
@@ -271,23 +273,19 @@ class _Segment:
 class _Mark(_Segment):
     """The file of the mark. It is mapped into memory, so that an update needs no system call."""
 
-    def __init__(self, path: Path, salt: int, durable: int) -> None:
+    def __init__(self, path: Path, durable: int) -> None:
         super().__init__(path, durable)
-        self._salt = salt
-        self._record = bytearray(HEADER_BYTES)
         self._mapping: mmap | None = None
-        self.update(durable)
-        self.write()
+        self.write(durable)
         with contextlib.suppress(OSError):  # on a file system without mappings, `write` must do
-            self._mapping = mmap(self.descriptor, HEADER_BYTES)
+            self._mapping = mmap(self.descriptor, MARK.size)
 
     def update(self, durable: int) -> None:
-        seal_record(self._record, 0, self._salt, durable, durable)
         if self._mapping is not None:
-            self._mapping[:] = self._record
+            MARK.pack_into(self._mapping, 0, durable, ~durable)
 
-    def write(self) -> None:
-        os.pwrite(self.descriptor, self._record, 0)
+    def write(self, durable: int) -> None:
+        os.pwrite(self.descriptor, MARK.pack(durable, ~durable), 0)
 
     def close(self) -> None:
         if self._mapping is not None:
@@ -383,10 +381,11 @@ def _mark_file(directory: Path) -> Path:
 def _read_mark(directory: Path) -> int:
     """The newest record that is known to have been on disk; 0 without a readable mark."""
     try:
-        mark = _record_at(memoryview(_mark_file(directory).read_bytes()), 0, None)
+        raw = _mark_file(directory).read_bytes()
     except FileNotFoundError:
         return 0
-    return 0 if mark is None else mark.durable
+    durable, complement = MARK.unpack_from(raw.ljust(MARK.size, b"\0"))
+    return int(durable) if durable == ~complement else 0
 
 
 def _is_blank(file: Path) -> bool:
