@@ -12,6 +12,8 @@ from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration
 
 ALONE = "there is no other state to compare it with"
+# The result for the store of a member in these states. It can never serve again.
+STORE_BY_STATE: dict[str, Literal["retired", "lost"]] = {"retired": "retired", "vacant": "lost"}
 
 
 class MemberIntegrity(msgspec.Struct, kw_only=True):
@@ -22,7 +24,7 @@ class MemberIntegrity(msgspec.Struct, kw_only=True):
     hostname: str = ""
     pid: int = 0
     folder: str = ""  # of its store, if it was read
-    store: Literal["intact", "damaged", "retired", "in memory", "not read"] = "not read"
+    store: Literal["intact", "damaged", "retired", "lost", "in memory", "not read"] = "not read"
     comparison: Literal["agrees", "disagrees", "not compared"] = "not compared"
     digest: str = ""  # of its state at the report's index
     reason: str = ""  # the damage, or why it was not read or not compared
@@ -32,7 +34,7 @@ class IntegrityReport(msgspec.Struct, frozen=True, kw_only=True):
     """The result for a cluster."""
 
     ok: bool  # False if any of the next three is not empty
-    damaged: tuple[int, ...]  # including retired members
+    damaged: tuple[int, ...]  # including retired and lost stores
     disagreement: tuple[tuple[int, ...], ...]  # the members, in groups with the same state
     unfinished: tuple[int, ...]  # the members whose check failed or timed out
     index: int | None  # at which the states were compared; None: they were not
@@ -64,7 +66,8 @@ def conclude(
         elif member.id in compared:
             member.comparison = "agrees" if len(groups) == 1 else "disagrees"
     disagreement = tuple(groups) if len(groups) > 1 else ()
-    damaged = tuple(each.id for each in members if each.store in ("damaged", "retired"))
+    unusable = [each.id for each in members if each.store in STORE_BY_STATE.values()]
+    damaged = tuple(each.id for each in members if each.store == "damaged" or each.id in unusable)
     unfinished = tuple(sorted(unfinished))
     # A replacement would copy one side of a disagreement, so that must be settled first.
     advice = (
@@ -72,9 +75,14 @@ def conclude(
         if disagreement
         else _damage_advice(status, configuration, members)
     )
-    if retired := [each.id for each in members if each.store == "retired"]:
+    if unusable and status.tolerates < 0:
         advice.append(
-            f"The supervisor replaces {_replicas(retired)}. Read the reason above before you "
+            f"Without a quorum, the supervisor cannot replace {_replicas(unusable)}. Read the "
+            "notes of the status above before you stop the cluster or delete any store."
+        )
+    elif unusable:
+        advice.append(
+            f"The supervisor replaces {_replicas(unusable)}. Read the reason above before you "
             "delete a retired store: it may hold the only copy of some writes."
         )
     if unfinished:

@@ -22,7 +22,13 @@ import msgspec
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.cluster.connection import find_live_members, transport_to
-from raycons.cluster.integrity import ALONE, IntegrityReport, MemberIntegrity, conclude
+from raycons.cluster.integrity import (
+    ALONE,
+    STORE_BY_STATE,
+    IntegrityReport,
+    MemberIntegrity,
+    conclude,
+)
 from raycons.cluster.joining import open_connection
 from raycons.cluster.status import NO_MEMBER, ClusterStatus, newest_configuration
 from raycons.config import WITH_A_LOG
@@ -87,11 +93,11 @@ class IntegrityCheck:
     async def run(self, timeout_s: float) -> IntegrityReport:
         """The report; after `timeout_s`, it lists the members that have not finished."""
         for id, replica in self._replicas.items():
-            if replica.state == "retired":
-                self._members[id].store = "retired"
+            if replica.state in STORE_BY_STATE:
+                self._members[id].store = STORE_BY_STATE[replica.state]
             if replica.state != "serving":
                 self._exclude(id, f"it is {replica.state}: {replica.reason}")
-        if not self._active and all(each.store != "retired" for each in self._members.values()):
+        if not self._active and all(each.store == "not read" for each in self._members.values()):
             raise Unavailable(f"no member of cluster {self._status.name!r} serves; see its status")
         try:
             async with asyncio.timeout(timeout_s):

@@ -60,7 +60,9 @@ class Member:
         return {"check": "waiting" if self.is_in_time else "missed", "applied": self.applied}
 
 
-def check(*members: Member, protocol: str = "raft", timeout_s: float = 60) -> IntegrityReport:
+def check(
+    *members: Member, protocol: str = "raft", timeout_s: float = 60, tolerates: int = 1
+) -> IntegrityReport:
     """Replica 1 leads."""
     by_id = dict(enumerate(members, 1))
     peers = [
@@ -82,7 +84,8 @@ def check(*members: Member, protocol: str = "raft", timeout_s: float = 60) -> In
     ]
     status = ClusterStatus(
         **dict.fromkeys(("uuid", "storage", "transport", "reads"), ""),
-        **dict.fromkeys(("leader", "term", "commit", "configuration_index", "tolerates"), 1),
+        **dict.fromkeys(("leader", "term", "commit", "configuration_index"), 1),
+        tolerates=tolerates,
         name="prod",
         protocol=protocol,
         voters=tuple(configuration.voters),
@@ -187,9 +190,17 @@ def test_with_separate_roles_only_replicas_are_compared() -> None:
     assert "on host-2, move /f" in steps(report)[0] and "process 102" in steps(report)[1]
 
 
-def test_a_retired_member_is_a_finding() -> None:
-    report = check(Member(), Member(), Member(state="retired"))
-    assert (report.ok, report.damaged, steps(report)) == (False, (3,), [])
+@pytest.mark.parametrize(("state", "store"), [("retired", "retired"), ("vacant", "lost")])
+def test_a_member_that_has_no_usable_store_is_a_finding(state: str, store: str) -> None:
+    report = check(Member(), Member(), Member(state=state), tolerates=0)
+    assert (report.ok, report.damaged, report.members[2].store) == (False, (3,), store)
+    assert "The supervisor replaces replica 3" in report.advice[0] and not steps(report)
+
+
+def test_no_replacement_is_promised_without_a_quorum() -> None:
+    report = check(Member(), Member(state="vacant"), Member(state="retired"), tolerates=-1)
+    assert (report.ok, report.damaged) == (False, (2, 3))
+    assert "cannot replace replicas 2 and 3" in report.advice[0]
 
 
 def test_a_check_that_does_not_finish_fails_and_keeps_its_findings() -> None:
