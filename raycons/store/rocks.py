@@ -20,7 +20,7 @@ Rules of this file:
   key.
 - A consistent view is an iterator opened at that moment, because iterators of rocksdict's
   `Snapshot` also return later writes.
-- Memory use does not grow with the data. The kernel frees a dead process's memory before it closes
+- Memory use hardly grows with the data. The kernel frees a dead process's memory before it closes
   its sockets, so every megabyte delays the detection of this member's death.
 """
 
@@ -53,6 +53,7 @@ from raycons.store.tuning import (
     common_options,
     compaction_bytes,
     family_options,
+    open_files,
 )
 
 REPLAYED_PER_BATCH = 1000  # operations
@@ -127,6 +128,8 @@ class RocksStore:
             for space in Space
         }
         options[POSITION_FAMILY] = common_options(create=create, buffer_bytes=size)
+        tables = sum(name.endswith(".sst") for name in os.listdir(self.path))
+        options[FAMILIES[Space.META]].set_max_open_files(open_files(tables))
         names = list(options)
         self._db = Rdict(
             str(self.path), options=options.pop(FAMILIES[Space.META]), column_families=options

@@ -4,6 +4,8 @@ down.
 
 from __future__ import annotations
 
+import resource
+
 from rocksdict import (
     BlockBasedIndexType,
     BlockBasedOptions,
@@ -21,7 +23,9 @@ BLOCK_CACHE_BYTES = 16 * MIB  # shared by all families; also holds indexes and f
 # An opening after a crash replays the content of the buffers. When one is full, all are flushed.
 WRITE_BUFFER_BYTES = 16 * MIB
 WRITE_BUFFERS = 4  # with two, a slow flush would stop writers, and with them the event loop
-OPEN_FILES = 256
+OPEN_FILES = 256  # if the process cannot afford to keep all tables open
+ALL_FILES = -1
+GROWTH_TABLES = 1000  # how many tables a store is expected to gain while it is open
 READAHEAD_BYTES = MIB // 4  # for each table that a view reads
 LOG_BLOCK_BYTES = MIB // 16  # entries are read in long runs, if at all
 MANIFEST_BYTES = 8 * MIB  # the list of tables grows with each flush, by default up to 1 GiB
@@ -42,6 +46,18 @@ def compaction_bytes(buffer_bytes: int) -> int:
     They are deleted after the new ones are written, for which a nearly full disk needs space.
     """
     return 4 * buffer_bytes
+
+
+def open_files(tables: int) -> int:
+    """How many files RocksDB may keep open in a store that now has this many tables.
+
+    An open table stays readable after it is deleted, so that the store can still be backed up. With
+    any limit, RocksDB opens only 16 tables at the start. But the tables must leave most descriptors
+    to connections. A store that runs out of them fails, and gets the limit at its next opening.
+    """
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    affordable = limit == resource.RLIM_INFINITY or tables + GROWTH_TABLES <= limit // 4
+    return ALL_FILES if affordable else OPEN_FILES
 
 
 def family_options(
@@ -97,7 +113,6 @@ def _set_database_options(options: Options) -> None:
     options.set_atomic_flush(True)
     options.set_wal_recovery_mode(DBRecoveryMode.absolute_consistency())  # the log is empty
     options.set_paranoid_checks(True)
-    options.set_max_open_files(OPEN_FILES)
     # Let the kernel read ahead when keys are read in order. Otherwise the event loop waits for the
     # disk once for each block that is not cached.
     options.set_advise_random_on_open(False)

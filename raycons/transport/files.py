@@ -15,8 +15,8 @@ from raycons.system.own import allow_open_files
 # The same limit that Ray sets for its drivers. With a higher one, code that closes every possible
 # file number takes longer.
 ENOUGH = 65_536
-# Files that clients leave to the store, which uses about 300, and to connections of members. New
-# connections may use a quarter of them until they have sent a greeting.
+# Files that clients leave to the store, for tables that it has yet to open, and to connections of
+# members. New connections may use a quarter of them until they have sent a greeting.
 SPARE = 1024
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import resource
 import shutil
 import subprocess
 import sys
@@ -312,3 +313,28 @@ def test_a_copy_in_the_place_of_an_open_store_is_not_its_files(tmp_path: Path) -
     shutil.copytree(store.path.rename(tmp_path / "moved"), store.path)
     assert store.missing_file() == store.path / "wal" / "1"
     store.close()
+
+
+def test_a_store_stays_readable_without_its_files_if_it_may_keep_them_open(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (65_536, 65_536))
+    pairs = [(b"%03d" % number, b"value") for number in range(30)]
+    store = RocksStore(tmp_path / "db")
+    for key, value in pairs:  # one table each
+        (batch := Batch()).put(Space.CURRENT, key, value)
+        store.write(batch)
+        store.flush()
+    store.close()
+    store = RocksStore(tmp_path / "db")
+    shutil.rmtree(store.path.rename(tmp_path / "deleted"))
+    assert list(store.view().scan(Space.CURRENT, b"", b"\xff")) == pairs
+    store.close()
+
+
+def test_a_store_with_too_many_tables_leaves_the_descriptors_to_connections(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (65_536, 65_536))
+    assert tuning.open_files(15_000) == tuning.ALL_FILES
+    assert tuning.open_files(16_000) == tuning.OPEN_FILES
