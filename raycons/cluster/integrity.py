@@ -36,7 +36,7 @@ class IntegrityReport(msgspec.Struct, frozen=True, kw_only=True):
     ok: bool  # False if any of the next three is not empty
     damaged: tuple[int, ...]  # including retired and lost stores
     disagreement: tuple[tuple[int, ...], ...]  # the members, in groups with the same state
-    unfinished: tuple[int, ...]  # the members whose check failed or timed out
+    unfinished: tuple[int, ...]  # the members that have failed, or whose check failed or timed out
     index: int | None  # at which the states were compared; None: they were not
     members: tuple[MemberIntegrity, ...]
     advice: tuple[str, ...]
@@ -86,7 +86,10 @@ def conclude(
             "delete a retired store: it may hold the only copy of some writes."
         )
     if unfinished:
-        advice.append(f"The check of {_replicas(unfinished)} did not finish. Run it again.")
+        advice.append(
+            f"The check of {_replicas(unfinished)} did not finish. Fix the cause that is given "
+            "above, and run it again."
+        )
     return IntegrityReport(
         ok=not (damaged or disagreement or unfinished),
         damaged=damaged,

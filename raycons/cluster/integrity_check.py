@@ -95,6 +95,8 @@ class IntegrityCheck:
         for id, replica in self._replicas.items():
             if replica.state in STORE_BY_STATE:
                 self._members[id].store = STORE_BY_STATE[replica.state]
+            elif replica.state == "failed":  # its disk may be the cause
+                self._unfinished.append(id)
             if replica.state != "serving":
                 self._exclude(id, f"it is {replica.state}: {replica.reason}")
         if not self._active and all(each.store == "not read" for each in self._members.values()):

@@ -208,6 +208,13 @@ def test_a_check_that_does_not_finish_fails_and_keeps_its_findings() -> None:
     assert (report.ok, report.unfinished, report.damaged) == (False, (1, 2), (3,))
 
 
+def test_a_store_that_was_not_read_because_its_member_has_failed_does_not_pass() -> None:
+    report = check(Member(), Member(), Member(state="failed"))
+    assert (report.ok, report.unfinished, report.damaged) == (False, (3,), ())
+    assert results(report) == ["intact, agrees", "intact, agrees", "not read, not compared"]
+    assert "it is failed" in report.members[2].reason and "replica 3" in report.advice[0]
+
+
 def test_a_cluster_in_which_no_member_serves_does_not_pass() -> None:
     with pytest.raises(Unavailable, match="no member"):
         check(Member(state="failed"))
