@@ -396,6 +396,9 @@ def stop(
         timeout: how many seconds to wait before raising ClusterError, in which case the cluster may
             still be running. Deleting data on hosts that have only Ray installed can take minutes.
 
+    Members whose files were deleted lose their data when they stop, so back the cluster up first.
+    This warns if too few stores are left to resume it.
+
     If Ray is not running, this acts on the local host, provided that no other host has any of the
     cluster's data.
 

@@ -23,6 +23,7 @@ from raycons.client.background import background
 from raycons.client.settings import ClientSettings
 from raycons.cluster import lifecycle
 from raycons.cluster.joining import Connection, open_connection
+from raycons.cluster.lost_quorum import DataLostWarning
 from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.cluster.settings import COMPARED, ClusterSettings
 from raycons.cluster.start_notice import is_watched, waits_for
@@ -176,7 +177,7 @@ async def stop_cluster(
 
     features = lifecycle.StopHooks(before_supervisor, before_members)
     try:
-        await lifecycle.stop(name, features, destroy=destroy, path=path, timeout_s=timeout_s)
+        lost = await lifecycle.stop(name, features, destroy=destroy, path=path, timeout_s=timeout_s)
     except ClusterNotFound:
         if not await archives.destroy(name, archive, None, has_ray=True):
             raise
@@ -186,11 +187,13 @@ async def stop_cluster(
     elif ending.is_superseded:
         warnings.warn(ending.blocked_reason, stacklevel=2)
     elif ending.blocked_reason:
+        advice = lost or "Only its disks have them: keep the disks, and restart it from them"
         raise ArchiveError(
             f"cluster {name!r} has stopped, but its archive lacks the last writes: "
-            f"{ending.blocked_reason}. Only its disks have them: keep the disks, and restart it "
-            "from them"
+            f"{ending.blocked_reason}. {advice}"
         )
+    if lost:
+        warnings.warn(lost, DataLostWarning, stacklevel=2)
 
 
 async def _serve_etcd(name: str, wish: GatewayRequest, supervisor: Any, timeout_s: float) -> None:

@@ -303,14 +303,20 @@ def down(
     If `up` started Ray and no other cluster needs it, this also stops Ray.
     """
     import raycons
+    from raycons.cluster.lost_quorum import DataLostWarning
 
     if destroy and not yes:
         _confirm(name)
     configure_ray()
     if destroy and not abandons:
         open_transactions.check_no_open_transactions(name, asks=not yes)
+    data = "its data is deleted" if destroy else "its data is kept"
     try:
-        raycons.stop(name, destroy=destroy, path=path, archive=archive, timeout=timeout)
+        with warnings.catch_warnings(action="error", category=DataLostWarning):
+            raycons.stop(name, destroy=destroy, path=path, archive=archive, timeout=timeout)
+    except DataLostWarning as lost:  # the last thing that a stop does
+        note(str(lost))
+        data = "but it has lost data"
     except (ClusterNotFound, ArchiveError):
         if _end_unused_ray():
             note("no clusters are left: stopped the Ray instance that `raycons up` started")
@@ -318,7 +324,6 @@ def down(
     stops_ray = _end_unused_ray()
     done = StopResult(name, destroy, stops_ray)
     ending = "; also stopped the Ray instance that `raycons up` started" if stops_ray else ""
-    data = "its data is deleted" if destroy else "its data is kept"
     emit(done, form, lambda: f"{name} is stopped, {data}{ending}")
 
 

@@ -32,6 +32,7 @@ from raycons.cluster.hosts import (
 )
 from raycons.cluster.joining import Connection, not_found_error
 from raycons.cluster.listing import local_cluster
+from raycons.cluster.lost_quorum import lost_by_stop_note
 from raycons.cluster.member_actors import (
     CALLS,
     PAUSE_S,
@@ -342,8 +343,10 @@ def stop_without_ray(name: str, *, destroy: bool, path: str | None) -> bool:
 
 async def stop(
     name: str, features: StopHooks, *, destroy: bool, path: str | None, timeout_s: float
-) -> None:
+) -> str:
     """End the cluster's actors once everything is on disk; with `destroy`, delete its stores.
+
+    Returns a note on data that should have been kept, but has ended with its members; usually "".
 
     Raises ClusterNotFound if there is nothing to stop or destroy, ClusterHeld if another Ray runs
     the cluster, Unavailable if Ray does not answer, ClusterError if it takes longer than
@@ -352,19 +355,21 @@ async def stop(
     check_name(name)
     late = f"cluster {name!r} was not stopped completely; Ray's head may be down: stop it again"
     async with with_deadline(timeout_s, late, ClusterError):
-        await _stop(name, features, destroy=destroy, path=path)
+        return await _stop(name, features, destroy=destroy, path=path)
 
 
-async def _stop(name: str, features: StopHooks, *, destroy: bool, path: str | None) -> None:
+async def _stop(name: str, features: StopHooks, *, destroy: bool, path: str | None) -> str:
     await call_in_thread(running_clusters)  # raises if Ray does not answer; then end nothing
     await features.before_supervisor(name)
     ran = await _stop_supervisor(name)
     await features.before_members(name)
-    actors = await _responsive_members(name)
+    actors, lost = await _responsive_members(name), ""
     if actors is not None:
         ran = True
         path = path if path is not None else actors.cluster_spec.settings.path
         await actors.refresh()
+        if not destroy:
+            lost = lost_by_stop_note(name, await actors.statuses())
         await actors.close(actors.ids)
     ran = await kill_members(name) or ran
     if destroy or actors is None:
@@ -377,6 +382,7 @@ async def _stop(name: str, features: StopHooks, *, destroy: bool, path: str | No
             ran = ran or found
     if not ran:
         raise await not_found_error(name, "No host has any of its data, either")
+    return lost
 
 
 async def _responsive_members(name: str) -> MemberActors | None:

@@ -32,6 +32,10 @@ FIRST_CHECK_S = 0.5  # a healthy cluster has usually answered by then
 CHECK_S = 2.0  # between later checks
 
 
+class DataLostWarning(UserWarning):
+    """A cluster was stopped while it depended on members whose files were gone."""
+
+
 def can_back_up_stores(settings: ClusterSettings) -> bool:
     """Whether `raycons backup --from-store` works for a cluster with these settings."""
     return settings.storage == "disk" and settings.protocol in WITH_A_LOG
@@ -109,6 +113,24 @@ def last_copy(statuses: Statuses) -> PeerId:
         if "applied" in said and said.get("duty", "all") in ("all", "replica")
     }
     return max(applied, key=applied.__getitem__, default=0)
+
+
+def lost_by_stop_note(name: str, statuses: Statuses) -> str:
+    """What is lost once these members have stopped; "" if the remaining stores are enough."""
+    configuration = newest_configuration(statuses)
+    without_files = sorted(id for id, said in statuses.items() if "missing_file" in said)
+    if configuration is None or not without_files:
+        return ""
+    lost = {id for id, said in statuses.items() if said["state"] in WITHOUT_STORE}
+    left = [peer for peer in configuration.peers if peer.id not in lost]
+    has_keys = any(peer.duty.applies for peer in left)
+    if has_keys and has_quorum(configuration, {peer.id for peer in left}):
+        return ""
+    return (
+        f"cluster {name!r} has lost the data of replicas {without_files}: their files were gone, "
+        "so they had it only while they ran. Too few stores are left to resume it. Restore it "
+        "from a backup, its archive, or a store that has survived"
+    )
 
 
 def _advice(name: str, configuration: Configuration, statuses: Statuses, lost: Set[PeerId]) -> str:

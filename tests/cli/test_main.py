@@ -10,6 +10,7 @@ import sys
 import warnings
 from collections.abc import Iterator
 from types import ModuleType
+from unittest.mock import AsyncMock
 
 import click
 import pytest
@@ -180,6 +181,19 @@ def test_data_is_removed_only_after_a_yes(
     told = capsys.readouterr().err
     assert says in told
     assert "interrupted" not in told
+
+
+@pytest.mark.parametrize(("lost", "says"), [("", "its data is kept"), ("why", "it has lost data")])
+def test_down_says_whether_the_data_is_kept(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], lost: str, says: str
+) -> None:
+    monkeypatch.setattr("raycons.api.blocking.stop_without_ray", lambda *_, **__: False)
+    monkeypatch.setattr("raycons.cluster.lifecycle.stop", AsyncMock(return_value=lost))
+    monkeypatch.setattr("raycons.cli.clusters.configure_ray", lambda: None)
+    monkeypatch.setattr("raycons.cli.clusters._end_unused_ray", lambda: False)
+    assert main.run(["down", "--format", "table"]) == 0
+    told = capsys.readouterr()
+    assert says in told.out and lost in told.err
 
 
 @pytest.mark.parametrize("command", list(main.COMMANDS))

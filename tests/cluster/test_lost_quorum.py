@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from raycons.cluster.hosts import HostReport, StoreReport
-from raycons.cluster.lost_quorum import lost_quorum_note
+from raycons.cluster.lost_quorum import lost_by_stop_note, lost_quorum_note
 from raycons.cluster.settings import ClusterSettings
 from raycons.config import Roles
 from raycons.consensus.configuration import Configuration, Peer, Role, duties
@@ -97,3 +97,14 @@ def test_the_advice_fits_the_cluster() -> None:
     assert not note(member(1), *lost, storage="memory")
     assert "--archive s3://b`" in note(member(1) | {"archive": {"url": "s3://b"}}, *lost)
     assert "--from-store FOLDER" in note(serving(1), *lost), "a member of an earlier release"
+
+
+def test_a_stop_loses_data_if_the_quorum_needs_members_without_files() -> None:
+    def stop(*statuses: dict[str, Any]) -> str:
+        return lost_by_stop_note("c", {said["id"]: said for said in statuses})
+
+    first, second = (member(id) | {"state": "retired", "missing_file": "f"} for id in (1, 2))
+    assert "the data of replicas [1, 2]" in stop(first, second, member(3))
+    assert "the data of replicas [1]" in stop(first, away(2, "vacant"), member(3))
+    assert not stop(first, member(2), away(3, "unreachable"))
+    assert not stop(member(1), away(2, "vacant"), away(3, "vacant")), "lost before the stop"

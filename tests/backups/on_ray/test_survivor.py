@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import shutil
@@ -17,7 +18,7 @@ import raycons
 from raycons.api.blocking import Cluster
 from raycons.backups.from_store import save_store
 from raycons.cluster import lost_quorum
-from raycons.errors import MembersMissing, Unavailable
+from raycons.errors import ClusterNotFound, MembersMissing, Unavailable
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 from tests.cluster.cluster_factory import ClusterFactory
 from tests.disks import lose_store
@@ -164,6 +165,9 @@ def test_members_whose_files_are_gone_refuse_writes_and_can_still_be_backed_up(
 
     cluster.backup(tmp_path / "last.backup")
     assert [each.pid for each in cluster.status().replicas] == pids
-    raycons.stop(cluster.name, destroy=True)
+    with pytest.warns(UserWarning, match=r"has lost the data of replicas \[1, 2, 3\]"):
+        raycons.stop(cluster.name)
+    with contextlib.suppress(ClusterNotFound):
+        raycons.stop(cluster.name, destroy=True)
     with raycons.restore(tmp_path / "last.backup", path=cluster_factory.root) as restored:
         assert restored.kv().get("key") == b"value"
