@@ -4,6 +4,7 @@ contract        the interface of a replica: events in, effects out
 raft/           Raft
 paxos/          single-decree Paxos, MultiPaxos and CASPaxos
 commitment/     two-phase commit over databases
+common/         the parts of a replica that do not depend on its protocol
 
 quorum          majorities, and other quorum systems
 shapes          the stored form of quorum systems
@@ -12,13 +13,11 @@ membership      computes the next configuration
 
 Raft and MultiPaxos share these:
 
-replica_state   roles, leadership, and the queue of effects
-events          proposals and timers
 messages        the messages for snapshots, reads and leadership transfer
-reads           linearizable reads
-changes         changes of members, leader and format
-degradation     when a leader with a slow disk or lossy links makes way
-health          the measurements behind that decision
+health          the speed of disks and the loss on links
 deferral        sends first to the followers that a commit needs
 round_trips     the measured round-trip times to the peers
+
+The base classes of a MultiPaxos replica are `replica_state`, `events`, `reads`, `changes` and
+`degradation`.
 """

@@ -276,12 +276,7 @@ class Replica(Protocol):
     leader: ReplicaId  # 0: unknown
     leader_heard_at: float
     commit: Index
-    term_start: Index  # once this entry is committed, so is everything from earlier leaders
-    transferee: ReplicaId  # the successor in a leadership transfer; 0: none
-    durable_number: WriteNumber
     disk_lags: bool  # as the leader: its followers have faster disks, and commit without its own
-    uncommitted_bytes: int  # of the entries that it has proposed as the leader
-    incoming: int  # the snapshot that is being received; 0: none
     # Set by the driver: whether to stage this SnapshotChunk now. If not, the snapshot is abandoned.
     admit_chunk: Callable[[Any, float], bool]
     retired: bool
@@ -296,8 +291,24 @@ class Replica(Protocol):
         """The log, as far as the driver needs it."""
 
     @property
+    def incoming(self) -> int:
+        """The snapshot that is being received; 0: none."""
+
+    @property
     def progress(self) -> Mapping[ReplicaId, FollowerView]:
         """The followers of a leader."""
+
+    @property
+    def term_start(self) -> Index:
+        """Once this entry of a leader is committed, so is everything from earlier leaders."""
+
+    @property
+    def transferee(self) -> ReplicaId:
+        """The successor in a leadership transfer; 0: none."""
+
+    @property
+    def uncommitted_bytes(self) -> int:
+        """The size of the entries that a leader has proposed, and that have not committed."""
 
     @property
     def configuration(self) -> Configuration:

@@ -58,6 +58,10 @@ class DeferredFollowers:
                     self.sample_index = last
         return self.waiting
 
+    def note_slow(self, followers: Collection[ReplicaId]) -> None:
+        """The sample has committed without these followers."""
+        self.slow_followers = followers
+
     def include_all(self) -> None:
         """Send to all followers with the next drain, because a request depends on a slow one."""
         self.next_to_all, self.waiting = 0.0, ()
@@ -92,3 +96,7 @@ class ConfirmationQuorum:
     def include_all(self) -> None:
         """Ask everyone in the next round."""
         self.next_to_all = 0.0
+
+    def fall_back(self) -> None:
+        """The leader asks everyone now."""
+        self.next_to_all, self.due = 0.0, NEVER

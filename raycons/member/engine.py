@@ -149,6 +149,7 @@ class Engine:
         self._requests = PendingRequests(ports)
         self._held: deque[Send] = deque()  # messages that wait for the disk, in the order of writes
         self._persisted: WriteNumber = 0  # the newest write with a requested sync
+        self._durable: WriteNumber = 0  # the newest write that is on disk
         self._staged_bytes = 0  # of a snapshot, since the last sync for it
         self._disk_idle = True  # False: the last write may not have begun
 
@@ -250,6 +251,8 @@ class Engine:
     def durable(self, number: int, now: float) -> bool:
         """See GroupEngine: sends the messages that waited for these writes."""
         self._disk_idle = True
+        if number > self._durable:
+            self._durable = number
         self.replica.durable(number, now)
         held = self._held
         while held and held[0].after <= number:
@@ -273,7 +276,7 @@ class Engine:
             return self._linger.wants_more(len(self._service.gathered))
         replica = self.replica
         return (
-            replica.durable_number < self._persisted
+            self._durable < self._persisted
             and replica.uncommitted_bytes > 0
             and not replica.disk_lags
             and len(self._service.gathered) < MAX_COMMANDS
@@ -407,7 +410,7 @@ class Engine:
         self._disk_idle = False
 
     def _send(self, effect: Send, now: float) -> None:
-        if effect.after <= self.replica.durable_number:
+        if effect.after <= self._durable:
             self._ports.send(effect.to, effect.message)
         else:
             self._held.append(effect)

@@ -17,8 +17,8 @@ from raycons.consensus.contract import (
     Term,
 )
 from raycons.consensus.quorum import Index
-from raycons.consensus.raft.core import Start
 from raycons.consensus.raft.log import Log
+from raycons.consensus.raft.state import Start
 
 State = tuple[tuple[Index, str], ...]  # the machine of the scenarios: the commands it applied
 

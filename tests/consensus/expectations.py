@@ -49,7 +49,9 @@ class Expectations:
 
     def pace(self, who: str) -> str:
         """How many intervals lie between heartbeats, as the leader does it and followers know."""
-        return str(self.run.world.replica(int(who)).pace)
+        replica = self.run.world.replica(int(who))
+        leader = replica.leadership
+        return str(replica.follower.pace if leader is None else leader.idleness.pace)
 
     def leader(self, who: str) -> str:
         """Whom a replica believes to lead."""
@@ -87,7 +89,9 @@ class Expectations:
 
     def lease(self, who: str) -> str:
         replica = self.run.world.replica(int(who))
-        holds = replica.role == "leader" and replica.lease_holds(self.run.world.now)
+        holds = replica.role == "leader" and replica.leadership.reads.lease_holds(
+            self.run.world.now
+        )
         return "holds" if holds else "none"
 
     def progress(self, link: str) -> str:

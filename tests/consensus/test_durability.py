@@ -24,7 +24,6 @@ from raycons.consensus.contract import (
     Send,
 )
 from raycons.consensus.messages import Retire
-from raycons.consensus.raft.core import Start
 from raycons.consensus.raft.log import Log
 from raycons.consensus.raft.messages import (
     Append,
@@ -34,6 +33,7 @@ from raycons.consensus.raft.messages import (
     VoteReply,
 )
 from raycons.consensus.raft.replica import RaftReplica
+from raycons.consensus.raft.state import Start
 
 CONFIGURATION = Configuration(tuple(Peer(id, id, Role.VOTER) for id in (1, 2, 3)), next_id=4)
 
@@ -209,7 +209,7 @@ def test_a_sync_that_is_reported_twice_counts_once() -> None:
         replica.drain(0.0)
     replica.durable(1, 1.0)
     replica.durable(1, 2.0)
-    assert (replica.durable_index, replica.running_sync_s(3.0)) == (1, 2.0)
+    assert (replica.durable_index, replica.outbox.running_sync_s(3.0)) == (1, 2.0)
 
 
 def test_a_replica_that_retires_drops_its_unsent_acknowledgement() -> None:

@@ -6,9 +6,9 @@ from collections.abc import Collection
 
 import pytest
 
+from raycons.consensus.common.rounds import REMEMBERED_ROUNDS
 from raycons.consensus.degradation import LOSS_WINDOW_BEATS, RECOVERY_WINDOWS
 from raycons.consensus.raft.messages import HeartbeatReply
-from raycons.consensus.reads import REMEMBERED_ROUNDS
 from raycons.consensus.round_trips import LASTING_S, PeerRoundTrips
 
 from .paxos.multipaxos.test_apart import ACCEPTORS, PROPOSERS, REPLICAS, Apart, founders
@@ -29,7 +29,7 @@ def test_only_a_lasting_delay_is_excessive() -> None:
 def test_the_echo_of_a_forgotten_round_measures_nothing(round: int, measured: bool) -> None:
     leader = elect(follower())
     for now in range(REMEMBERED_ROUNDS + 1):
-        leader.beat(now)
+        leader.leadership.beat(now)
     leader.receive(1, HeartbeatReply(2, round, 0.0, 1), now)
     assert bool(leader.round_trips.timeout_s(now, unknown_s=0.0)) == measured
 
@@ -38,7 +38,7 @@ def test_the_echo_of_a_forgotten_round_measures_nothing(round: int, measured: bo
 def test_an_echo_that_was_overtaken_is_no_loss(rounds: tuple[int, ...], losses: int) -> None:
     leader = elect(follower())
     for now in range(3):
-        leader.beat(now)
+        leader.leadership.beat(now)
     for round in rounds:
         leader.receive(1, HeartbeatReply(2, round, 0.0, 1), 3.0)
     assert leader.progress[1].health.lost_at.count(3.0) == losses

@@ -45,7 +45,7 @@ class Book(RuleBasedStateMachine):
 
     @rule()
     def snapshot(self) -> None:
-        self.progress.become_snapshot(0.0)
+        self.progress.become_snapshot()
         assert not self.progress.may_send(MAX_MESSAGES, MAX_BYTES)
 
     @invariant()

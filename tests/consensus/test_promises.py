@@ -9,10 +9,10 @@ import pytest
 from raycons.config import RaftSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.contract import Entry, EntryId, HardState, Send
-from raycons.consensus.raft.core import Start
 from raycons.consensus.raft.log import Log
 from raycons.consensus.raft.messages import Heartbeat, HeartbeatReply, RequestVote, VoteReply
 from raycons.consensus.raft.replica import RaftReplica
+from raycons.consensus.raft.state import Start
 
 LEASE_S = 1.0
 PEERS = tuple(Peer(id, id, Role.VOTER) for id in (1, 2, 3))

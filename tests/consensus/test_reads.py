@@ -47,8 +47,8 @@ def test_a_round_confirms_no_read_of_an_earlier_term() -> None:
     replica.read(7, 0.0)
     replica.drain(0.0)
     replica.become_follower(0, 0.0, "stepped down")
-    elect(replica).send_heartbeats(0.0)
-    replica.receive(1, HeartbeatReply(3, replica.round, 0.0, 2), 0.0)
+    elect(replica).leadership.send_heartbeats(0.0)
+    replica.receive(1, HeartbeatReply(3, replica.rounds.newest, 0.0, 2), 0.0)
     assert not any(isinstance(effect, ReadReady) for effect in replica.drain(0.0))
 
 
@@ -62,7 +62,7 @@ def test_the_answer_to_a_heartbeat_of_an_earlier_term_confirms_no_round() -> Non
 def test_a_late_promise_counts_from_when_its_own_round_was_sent() -> None:
     replica = elect(follower())
     for now in (1.0, 2.0, 3.0):
-        replica.send_heartbeats(now)
+        replica.leadership.send_heartbeats(now)
     replica.receive(1, HeartbeatReply(2, round=1, promise_s=1.0, last=1), 3.0)
     assert 1.0 < replica.progress[1].promised_until < 2.0
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import pytest
 
-from raycons.consensus.raft.core import Core
+from raycons.consensus.common.outbox import Outbox
 from raycons.consensus.raft.log import Log
 from raycons.lab.simulation.mutants import find
 from raycons.lab.simulation.mutants.patch import Patch
@@ -116,7 +116,7 @@ def keep_conflicting_log(patch: Patch) -> None:
 
 def overlook_hung_disk(patch: Patch) -> None:
     """However long a write waits for the disk, nothing follows."""
-    patch.attribute(Core, "running_sync_s", lambda replica, now: 0.0)
+    patch.attribute(Outbox, "running_sync_s", lambda outbox, now: 0.0)
 
 
 BREAKS = {"conflicting log kept": keep_conflicting_log, "hung disk unnoticed": overlook_hung_disk}

@@ -10,19 +10,19 @@ from raycons.config import RaftSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.contract import EntryId, HardState, Persist, Send
 from raycons.consensus.messages import TimeoutNow
-from raycons.consensus.raft.core import Start
 from raycons.consensus.raft.log import Log
 from raycons.consensus.raft.messages import Append, PreVoteReply, RequestVote, VoteReply
 from raycons.consensus.raft.replica import RaftReplica
+from raycons.consensus.raft.state import Start
 
 from .test_durability import NoReader, entry, follower, sends
 
 
 def campaign(replica: RaftReplica) -> None:
     """Begin the next term, with the replica's own vote on disk."""
-    replica.campaign(0.0, release=False)
+    replica.become_candidate(0.0, release=False)
     replica.drain(0.0)
-    replica.durable(replica.write_number, 0.0)
+    replica.durable(replica.outbox.write_number, 0.0)
 
 
 def candidate() -> RaftReplica:
@@ -36,7 +36,7 @@ def candidate() -> RaftReplica:
 
 
 def time_out(replica: RaftReplica) -> None:
-    replica.ask_pre_votes(0.0, "timed out")
+    replica.become_pre_candidate(0.0, "timed out")
 
 
 # --- granting -------------------------------------------------------------------------------------
@@ -95,7 +95,8 @@ def test_a_resumed_campaign_counts_no_pre_votes() -> None:
     time_out(replica)
     replica.receive(2, PreVoteReply(3, 4, True), 0.0)
     replica.receive(3, VoteReply(3, True), 0.0)
-    assert (replica.role, replica.granted) == ("candidate", {1, 3})
+    assert replica.election.campaign is not None
+    assert (replica.role, replica.election.campaign.granted) == ("candidate", {1, 3})
 
 
 @pytest.mark.parametrize("reply", [VoteReply(1, True), VoteReply(2, False)])

@@ -347,7 +347,7 @@ class World:
             ]
             if index <= through
         ]
-        assert through <= replica.applied
+        assert through <= replica.commit
         base = replica.log.compact(through)
         node.disk.write_behind(node.disk.current.compacted(base, state, configurations[-1]))
 

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from raycons.cluster.supervision.creation import initial_configuration
 from raycons.config import RaftSettings
+from raycons.consensus.common.rounds import MAX_ROUNDS
 from raycons.consensus.configuration import Configuration, Role
-from raycons.consensus.reads import MAX_ROUNDS
 from raycons.lab.experiments.simulated import SimulatedBackend
 from raycons.lab.experiments.spec import experiment_spec
 from raycons.lab.experiments.workload import Workload
@@ -66,8 +66,13 @@ def test_a_stream_of_reads_has_few_rounds_in_flight(protocol: str) -> None:
         member.replica.read(read, member.now)
         member.end_turn()
         group.run(0.001)
-        assert len(member.replica.waiting_reads) < 0.15 * 300
-        rounds.append(len(member.replica.rounds))
+        if protocol == "raft":
+            reads = member.replica.leadership.reads
+            waiting, in_flight = reads.waiting, reads.in_flight
+        else:
+            waiting, in_flight = member.replica.waiting_reads, member.replica.rounds
+        assert len(waiting) < 0.15 * 300
+        rounds.append(len(in_flight))
     assert max(rounds) < MAX_ROUNDS
     assert rounds[-1] < 12
 
@@ -84,7 +89,7 @@ def test_expiries_follow_each_other_by_a_round_trip(
 def test_a_followers_pause_does_not_prolong_a_failed_transfer(protocol: str) -> None:
     group = start(protocol, 2)
     member = leader(group)
-    resumed, successor = member.replica.successors()
+    resumed, successor = getattr(member.replica, "leadership", member.replica).successors()
     group.pause(resumed)
     group.run(10.0)
     group.resume(resumed)

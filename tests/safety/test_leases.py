@@ -28,6 +28,11 @@ def leading(members: LocalCluster) -> RaftReplica:
     return shell.engine.replica
 
 
+def holds_lease(replica: RaftReplica) -> bool:
+    leader = replica.leadership
+    return leader is not None and leader.reads.lease_holds(boottime())
+
+
 def test_a_leader_with_a_lease_asks_nobody_before_it_answers(
     recordings: Recordings, tmp_path: Path
 ) -> None:
@@ -39,13 +44,13 @@ def test_a_leader_with_a_lease_asks_nobody_before_it_answers(
             kv = recordings.wrap(AsyncKv(members.client()), of=f"lease-{lease_s}")
             await kv.put("a", b"1")
             if lease_s:
-                await wait_until(lambda: leading(members).lease_holds(boottime()), "a lease")
+                await wait_until(lambda: holds_lease(leading(members)), "a lease")
             replica = leading(members)
-            before, began = replica.round, boottime()
+            before, began = replica.rounds.newest, boottime()
             for _ in range(READS):
                 assert await kv.get("a") == b"1"
             timer = (boottime() - began) / RaftSettings().heartbeat_interval_s
-            return replica.round - before, timer
+            return replica.rounds.newest - before, timer
 
     async def story() -> None:
         asked, timer = await rounds(0.0)
@@ -66,15 +71,15 @@ def test_nobody_else_leads_while_a_cut_off_leader_holds_its_lease(
             await members.bootstrap(lease_s=LEASE_S)
             kv = recordings.wrap(AsyncKv(members.client()))
             await kv.put("a", b"1")
-            await wait_until(lambda: leading(members).lease_holds(boottime()), "a lease")
+            await wait_until(lambda: holds_lease(leading(members)), "a lease")
             before, former = members.leader(), leading(members)
             await members.members[before].transports.transport.close()
             held = 0
             while members.leader() == before:
-                held += former.lease_holds(boottime())
+                held += holds_lease(former)
                 await asyncio.sleep(0.002)
             assert held > 0
-            assert not former.lease_holds(boottime())
+            assert not holds_lease(former)
             await kv.put("a", b"2")
             assert await kv.get("a") == b"2"
 

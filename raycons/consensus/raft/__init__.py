@@ -24,40 +24,38 @@ until the logs match, or sends a snapshot if it has compacted those entries. A l
 entries of earlier terms only together with one of its own (figure 8), which is why it starts with a
 no-op.
 
-Reading order, and where the state is
--------------------------------------
+Reading order
+-------------
 
-`RaftReplica` is a single object, assembled from one class per duty. From `core` to `replica`, each
-class extends the previous one, and calls later ones through hooks. For figure 2 of the paper, read
-`core`, `election`, `replication` and `replica`. There, `receive` refuses a lower term and adopts a
-higher one before it calls a handler; only the handlers of elections compare terms themselves. The
-last column shows the state that a file maintains. Most of it is declared in `core` or
-`replica_state`.
+Four files contain the algorithm of the paper's figure 2:
 
-    messages      the messages above
-    log           entries in memory and on disk   `Log`
-    progress      a leader's view of a follower   `Progress`: `next` and `match`
-    congestion    when to refuse commands         `Congestion`
-    core          invariants, writes to disk      `term`, `log`, `durable_index`
-    election      pre-votes and votes             `vote`, `granted`, `refused`
-    idleness      the heartbeat rate              `pace`
-    replication   appending and committing        `progress`, `commit`, `applied`
-    reads         when a read is safe
-    snapshot      sending and installing state    `incoming`
-    change        joint consensus, learners       `configurations`
-    upgrade       halting at an unknown format
-    replica       term checks, dispatch, `drain`
+    replica       `RaftReplica`   compares terms, calls each message's handler, changes roles
+    election      `Election`      asks for votes, grants them, and counts them
+    leader        `Leader`        sends entries and heartbeats, and decides what is committed
+    follower      `Follower`      makes the log match the leader's
 
-The other five base classes are in the parent package, because MultiPaxos shares them:
+They share this data:
 
-    replica_state   roles, the queue of effects   `role`, `leader`
-    reads           pending reads                 `waiting_reads`, `rounds`
-    changes         starts changes and transfers  `transferee`
-    degradation     slow disks, lossy links       `disk_lags`, `lossy_leader`
-    events          `propose` and `tick`
+    state         `RaftState`     the term, the vote, the log and the commit index; their invariants
+    log           `Log`           the entries, in memory and on disk
+    messages                      the messages above
 
-Of this state, a replica stores `term`, `vote` and the log, which includes the configurations. After
-a restart, `commit` begins at the last entry that the stored state machine has applied.
+A replica stores the term, the vote and the log. After a restart, the commit index begins at the
+last entry that the stored state machine has applied.
+
+Each change of role is one method of `RaftReplica`. It creates a `Campaign` or a `Leader` when the
+role begins, and drops it when the role ends. Only a campaign that times out is kept for longer. The
+other features are parts of the leader or the follower, and each part assigns only its own fields:
+
+    progress      `Progress`                             `next` and `match` of one follower
+    reads         `RaftReads`                            when a read is safe
+    changes       `JointConsensus`                       changes of members
+    snapshots     `SnapshotSender`, `SnapshotReceiver`   the state, for a follower far behind
+    idleness      `Idleness`                             fewer heartbeats without requests
+    congestion    `Congestion`                           when to refuse commands
+
+`consensus.common` has the parts that MultiPaxos uses too: the queue of effects, the election timer,
+transfers of leadership, and the handling of bad disks and links.
 
 Departures from the paper
 -------------------------

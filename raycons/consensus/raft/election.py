@@ -6,11 +6,10 @@
 Raft paper, sections 5.2 and 5.4.1. Pre-vote and leader stickiness: dissertation, sections 9.6 and
 4.2.3.
 
-Replicas that lose their leader at the same moment would each vote for themselves, and then wait for
-another timeout. So the first candidate gets a head start: for a short time the others grant a
-pre-vote only to a candidate that ranks higher, with a later log or else a lower id. Over a long
-distance, all replicas ask before any question arrives. A replica that grants a pre-vote to a higher
-rank during its own therefore yields, however long the answers take.
+The first candidate gets a head start: for a short time, the others grant a pre-vote only to a
+candidate that ranks higher, with a later log or else a lower id. Over a long distance, all replicas
+ask before any request arrives. So a replica that grants a pre-vote to a higher rank during its own
+pre-vote yields, however long the answers take.
 
 A vote waits for the voter's disk, which may take longer than any timeout. So a campaign that times
 out is only suspended: the next pre-vote leaves the term unchanged, and a late vote resumes it.
@@ -25,39 +24,71 @@ from __future__ import annotations
 from raycons.consensus.contract import Term
 from raycons.consensus.messages import TimeoutNow
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.consensus.raft.core import Core
 from raycons.consensus.raft.messages import PreVote, PreVoteReply, RequestVote, VoteReply
+from raycons.consensus.raft.state import RaftState
 
 
-class Election(Core):
-    """Chooses the leader."""
+class Campaign:
+    """The answers that a pre-candidate or a candidate has received."""
 
-    # --- beginning --------------------------------------------------------------------------------
+    __slots__ = ("granted", "refused", "term", "voter_logs")
 
-    def election_timer_due(self, now: float) -> None:
+    def __init__(self, term: Term) -> None:
+        self.term = term  # the term to be won
+        self.granted: set[ReplicaId] = set()
+        self.refused: set[ReplicaId] = set()
+        self.voter_logs: dict[ReplicaId, tuple[Index, Term]] = {}  # the last entry of each voter
+
+    def record(self, voter: ReplicaId, granted: bool) -> None:
+        """Count an answer, once for each voter."""
+        (self.granted if granted else self.refused).add(voter)
+
+
+class Election:
+    """A replica as a voter and as a candidate."""
+
+    def __init__(self, state: RaftState) -> None:
+        self._state = state
+        self.campaign: Campaign | None = None  # only as a pre-candidate or a candidate
+        self._suspended: Campaign | None = None  # timed out; kept until a leader is known
+        self._first_candidate: ReplicaId = 0  # the last one that got a head start
+        self._first_pre_vote = PreVote(0, 0, (0, 0))  # its request
+
+    # --- when to campaign -------------------------------------------------------------------------
+
+    def timer_due(self, now: float) -> None:
         """There was no message from a leader for an election timeout: start a pre-vote."""
-        if self.preferred_candidate(now) not in (0, self.id):
-            # this replica has just granted a pre-vote to another one
-            self.election_deadline = self.head_start_until
-            return
-        reason = "leader's connection dropped" if self.leader_connection_lost else "leader silent"
-        self.pace = 1
-        self.reset_election_timer(now)
+        state = self._state
+        reason = "leader's connection dropped" if state.leader_connection_lost else "leader silent"
+        state.reset_election_timer(now)
         if self.may_campaign(now):
-            self.ask_pre_votes(now, reason)
-        elif self.promised_not_to_vote(now):
-            self.election_deadline = max(self.election_deadline, self.promised_until)
+            state.become_pre_candidate(now, reason)
+        elif state.promised_not_to_vote(now):
+            state.timer.postpone_to(state.promised_until)
         elif not self.is_or_was_voter():
-            # forget the silent leader, so that clients are no longer redirected to it
-            self.become_follower(0, now, reason)
+            # Forget the silent leader, so that clients are no longer redirected to it.
+            state.become_follower(0, now, reason)
+
+    def leader_connection_dropped(self, now: float) -> None:
+        """Start a pre-vote soon, staggered by rank so that the followers do not split the vote."""
+        state = self._state
+        if self.is_or_was_voter() and not state.promised_not_to_vote(now):
+            state.timer.schedule_quick_campaign(state.campaign_rank(), now)
+
+    def receive_timeout_now(self, sender: ReplicaId, message: TimeoutNow, now: float) -> None:
+        """The leader hands leadership over to this replica: campaign without a pre-vote."""
+        state = self._state
+        if state.role != "leader" and self.is_or_was_voter() and not state.disk_is_silent(now):
+            state.become_candidate(now, release=True)
 
     def may_campaign(self, now: float) -> bool:
         """Whether this replica could serve as a leader now."""
+        state = self._state
         return (
             self.is_or_was_voter()
-            and not self.halted
-            and not self.promised_not_to_vote(now)
-            and not self.disk_silent(now, self.settings.election_timeout_s)
+            and not state.halted
+            and not state.promised_not_to_vote(now)
+            and not state.disk_is_silent(now)
         )
 
     def is_or_was_voter(self) -> bool:
@@ -67,187 +98,179 @@ class Election(Core):
         until that entry commits. It then campaigns without a vote of its own. Dissertation, section
         4.2.2.
         """
-        return any(self.id in configuration.electors for _, configuration in self.configurations)
+        state = self._state
+        return any(state.id in configuration.electors for _, configuration in state.configurations)
 
-    def leader_connection_dropped(self, now: float) -> None:
-        """Start a pre-vote soon, staggered by rank so that the followers do not split the vote."""
-        self.leader_connection_lost = True
-        if self.promised_not_to_vote(now) or now < self.quick_after or not self.is_or_was_voter():
+    # --- pre-votes --------------------------------------------------------------------------------
+
+    def request_pre_votes(self, now: float) -> None:
+        """Ask all voters whether they would vote for this replica; nobody stores anything."""
+        state = self._state
+        self.campaign = Campaign(state.term + 1)
+        self.campaign.record(state.id, granted=True)
+        state.timer.begin_pre_vote()
+        if state.elected_by(self.campaign.granted):
+            state.become_candidate(now, release=False)
             return
-        self.schedule_quick_campaign(now)
-
-    def ask_pre_votes(self, now: float, reason: str) -> None:
-        """Ask all voters whether they would vote for this replica; this changes nothing on them or
-        on disk.
-        """
-        if self.role == "candidate":
-            self.suspended = self.term, self.granted
-        self.role, self.leader = "pre-candidate", 0
-        self.granted, self.refused, self.yielded = {self.id}, set(), False
-        self.announce(reason)
-        self.leader_changed()
-        if self.elected_by(self.granted):
-            self.campaign(now, release=False)
-            return
-        question = PreVote(self.term, self.term + 1, self.log.last, now)
-        self.grant_head_start(self.id, question, now)
-        for peer in self.electors():
-            self.reply(peer, question)
-
-    def campaign(self, now: float, release: bool) -> None:
-        """Request votes in a new term; this replica's own vote counts once it is on disk."""
-        self.adopt_term(self.term + 1)
-        self.role, self.leader, self.vote = "candidate", 0, self.id
-        self.granted, self.refused = set(), set()
-        self.voter_logs = {}
-        self.campaign_released = release
-        self.announce("campaigning, asked by the leader" if release else "campaigning")
-        self.leader_changed()
-        self.reset_election_timer(now)
-        question = RequestVote(self.term, self.log.last, release)
-        for peer in self.electors():
-            self.reply(peer, question)
-
-    def own_vote_durable(self, now: float) -> None:
-        """Writes became durable: a candidate may now count its own vote."""
-        if self.role == "candidate" and self.id not in self.granted and not self.after_hard_state():
-            self.granted.add(self.id)
-            self.count_votes(now)
-
-    def receive_timeout_now(self, sender: ReplicaId, message: TimeoutNow, now: float) -> None:
-        """The leader hands leadership over to this replica: campaign without a pre-vote."""
-        if message.term != self.term or self.role == "leader" or self.halted:
-            return
-        if self.is_or_was_voter() and not self.disk_silent(now, self.settings.election_timeout_s):
-            self.campaign(now, release=True)
-
-    # --- answering --------------------------------------------------------------------------------
+        request = PreVote(state.term, state.term + 1, state.log.last, now)
+        self._grant_head_start(state.id, request, now)
+        for peer in state.electors():
+            state.outbox.reply(peer, request)
 
     def receive_pre_vote(self, sender: ReplicaId, message: PreVote, now: float) -> None:
-        """Answer whether this replica would vote for the sender; term, vote and timer stay
-        unchanged.
-        """
+        """Answer whether this replica would vote for the sender, and keep the term and the vote."""
+        state = self._state
         granted = (
-            message.campaign_term > self.term
-            and self.is_up_to_date(message.last)
-            and not self.promised_not_to_vote(now)
-            and not self.hears_leader(now)
-            and not self.another_candidate_is_first(sender, message, now)
-            and not self.is_storing_vote()
+            message.campaign_term > state.term
+            and state.is_up_to_date(message.last)
+            and not state.promised_not_to_vote(now)
+            and not state.hears_leader(now)
+            and not self._another_is_first(sender, message, now)
+            # The answer would leave with a vote that is being stored, and could depose the winner.
+            and not state.outbox.after_hard_state()
         )
         if granted:
-            self.grant_head_start(sender, message, now)
+            self._grant_head_start(sender, message, now)
         elif (
-            self.role == "follower"
-            and message.campaign_term > self.term
-            and not self.is_up_to_date(message.last)
-            and not self.hears_leader(now)
+            state.role == "follower"
+            and message.campaign_term > state.term
+            and not state.is_up_to_date(message.last)
+            and not state.hears_leader(now)
         ):
             # Campaign now: this replica's log is more up to date than the sender's, so it can win.
-            self.election_deadline = min(self.election_deadline, now)
-        self.reply(sender, PreVoteReply(self.term, message.campaign_term, granted, message.sent_at))
+            state.timer.expire_by(now)
+        reply = PreVoteReply(state.term, message.campaign_term, granted, message.sent_at)
+        state.outbox.reply(sender, reply)
 
-    def grant_head_start(self, asker: ReplicaId, question: PreVote, now: float) -> None:
-        """Let `asker` campaign first: for a short time, reject the pre-votes of others, unless
-        they rank higher.
-        """
-        self.first_candidate, self.first_pre_vote = asker, question
-        own = PreVote(self.term, self.term + 1, self.log.last)
-        self.begin_head_start(now, outranked=_rank(asker, question) > _rank(self.id, own))
+    def receive_pre_vote_reply(self, sender: ReplicaId, message: PreVoteReply, now: float) -> None:
+        """Count the answers to the latest pre-vote, and campaign if a quorum would vote."""
+        state, timer, campaign = self._state, self._state.timer, self.campaign
+        state.note_pre_vote_answer(sender, message.asked_at, now)
+        if message.term > state.term and not message.granted:
+            state.adopt_term(message.term)
+            state.become_follower(0, now, f"replica {sender} is in term {message.term}")
+            return
+        if state.role != "pre-candidate" or message.campaign_term != state.term + 1:
+            return
+        assert campaign is not None
+        campaign.record(sender, message.granted)
+        if not message.granted and self._first_candidate == state.id:
+            timer.end_head_start()  # it does not have everyone's support
+        if state.elected_by(campaign.granted):
+            if timer.yielded and now < timer.head_start_until:
+                timer.expire_by(timer.head_start_until)
+            elif self.may_campaign(now):
+                state.become_candidate(now, release=False)
+            return
+        if not state.can_still_win(campaign.refused):
+            state.become_follower(0, now, "a quorum would not vote for us")
+        if not message.granted and state.leader_connection_lost:
+            timer.retry_quick_campaign(now)
 
-    def preferred_candidate(self, now: float) -> ReplicaId:
-        """The replica with a head start for the next campaign, perhaps this one; 0: none."""
-        lasts = now < self.head_start_until and self.term < self.first_pre_vote.campaign_term
-        return self.first_candidate if lasts else 0
+    # --- votes ------------------------------------------------------------------------------------
 
-    def another_candidate_is_first(self, sender: ReplicaId, message: PreVote, now: float) -> bool:
-        """Whether another replica asked just before the sender, and may try alone first."""
-        ahead = self.preferred_candidate(now)
-        return ahead not in (0, sender) and _rank(sender, message) < _rank(
-            ahead, self.first_pre_vote
-        )
+    def request_votes(self, release: bool) -> None:
+        """Ask all voters for their votes in the current term."""
+        state = self._state
+        self.campaign = Campaign(state.term)
+        request = RequestVote(state.term, state.log.last, release)
+        for peer in state.electors():
+            state.outbox.reply(peer, request)
 
     def receive_request_vote(self, sender: ReplicaId, message: RequestVote, now: float) -> None:
         """Vote, once in each term, for a candidate whose log has everything that may be committed.
 
         A learner votes too: its configuration may be older than the one that made it a voter.
         """
-        if not message.release and (self.promised_not_to_vote(now) or self.hears_leader(now)):
+        state = self._state
+        if not message.release and (state.promised_not_to_vote(now) or state.hears_leader(now)):
             return  # a live leader is known: ignore the request, even its term
-        if message.term > self.term:
-            self.adopt_term(message.term)
-            self.become_follower(0, now, f"replica {sender} campaigns in term {message.term}")
-        if message.term < self.term:
-            self.reply(sender, VoteReply(self.term, False))
+        if message.term > state.term:
+            state.adopt_term(message.term)
+            state.become_follower(0, now, f"replica {sender} campaigns in term {message.term}")
+        if message.term < state.term:
+            state.outbox.reply(sender, VoteReply(state.term, False))
             return
-        granted = self.vote in (0, sender) and self.is_up_to_date(message.last)
+        granted = state.vote in (0, sender) and state.is_up_to_date(message.last)
         if granted:
-            if self.vote == 0:
-                self.vote = sender
-                self.hard_state_dirty = True
+            if state.vote == 0:
+                state.vote_for(sender)
             # Only a granted vote resets the timer: a rejected candidate must not delay better ones.
-            self.reset_election_timer(now)
-        self.reply(sender, VoteReply(self.term, granted, self.log.last))
-
-    # --- counting ---------------------------------------------------------------------------------
-
-    def receive_pre_vote_reply(self, sender: ReplicaId, message: PreVoteReply, now: float) -> None:
-        """Count the answers to the latest pre-vote of this replica."""
-        self.note_pre_vote_answer(sender, message.asked_at, now)
-        if message.term > self.term and not message.granted:
-            self.adopt_term(message.term)
-            self.become_follower(0, now, f"replica {sender} is in term {message.term}")
-            return
-        if self.role != "pre-candidate" or message.campaign_term != self.term + 1:
-            return
-        (self.granted if message.granted else self.refused).add(sender)
-        if not message.granted and self.first_candidate == self.id:
-            # a candidate without everyone's support gives up its head start
-            self.head_start_until = 0.0
-        if self.elected_by(self.granted):
-            if self.yielded and now < self.head_start_until:
-                self.election_deadline = min(self.election_deadline, self.head_start_until)
-            elif self.may_campaign(now):
-                self.campaign(now, release=False)
-            return
-        if not self.can_still_win(self.refused):
-            self.become_follower(0, now, "a quorum would not vote for us")
-        if not message.granted:
-            self.retry_quick_campaign(now)
+            state.reset_election_timer(now)
+        state.outbox.reply(sender, VoteReply(state.term, granted, state.log.last))
 
     def receive_vote_reply(self, sender: ReplicaId, message: VoteReply, now: float) -> None:
-        """Count a vote for the current term, once for each sender."""
-        if message.term > self.term:
-            self.adopt_term(message.term)
-            self.become_follower(0, now, f"replica {sender} is in term {message.term}")
+        """Count a vote for the current term; it may resume a suspended campaign."""
+        state, suspended = self._state, self._suspended
+        if message.term > state.term:
+            state.adopt_term(message.term)
+            state.become_follower(0, now, f"replica {sender} is in term {message.term}")
             return
-        if self.role != "candidate" and message.granted and self.suspended:
-            term, votes = self.suspended
-            if term == message.term == self.term:
-                self.granted, self.refused = votes, set()
-                self.resume_campaign(now)
-                self.own_vote_durable(now)
-        if self.role != "candidate" or message.term != self.term:
+        is_late = state.role != "candidate" and message.granted
+        if is_late and suspended is not None and suspended.term == message.term == state.term:
+            self.campaign = suspended
+            suspended.refused.clear()
+            state.resume_campaign(now)
+            self.count_own_vote(now)
+        if state.role != "candidate" or message.term != state.term:
             return
-        (self.granted if message.granted else self.refused).add(sender)
+        assert self.campaign is not None
+        self.campaign.record(sender, message.granted)
         if message.last is not None:
-            self.voter_logs[sender] = message.last
-        self.count_votes(now)
+            self.campaign.voter_logs[sender] = message.last
+        self._count_votes(self.campaign, now)
 
-    def count_votes(self, now: float) -> None:
+    def count_own_vote(self, now: float) -> None:
+        """A candidate counts its own vote once that is on disk."""
+        state, campaign = self._state, self.campaign
+        assert campaign is not None
+        if state.id not in campaign.granted and not state.outbox.after_hard_state():
+            campaign.record(state.id, granted=True)
+            self._count_votes(campaign, now)
+
+    def _count_votes(self, campaign: Campaign, now: float) -> None:
         """Become the leader with a quorum of votes; give up once a quorum is impossible."""
-        assert self.role == "candidate"
-        if self.elected_by(self.granted):
-            self.become_leader(now)
-        elif not self.can_still_win(self.refused):
-            self.become_follower(0, now, "a quorum refused its vote")
+        state = self._state
+        if state.elected_by(campaign.granted):
+            state.become_leader(now)
+        elif not state.can_still_win(campaign.refused):
+            state.become_follower(0, now, "a quorum refused its vote")
 
-    def become_leader(self, now: float) -> None:
-        """Provided by `replication`."""
-        raise NotImplementedError
+    def suspend_campaign(self) -> None:
+        """The candidate has timed out: keep its votes, in case a late one arrives."""
+        self._suspended = self.campaign
+
+    def end_campaign(self) -> None:
+        """Drop the campaign, and also a suspended one if a leader is known."""
+        self.campaign = None
+        if self._state.leader:
+            self._suspended = None
+
+    # --- head starts ------------------------------------------------------------------------------
+
+    def preferred_candidate(self, now: float) -> ReplicaId:
+        """The replica with a head start for the next campaign, perhaps this one; 0: none."""
+        state = self._state
+        lasts = (
+            now < state.timer.head_start_until and state.term < self._first_pre_vote.campaign_term
+        )
+        return self._first_candidate if lasts else 0
+
+    def _grant_head_start(self, candidate: ReplicaId, request: PreVote, now: float) -> None:
+        state = self._state
+        self._first_candidate, self._first_pre_vote = candidate, request
+        own_rank = _rank(state.id, PreVote(state.term, state.term + 1, state.log.last))
+        state.timer.begin_head_start(now, outranked=_rank(candidate, request) > own_rank)
+
+    def _another_is_first(self, sender: ReplicaId, message: PreVote, now: float) -> bool:
+        """Whether another candidate has a head start, and ranks above the sender."""
+        first = self.preferred_candidate(now)
+        if first in (0, sender):
+            return False
+        return _rank(sender, message) < _rank(first, self._first_pre_vote)
 
 
-def _rank(asker: ReplicaId, question: PreVote) -> tuple[Term, Term, Index, int]:
+def _rank(candidate: ReplicaId, request: PreVote) -> tuple[Term, Term, Index, int]:
     """The order of candidates: a later term, then a later log (section 5.4.1), then a lower id."""
-    index, term = question.last
-    return question.campaign_term, term, index, -asker
+    index, term = request.last
+    return request.campaign_term, term, index, -candidate

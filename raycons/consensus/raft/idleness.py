@@ -19,70 +19,64 @@ idle.
 
 from __future__ import annotations
 
-from random import Random
+from collections.abc import Iterable
 
 from raycons.config import RaftSettings
 from raycons.consensus.contract import NEVER
-from raycons.consensus.quorum import ReplicaId
-from raycons.consensus.raft.core import Start
-from raycons.consensus.raft.election import Election
-from raycons.consensus.raft.messages import PreVote
+from raycons.consensus.raft.progress import Progress
 
 
-class Idleness(Election):
-    """Sends no more heartbeats than needed."""
+def leader_timeout_s(settings: RaftSettings, pace: int) -> float:
+    """The silence after which a leader with this pace, or its quorum, counts as lost."""
+    return settings.election_timeout_s + (pace - 1) * settings.heartbeat_interval_s
 
-    def __init__(
-        self, id: ReplicaId, start: Start, settings: RaftSettings, random: Random, now: float
-    ) -> None:
-        super().__init__(id, start, settings, random, now)
-        self.asked_at = now  # the time of the last request to this leader
-        self.woken_at = -NEVER  # since when followers must answer at the usual pace again
-        self.announced = 0  # the round that first announced the current pace
 
-    def wake(self, now: float) -> None:
-        """A request arrived: return to the usual pace."""
-        self.asked_at = now
-        if self.pace > 1:
-            self.pace, self.woken_at = 1, now
-            soon = now + self.settings.heartbeat_interval_s
-            self.heartbeat_due = min(self.heartbeat_due, soon)
-            self.beat_due = min(self.beat_due, soon)
+class Idleness:
+    """The pace of a leader's heartbeats."""
 
-    def choose_pace(self, round: int, now: float) -> None:
-        """Choose the pace that a round of heartbeats announces."""
-        pace = self.settings.idle_pace if self._is_idle(now) else 1
-        if pace > self.pace:
-            self.announced = round
-        elif pace < self.pace:
-            self.woken_at = now
-        self.pace = pace
+    __slots__ = ("_announced", "_asked_at", "_settings", "_woken_at", "pace")
 
-    def interval_s(self) -> float:
-        """The time until the next heartbeat: the usual interval until all followers have confirmed
-        the slower pace.
-        """
-        usual_s = self.settings.heartbeat_interval_s
+    def __init__(self, settings: RaftSettings, now: float) -> None:
+        self._settings = settings
+        self.pace = 1  # the number of intervals between two heartbeats
+        self._asked_at = now  # the time of the last request to this leader
+        self._woken_at = -NEVER  # when it last returned to the usual pace
+        self._announced = 0  # the round that first announced the current pace
+
+    def wake(self, now: float) -> bool:
+        """A request arrived; return whether the group was idle."""
+        self._asked_at = now
         if self.pace == 1:
-            return usual_s
-        acknowledged = all(each.acked_round >= self.announced for each in self.progress.values())
-        return usual_s * self.pace if acknowledged else usual_s
+            return False
+        self.pace, self._woken_at = 1, now
+        return True
 
-    def receive_pre_vote(self, sender: ReplicaId, message: PreVote, now: float) -> None:
-        """Return to the usual pace, so that the sender hears from this leader soon."""
-        if self.role == "leader":
-            self.wake(now)
-        super().receive_pre_vote(sender, message, now)
+    def has_recent_request(self, now: float) -> bool:
+        """Whether the last request is too recent for the group to be idle."""
+        return now - self._asked_at < self._settings.idle_after_s
 
-    def _is_idle(self, now: float) -> bool:
-        heard_since = now - self.leader_timeout_s()
-        return (
-            now - self.asked_at >= self.settings.idle_after_s
-            and not self.configuration.lease_s
-            and not self.transferee
-            and self.commit == self.log.last_index
-            and all(
-                progress.match == self.commit and progress.heard_at >= heard_since
-                for progress in self.progress.values()
-            )
-        )
+    def choose_pace(self, is_idle: bool, round: int, now: float) -> int:
+        """Choose the pace that a round of heartbeats announces."""
+        pace = self._settings.idle_pace if is_idle else 1
+        if pace > self.pace:
+            self._announced = round
+        elif pace < self.pace:
+            self._woken_at = now
+        self.pace = pace
+        return pace
+
+    def interval_s(self, followers: Iterable[Progress]) -> float:
+        """The time until the next heartbeat; it grows once all followers have confirmed that."""
+        usual_s = self._settings.heartbeat_interval_s
+        if self.pace > 1 and all(each.acked_round >= self._announced for each in followers):
+            return usual_s * self.pace
+        return usual_s
+
+    def timeout_s(self) -> float:
+        """How long the followers wait for this leader."""
+        return leader_timeout_s(self._settings, self.pace)
+
+    def was_idle_near(self, time: float) -> bool:
+        """Whether the group last woke up after `time`, or at most one slow interval before it."""
+        settings = self._settings
+        return self._woken_at > time - settings.heartbeat_interval_s * settings.idle_pace

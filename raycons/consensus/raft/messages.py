@@ -103,7 +103,7 @@ class HeartbeatReply(Message, frozen=True):
     round: int
     promise_s: float
     last: Index  # the end of the sender's log; if it acknowledged more, its disk lost entries
-    version: int = 1  # the newest format that the sender handles; see `upgrade`
+    version: int = 1  # the newest format that the sender handles; see `common.changes`
     sync_s: float = 0.0  # how long the sender's syncs take; see `degradation`
 
 

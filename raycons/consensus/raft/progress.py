@@ -10,7 +10,6 @@ from __future__ import annotations
 import enum
 from collections import deque
 
-from raycons.consensus.contract import NEVER
 from raycons.consensus.health import PeerHealth
 from raycons.consensus.quorum import Index
 
@@ -28,7 +27,6 @@ class Progress:
 
     __slots__ = (
         "acked_round",
-        "catch_up_target",
         "checked_round",
         "health",
         "heard_at",
@@ -41,9 +39,6 @@ class Progress:
         "probing",
         "promised_until",
         "sent_round",
-        "snapshot",
-        "snapshot_next",
-        "snapshot_sent_at",
         "version",
     )
 
@@ -58,14 +53,10 @@ class Progress:
         self.sent_round = 0  # the newest round when the leader began to wait for an answer
         self.heard_at = now
         self.health = PeerHealth()
-        self.catch_up_target = 0, -NEVER  # of a joining member: an index, and its deadline
         self.acked_round = 0
         self.checked_round = 0  # the last heartbeat at which the leader checked for lost messages
         # the end of its promise not to vote, on the leader's clock, with the margin subtracted
         self.promised_until = 0.0
-        self.snapshot = 0  # the id of the current stream; 0: the driver has not assigned it yet
-        self.snapshot_next = 0
-        self.snapshot_sent_at = 0.0
         self.version = 0  # the newest format that it handles; 0: not reported yet
 
     @property
@@ -90,6 +81,15 @@ class Progress:
         else:
             self.probing = True
 
+    def sent_piece(self, round: int) -> None:
+        """A piece of a snapshot was sent after this round."""
+        self.sent_round = round
+
+    def make_room(self, max_messages: int, max_bytes: int) -> None:
+        """If the window is full, drop its oldest Append."""
+        if self.mode is Mode.REPLICATE and not self.may_send(max_messages, max_bytes):
+            self.inflight_bytes -= self.inflight.popleft()[1]
+
     def acknowledged(self, matched: Index, round: int) -> bool:
         """The follower has everything up to `matched`; return False if that was known."""
         while self.inflight and self.inflight[0][0] <= matched:
@@ -113,10 +113,9 @@ class Progress:
         self.next = max(next, self.match + 1)
         self._forget_inflight()
 
-    def become_snapshot(self, now: float) -> None:
+    def become_snapshot(self) -> None:
         """Send the state; Appends wait."""
         self.mode, self.probing = Mode.SNAPSHOT, False
-        self.snapshot, self.snapshot_next, self.snapshot_sent_at = 0, 0, now
         self._forget_inflight()
 
     def _forget_inflight(self) -> None:

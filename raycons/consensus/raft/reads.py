@@ -14,79 +14,56 @@ request may arrive late.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from raycons.consensus import quorum
-from raycons.consensus.contract import NEVER, ReadContext
-from raycons.consensus.messages import ReadIndex, ReadIndexReply
-from raycons.consensus.quorum import Index, ReplicaId
-from raycons.consensus.raft.replication import Replication
-from raycons.consensus.reads import ReadRequests, Remote
+from raycons.consensus.common.reads import LeaderReads
+from raycons.consensus.contract import NEVER
+from raycons.consensus.quorum import Index
+
+if TYPE_CHECKING:
+    from raycons.consensus.raft.leader import Leader
 
 
-class Reads(ReadRequests, Replication):
-    """Serves linearizable reads."""
+class RaftReads(LeaderReads):
+    """When a Raft leader may answer a read."""
 
-    # --- beginning --------------------------------------------------------------------------------
+    leader: Leader
 
-    def receive_read_index(self, sender: ReplicaId, message: ReadIndex, now: float) -> None:
-        """A follower asks for an index to read at."""
-        if self.role == "leader":
-            self._read_as_leader(Remote(sender, message.context), now)
-        else:
-            self.reply(sender, ReadIndexReply(self.term, message.context, 0))
+    def knows_past(self) -> bool:
+        """Whether the term's first entry has committed.
 
-    def _read_as_leader(self, read: ReadContext | Remote, now: float) -> None:
-        self.wake(now)
-        if self.lease_holds(now):
-            self._ready([read], self.commit)
-        else:
-            self.waiting_reads.append(read)
+        Until then, the commit index may be behind what an earlier leader acknowledged.
+        """
+        return self.leader.state.commit >= self.leader.term_start
+
+    def read_index(self) -> Index:
+        """The commit index."""
+        return self.leader.state.commit
 
     def lease_holds(self, now: float) -> bool:
         """Whether the promises of a quorum hold now, and an entry of this term has committed."""
-        if not self.configuration.lease_s or self.leases_ended or self.commit < self.term_start:
+        leader, state = self.leader, self.leader.state
+        if not state.configuration.lease_s or leader.leases_ended or not self.knows_past():
             return False
-        until = {id: progress.promised_until for id, progress in self.progress.items()}
-        until[self.id] = NEVER  # a leader votes for nobody else
-        return now < quorum.quorum_time(self.configuration.halves, until)
+        until = {id: progress.promised_until for id, progress in leader.progress.items()}
+        until[state.id] = NEVER  # a leader votes for nobody else
+        return now < quorum.quorum_time(state.configuration.halves, until)
 
-    def read_index(self) -> Index | None:
-        """The commit index, once the term's first entry has committed.
-
-        Until then it may be behind what an earlier leader acknowledged.
-        """
-        return None if self.commit < self.term_start else self.commit
+    def finish_rounds(self) -> None:
+        """Answer the reads of all rounds that a quorum has confirmed."""
+        leader, state = self.leader, self.leader.state
+        acked = {id: progress.acked_round for id, progress in leader.progress.items()}
+        acked[state.id] = leader.rounds.newest
+        confirmed = state.quorum_index(acked)
+        while self.in_flight and self.in_flight[0].number <= confirmed:
+            done = self.in_flight.popleft()
+            others = [id for id, round in acked.items() if round < done.number]
+            leader.rounds.recipients.confirmed(done.number, others)
+            self._answer(done.reads, done.read_at)
 
     def ask_all_followers(self, now: float) -> None:
-        """The followers asked in this round may never answer: ask the others too."""
-        self.confirmations.include_all()
-        self.confirmations.due = NEVER
-        if self.rounds:
-            self.send_heartbeats(now)
-            self._finish_rounds(now)  # a lone voter needs no answers
-
-    def ask_leader(self, now: float) -> None:
-        """Ask the leader. That wakes an idle group, so expect heartbeats at the usual pace."""
-        if self.pace > 1:
-            self.pace = 1
-            self.reset_election_timer(now)
-        super().ask_leader(now)
-
-    # --- ending -----------------------------------------------------------------------------------
-
-    def _finish_rounds(self, now: float) -> None:
-        acked = {id: progress.acked_round for id, progress in self.progress.items()}
-        acked[self.id] = self.round
-        confirmed = self.quorum_index(acked)
-        while self.rounds and self.rounds[0].number <= confirmed:
-            done = self.rounds.popleft()
-            others = [id for id, round in acked.items() if round < done.number]
-            self.confirmations.confirmed(done.number, others)
-            self._ready(done.reads, done.read_at)
-
-    def receive_read_index_reply(
-        self, sender: ReplicaId, message: ReadIndexReply, now: float
-    ) -> None:
-        """The leader sent an index: its entry is committed and of the leader's own term."""
-        if message.index > self.commit and self.log.holds((message.index, message.term)):
-            self.commit_to(message.index, now)
-        super().receive_read_index_reply(sender, message, now)
+        """Ask the other followers too; a new configuration may not need any of them."""
+        super().ask_all_followers(now)
+        if self.in_flight:
+            self.finish_rounds()

@@ -1,23 +1,24 @@
-"""A Raft replica: events in, effects out.
+"""A Raft replica: it passes each event to the part that handles it, and changes roles.
 
-This file compares terms, dispatches messages and drains effects. The package's docstring
-introduces the others.
-
-Section numbers refer to Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm"
-(extended version), and to Ongaro's dissertation.
+The package's docstring introduces the parts. Section numbers refer to Ongaro and Ousterhout, "In
+Search of an Understandable Consensus Algorithm" (extended version), and to Ongaro's dissertation.
 
 Known limit: if a replica's disk lost entries that it acknowledged to an *earlier* leader, the
-present leader cannot see that from the log alone. A disk restored from an image is detected by the
+current leader cannot see that from the log alone. A disk restored from an image is detected by the
 incarnation that its store reports when it connects.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from random import Random
 from typing import Any
 
-from raycons.consensus.contract import Effect, WriteNumber
-from raycons.consensus.events import ReplicaEvents
+from raycons.config import RaftSettings
+from raycons.consensus.common.changes import Change
+from raycons.consensus.common.rounds import HeartbeatRounds
+from raycons.consensus.configuration import Configuration
+from raycons.consensus.contract import NEVER, Effect, EntryId, ReadContext, Refusal, WriteNumber
 from raycons.consensus.messages import (
     ReadIndex,
     ReadIndexReply,
@@ -26,7 +27,11 @@ from raycons.consensus.messages import (
     SnapshotReply,
     TimeoutNow,
 )
-from raycons.consensus.quorum import ReplicaId
+from raycons.consensus.quorum import Index, ReplicaId
+from raycons.consensus.raft.election import Election
+from raycons.consensus.raft.follower import Follower
+from raycons.consensus.raft.idleness import leader_timeout_s
+from raycons.consensus.raft.leader import Leader
 from raycons.consensus.raft.messages import (
     Append,
     Appended,
@@ -38,99 +43,286 @@ from raycons.consensus.raft.messages import (
     RequestVote,
     VoteReply,
 )
-from raycons.consensus.raft.upgrade import Upgrades
+from raycons.consensus.raft.progress import Mode, Progress
+from raycons.consensus.raft.state import RaftState, Start
 
-Handler = Callable[["RaftReplica", ReplicaId, Any, float], None]
+# The handler of each message. Those of elections compare terms themselves.
+_ELECTION: dict[type, Callable[[Election, ReplicaId, Any, float], None]] = {
+    PreVote: Election.receive_pre_vote,
+    PreVoteReply: Election.receive_pre_vote_reply,
+    RequestVote: Election.receive_request_vote,
+    VoteReply: Election.receive_vote_reply,
+}
+_FROM_LEADER: dict[type, Callable[[Follower, ReplicaId, Any, float], None]] = {
+    Append: Follower.receive_append,
+    Heartbeat: Follower.receive_heartbeat,
+    SnapshotChunk: Follower.receive_snapshot_chunk,
+}
+_TO_LEADER: dict[type, Callable[[Leader, ReplicaId, Any, float], None]] = {
+    Appended: Leader.receive_appended,
+    AppendRejected: Leader.receive_append_rejected,
+    HeartbeatReply: Leader.receive_heartbeat_reply,
+    SnapshotReply: Leader.receive_snapshot_reply,
+    ReadIndex: Leader.receive_read_index,
+}
 
 
-class RaftReplica(ReplicaEvents, Upgrades):
+class RaftReplica(RaftState):
     """One replica of one group; implements `consensus.contract.Replica`."""
+
+    def __init__(
+        self,
+        id: ReplicaId,
+        start: Start,
+        settings: RaftSettings,
+        random: Random,
+        now: float,
+        version: int = 1,
+    ) -> None:
+        """`version` is the newest format that this release handles."""
+        super().__init__(id, start, settings, random, now, version)
+        self.election = Election(self)
+        self.follower = Follower(self, random)
+        self.leadership: Leader | None = None  # only while this replica leads
+        self.rounds = HeartbeatRounds(settings.thrift_s)  # passed on to each `Leader`
+        self.reset_election_timer(now)
+        self.check_version(self.configuration)
+
+    # --- transitions ------------------------------------------------------------------------------
+
+    def become_follower(self, leader: ReplicaId, now: float, reason: str) -> None:
+        """Follow `leader` (0: unknown) in the current term."""
+        if self.role == "follower" and self.leader == leader:
+            return
+        ended, self.leadership = self.leadership, None
+        assert (ended is not None) == (self.role == "leader")
+        if ended is not None:
+            self.reset_election_timer(now)
+            self.outbox.discard_snapshot_pieces()  # they would leave in another leader's term
+        self.role, self.leader = "follower", leader
+        self.announce(reason)
+        self.timer.set_rank(self.campaign_rank())
+        self.election.end_campaign()
+        self.follower.forget_leader()
+        if ended is not None:
+            ended.end()
+
+    def become_pre_candidate(self, now: float, reason: str) -> None:
+        """Give up on the leader, or on the previous campaign, and ask for pre-votes."""
+        assert self.leadership is None
+        if self.role == "candidate":
+            self.election.suspend_campaign()
+        self.role, self.leader = "pre-candidate", 0
+        self.announce(reason)
+        self.follower.forget_leader()
+        self.election.request_pre_votes(now)
+
+    def become_candidate(self, now: float, release: bool) -> None:
+        """Vote for this replica in a new term, and ask for the others' votes.
+
+        `release`: the leader requested this election, which ends the lease promises to it.
+        """
+        assert self.leadership is None
+        self.adopt_term(self.term + 1)
+        self.vote_for(self.id)
+        self.role, self.leader = "candidate", 0
+        self.announce("campaigning, asked by the leader" if release else "campaigning")
+        self.follower.forget_leader()
+        self.reset_election_timer(now)
+        self.election.request_votes(release)
+
+    def resume_campaign(self, now: float) -> None:
+        """A vote arrived after the campaign had timed out: continue as if it had not."""
+        assert not self.leader
+        self.role = "candidate"
+        self.announce("campaigning, a late vote arrived")
+        self.reset_election_timer(now)
+
+    def become_leader(self, now: float) -> None:
+        """A quorum has voted for this replica: append a no-op, and start to replicate."""
+        campaign = self.election.campaign
+        assert self.role == "candidate"
+        assert campaign is not None
+        self.role, self.leader = "leader", self.id
+        self.leadership = Leader(self, self.rounds, campaign.voter_logs, now)
+        self.announce("elected")
+        self.election.end_campaign()
 
     # --- events -----------------------------------------------------------------------------------
 
-    def is_congested(self, now: float) -> bool:
-        """See ReplicaEvents."""
-        index = self.log.last_index + 1
-        return not self.congestion.admits(index, self.commit, self.uncommitted_bytes, now)
-
     def receive(self, sender: ReplicaId, message: Any, now: float) -> None:
-        """A message from a peer arrived."""
+        """Compare the terms (section 5.1), and call the message's handler."""
         if self.halted:
             return
         kind = type(message)
         if kind in _ELECTION:
-            _ELECTION[kind](self, sender, message, now)
+            if kind is PreVote and self.leadership is not None:
+                self.leadership.wake(now)  # so that the sender hears from this leader soon
+            _ELECTION[kind](self.election, sender, message, now)
             return
         if message.term > self.term:
             self.adopt_term(message.term)
             leader = sender if kind in _FROM_LEADER else 0
             self.become_follower(leader, now, f"replica {sender} is in term {message.term}")
         elif message.term < self.term:
-            # The answer tells a leader of an older term that it was replaced.
-            if kind in _FROM_LEADER:
-                self.reply(sender, HeartbeatReply(self.term, 0, 0.0, self.log.last_index))
+            if kind in _FROM_LEADER:  # the answer makes the leader of an older term step down
+                self.outbox.reply(sender, HeartbeatReply(self.term, 0, 0.0, self.log.last_index))
             return
         if kind in _FROM_LEADER:
-            _FROM_LEADER[kind](self, sender, message, now)
+            _FROM_LEADER[kind](self.follower, sender, message, now)
+        elif self.leadership is not None and kind in _TO_LEADER:
+            _TO_LEADER[kind](self.leadership, sender, message, now)
+        elif kind is ReadIndex:
+            self.outbox.reply(sender, ReadIndexReply(self.term, message.context, 0))  # no leader
+        elif kind is ReadIndexReply:
+            self.follower.receive_read_index_reply(sender, message, now)
+        elif kind is TimeoutNow:
+            self.election.receive_timeout_now(sender, message, now)
+        elif kind is Retire:  # the leader noticed that this disk lost acknowledged entries
+            self.retire(now, message.reason)
         else:
-            _OTHERS[kind](self, sender, message, now)
+            assert kind in _TO_LEADER, kind  # an answer that arrives after the leadership
 
     def durable(self, number: WriteNumber, now: float) -> None:
         """Write `number` and all before it are on disk."""
-        more = self.note_durable(number, now)
+        has_more = self.note_durable(number, now)
         if self.role == "candidate":
-            self.own_vote_durable(now)
-        elif more and self.role == "leader":
-            self.advance_commit(now)
+            self.election.count_own_vote(now)
+        elif has_more and self.leadership is not None:
+            self.leadership.advance_commit(now)
 
     def connection_lost(self, peer: ReplicaId, now: float) -> None:
         """The last live connection to `peer` closed: messages in flight may be lost."""
-        if self.role == "leader":
-            self.wake(now)
-            self.ask_all_followers(now)
-            progress = self.progress.get(peer)
-            if progress is not None and not self.streams_to(peer):
-                progress.become_probe(progress.match + 1)
+        if self.leadership is not None:
+            self.leadership.connection_lost(peer, now)
         elif peer == self.leader and self.role == "follower":
-            self.leader_connection_dropped(now)
+            self.leader_connection_lost = True
+            self.election.leader_connection_dropped(now)
+
+    def tick(self, now: float) -> None:
+        """A deadline may have passed."""
+        if self.leadership is not None:
+            self.leadership.tick(now)
+        elif now >= self.timer.deadline:
+            self.election_timer_due(now)
+        if self.follower.reads.asked:
+            self.follower.reads.expire(now)
+
+    def election_timer_due(self, now: float) -> None:
+        """The leader is silent: campaign, unless another replica has a head start."""
+        if self.election.preferred_candidate(now) not in (0, self.id):
+            self.timer.wait_for_head_start()
+            return
+        self.follower.expect_usual_pace()
+        self.election.timer_due(now)
+
+    def next_deadline(self) -> float:
+        """When `tick` should be called next, if nothing else happens before."""
+        if self.halted:
+            return NEVER
+        if self.leadership is not None:
+            return self.leadership.next_deadline()
+        if self.follower.reads.asked:
+            return min(self.timer.deadline, self.follower.reads.next_deadline())
+        return self.timer.deadline
 
     def drain(self, now: float) -> list[Effect]:
         """The effects of all events since the last drain."""
-        if self.role == "leader":
-            self.broadcast_appends(now)
-            if self.waiting_reads:
-                self.begin_read_round(now)
+        if self.leadership is not None:
+            self.leadership.drain(now)
         else:
-            if self.acknowledge is not None:
-                self.send_acknowledgement()
-            if self.unasked_reads:
-                self.ask_leader(now)
+            self.follower.drain(now)
         if self.flush_writes(now):
             self.log.trim(self.settings.max_tail_bytes, self.log.last_index)
-        effects = self._sends + self._effects
-        self._sends, self._effects, self._persist_at = [], [], 0
-        return effects
+        return self.outbox.drain()
 
+    # --- requests; see the contract ---------------------------------------------------------------
 
-# The handlers of election messages compare terms themselves; `receive` does it for the others.
-_ELECTION: dict[type, Handler] = {
-    PreVote: RaftReplica.receive_pre_vote,
-    PreVoteReply: RaftReplica.receive_pre_vote_reply,
-    RequestVote: RaftReplica.receive_request_vote,
-    VoteReply: RaftReplica.receive_vote_reply,
-}
-_FROM_LEADER: dict[type, Handler] = {
-    Append: RaftReplica.receive_append,
-    Heartbeat: RaftReplica.receive_heartbeat,
-    SnapshotChunk: RaftReplica.receive_snapshot_chunk,
-}
-_OTHERS: dict[type, Handler] = {
-    Appended: RaftReplica.receive_appended,
-    AppendRejected: RaftReplica.receive_append_rejected,
-    HeartbeatReply: RaftReplica.receive_heartbeat_reply,
-    ReadIndex: RaftReplica.receive_read_index,
-    ReadIndexReply: RaftReplica.receive_read_index_reply,
-    SnapshotReply: RaftReplica.receive_snapshot_reply,
-    TimeoutNow: RaftReplica.receive_timeout_now,
-    Retire: RaftReplica.receive_retire,
-}
+    def propose(self, data: bytes, machine: int, version: int, now: float) -> EntryId | Refusal:
+        """Append a command."""
+        if self.leadership is None:
+            return self.not_leader()
+        return self.leadership.propose(data, machine, version, now)
+
+    def propose_change(self, change: Change, based_on: Index, now: float) -> EntryId | Refusal:
+        """Start a change of members."""
+        if self.leadership is None:
+            return self.not_leader()
+        return self.leadership.changes.propose(change, based_on, now)
+
+    def transfer(self, to: ReplicaId, now: float) -> Refusal | None:
+        """Start to hand leadership over."""
+        if self.leadership is None:
+            return self.not_leader()
+        return self.leadership.transfer(to, now)
+
+    def read(self, context: ReadContext, now: float) -> None:
+        """Start a linearizable read."""
+        if self.leadership is None:
+            self.follower.reads.add(context)
+        else:
+            self.leadership.read(context, now)
+
+    # --- what the driver may read; see the contract -----------------------------------------------
+
+    @property
+    def pending(self) -> bool:
+        """Whether a drain is needed. An acknowledgement also makes room for more Appends."""
+        if self.unwritten or self.outbox.is_pending():
+            return True
+        return self.leadership is not None and self.leadership.has_unsent()
+
+    @property
+    def ballot(self) -> str:
+        """Raft has none."""
+        return ""
+
+    @property
+    def listed(self) -> Configuration:
+        """The configuration in force; a joint one includes the members that leave."""
+        return self.configurations[-1][1]
+
+    @property
+    def incoming(self) -> int:
+        """The snapshot that is being received; 0: none."""
+        return self.follower.snapshot.id
+
+    @property
+    def progress(self) -> Mapping[ReplicaId, Progress]:
+        """The followers of a leader."""
+        return {} if self.leadership is None else self.leadership.progress
+
+    @property
+    def term_start(self) -> Index:
+        """The first entry of a leader."""
+        return 0 if self.leadership is None else self.leadership.term_start
+
+    @property
+    def transferee(self) -> ReplicaId:
+        """The successor in a transfer; 0: none."""
+        return 0 if self.leadership is None else self.leadership.transferee
+
+    @property
+    def uncommitted_bytes(self) -> int:
+        """The size of a leader's own entries that have not committed."""
+        return 0 if self.leadership is None else self.leadership.uncommitted_bytes
+
+    def replicated_time_us(self, now: float) -> int:
+        """The group's clock; other replicas than the leader know only the time of an entry."""
+        if self.leadership is None:
+            return self.log.last_time_us()
+        return self.leadership.replicated_time_us(now)
+
+    def leader_timeout_s(self) -> float:
+        """The silence after which the leader counts as lost; longer in an idle group."""
+        return leader_timeout_s(self.settings, self.follower.pace)
+
+    def streams_to(self, peer: ReplicaId) -> bool:
+        """Whether `peer` still needs a snapshot."""
+        progress = self.progress.get(peer)
+        return progress is not None and progress.mode is Mode.SNAPSHOT
+
+    def position_of(self, peer: ReplicaId) -> Index:
+        """The index up to which `peer` is known to have the log; 0: unknown."""
+        progress = self.progress.get(peer)
+        return 0 if progress is None else progress.match

@@ -20,6 +20,7 @@ import numpy as np
 import numpy.typing as npt
 
 from raycons.config import RaftSettings
+from raycons.consensus.common.election_timer import ElectionTimer
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.contract import (
     NEVER,
@@ -33,10 +34,10 @@ from raycons.consensus.contract import (
     Send,
 )
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.consensus.raft.core import Start
 from raycons.consensus.raft.log import Log
 from raycons.consensus.raft.messages import Heartbeat
 from raycons.consensus.raft.replica import RaftReplica
+from raycons.consensus.raft.state import Start
 from raycons.lab.simulation.environment.network import NetworkConditions
 from raycons.lab.simulation.world import World
 
@@ -76,20 +77,28 @@ class NarrowedRandom(Random):
         return self.share * super().random()
 
 
-class WithUniformTimeouts(RaftReplica):
-    """Draws every timeout from the whole range, as in the paper, even as the first follower."""
+class UniformTimer(ElectionTimer):
+    """Draws every timeout from the whole range, even for the first follower."""
 
-    def draw_election_timeouts(self, now: float) -> float:
+    def draw_timeouts(self, is_first: bool) -> float:
+        """See ElectionTimer."""
+        return super().draw_timeouts(is_first=False)
+
+
+class WithUniformTimeouts(RaftReplica):
+    """Draws its timeouts as in the paper."""
+
+    def new_timer(self, random: Random) -> ElectionTimer:
         """See ReplicaState."""
-        return 1 + self.random.random()
+        return UniformTimer(self.settings, random)
 
 
 class WithoutPreVote(WithUniformTimeouts):
     """Starts an election when its timer is due, as in the paper, without a pre-vote."""
 
-    def ask_pre_votes(self, now: float, reason: str) -> None:
+    def become_pre_candidate(self, now: float, reason: str) -> None:
         """Ask for votes instead."""
-        self.campaign(now, release=False)
+        self.become_candidate(now, release=False)
 
 
 class Trial:

@@ -11,6 +11,8 @@ from msgspec.structs import replace
 
 from raycons.cluster.settings import ClusterSettings
 from raycons.config import RaftSettings
+from raycons.consensus.common.election_timer import ElectionTimer
+from raycons.consensus.common.state import ReplicaState
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import NEVER, EntryId, Proposal, Term
 from raycons.consensus.events import ReplicaEvents
@@ -62,8 +64,91 @@ def replica_factory(
     return partial(_MultiPaxosVariant, variant, pre_vote)
 
 
-class _Variant(ReplicaEvents):
-    """The first base of both variants."""
+class _VariantTimer(ElectionTimer):
+    """Asks the rules for each timeout."""
+
+    def __init__(
+        self, rules: Rules, pre_vote: bool, settings: RaftSettings, random: Random
+    ) -> None:
+        super().__init__(settings, random)
+        self._rules = rules
+        self._pre_vote = pre_vote
+        self._uses_default = False  # whether the rule called super() for the running timer
+
+    def schedule_first_campaign(self, now: float) -> None:
+        self._shorten(super().schedule_first_campaign, now)
+
+    def schedule_quick_campaign(self, rank: int, now: float) -> None:
+        if self._pre_vote:  # in the papers, a closed connection starts no election
+            self._shorten(partial(super().schedule_quick_campaign, rank), now)
+
+    def draw_timeouts(self, is_first: bool) -> float:
+        draw, unit_s = super().draw_timeouts, self.settings.election_timeout_s
+        drawn: dict[float, float] = {}  # by their seconds, since dividing those would round
+
+        def default_s() -> float:
+            timeouts = draw(is_first and self._pre_vote)
+            drawn[timeouts * unit_s] = timeouts
+            return timeouts * unit_s
+
+        seconds = self._ask_timeout(default_s)
+        if seconds <= 0:
+            raise BadArgument(f"election_timeout() returned {seconds:g}: expected seconds above 0")
+        self._uses_default = bool(drawn)
+        return drawn.get(seconds, seconds / unit_s)
+
+    def _shorten(self, shorten: Callable[[float], None], now: float) -> None:
+        """Offer the protocol's early campaign to the rule, as the result of its `super()` call."""
+        if not self._uses_default:
+            return
+        usual, self.deadline = self.deadline, NEVER
+        shorten(now)
+        if (early := self.deadline) != NEVER:
+            default_s = early - now
+            early += max(0.0, self._ask_timeout(lambda: default_s)) - default_s
+        self.deadline = min(usual, early)
+
+    def _ask_timeout(self, default_s: Callable[[], float]) -> float:
+        self._rules._draw_default_timeout = default_s
+        answer = self._rules.election_timeout()
+        if (seconds := real_number(answer)) is None:
+            raise BadArgument(f"election_timeout() returned {answer!r}: expected seconds above 0")
+        return seconds
+
+
+class _Variant(ReplicaState):
+    """The first base of a variant; the second is its protocol's replica."""
+
+    def __init__(
+        self,
+        variant: type[Rules],
+        pre_vote: bool,
+        id: ReplicaId,
+        start: Any,
+        settings: RaftSettings,
+        random: Random,
+        now: float,
+        version: int,
+    ) -> None:
+        # The papers have no pre-vote, and none of idle pacing, ranked followers, handovers and
+        # leader stickiness. Only leases need the last one for safety, and experiments have none.
+        self.pre_vote = self.avoids_lossy_links = pre_vote
+        settings = settings if pre_vote else replace(settings, idle_pace=1)
+        self.rules = new_rules(variant, member_label(id), settings, random)
+        for name in public_methods(variant):
+            setattr(self.rules, name, partial(_call_rule, name, getattr(self.rules, name)))
+        initialize_replica: Callable[..., None] = super().__init__
+        initialize_replica(id, start, settings, random, now, version)
+
+    def new_timer(self, random: Random) -> ElectionTimer:
+        return _VariantTimer(self.rules, self.pre_vote, self.settings, random)
+
+    def hears_leader(self, now: float) -> bool:
+        return self.pre_vote and super().hears_leader(now)
+
+
+class _PaxosTimers(ReplicaEvents):
+    """The timers of a MultiPaxos variant."""
 
     def __init__(
         self,
@@ -134,14 +219,11 @@ class _Variant(ReplicaEvents):
 class _RaftVariant(_Variant, RaftReplica):
     rules: Raft
 
-    def hears_leader(self, now: float) -> bool:
-        return self.pre_vote and super().hears_leader(now)
-
-    def ask_pre_votes(self, now: float, reason: str) -> None:
+    def become_pre_candidate(self, now: float, reason: str) -> None:
         if self.pre_vote:
-            super().ask_pre_votes(now, reason)
+            super().become_pre_candidate(now, reason)
         else:
-            self.campaign(now, release=False)
+            self.become_candidate(now, release=False)
 
     def is_up_to_date(self, last: tuple[Index, Term]) -> bool:
         return bool(self.rules.log_is_up_to_date(EntryId(*last), self.log.last))
@@ -167,7 +249,7 @@ class _RaftVariant(_Variant, RaftReplica):
         return 0
 
 
-class _MultiPaxosVariant(_Variant, MultiPaxosReplica):
+class _MultiPaxosVariant(_PaxosTimers, MultiPaxosReplica):
     rules: MultiPaxos
 
     def hears_leader(self, now: float) -> bool:

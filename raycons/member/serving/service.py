@@ -91,6 +91,7 @@ class ClientService:
         self._ports = ports
         self._status = status
         self._settings = settings
+        self._max_command_bytes = settings.max_command_bytes
         self.watches = PendingPolls(machine, ports)
         self.bounded = BoundedStalenessReads(
             replica, machine, state, ports, self.lag_s, self._answer_read, settings
@@ -278,7 +279,7 @@ class ClientService:
 
     def shares_entries(self, version: int) -> bool:
         """Whether several commands may share an entry of this format."""
-        return version >= SHARED_FORMAT and self._settings.max_command_bytes >= MAX_SHARED_BYTES
+        return version >= SHARED_FORMAT and self._max_command_bytes >= MAX_SHARED_BYTES
 
     def _propose(self, arrivals: Sequence[Arrival], version: int, now: float) -> None:
         outcome = self._replica.propose(entry_data(arrivals), MACHINE, version, now)
@@ -293,7 +294,7 @@ class ClientService:
 
         A command that is too large to be sent to a follower would block the log for good.
         """
-        size_bytes, bound = len(message.payload), self._settings.max_command_bytes
+        size_bytes, bound = len(message.payload), self._max_command_bytes
         if message.machine != MACHINE:
             self._refuse_machine(client, message)
         elif size_bytes > bound:

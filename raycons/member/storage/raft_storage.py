@@ -7,8 +7,8 @@ import msgspec
 from raycons.config import MemberSettings
 from raycons.consensus.contract import ENTRY_OVERHEAD_BYTES, EntryId, Persist
 from raycons.consensus.quorum import Index
-from raycons.consensus.raft.core import Start
 from raycons.consensus.raft.log import Log
+from raycons.consensus.raft.state import Start
 from raycons.member.storage.layout import LogBase, put_entries, restore, term_starts_after
 from raycons.member.storage.replica_storage import ReplicaStorage
 from raycons.store.contract import Batch, Space, Store

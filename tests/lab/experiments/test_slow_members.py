@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from raycons.cluster.supervision.creation import initial_configuration
 from raycons.consensus.paxos.multipaxos.leadership import Leadership
-from raycons.consensus.raft.election import Election
+from raycons.consensus.raft.replica import RaftReplica
 from raycons.lab import Experiment
 from raycons.lab.experiments import simulated
 from tools.behavior import PROTOCOLS, Case, inject, measure, read_table
@@ -241,7 +241,7 @@ def test_lease_reads_return_after_a_handover_that_failed(
     monkeypatch.setattr(simulated, "initial_configuration", with_leases)
     with start(protocol, read_share=0.5) as x:
         with monkeypatch.context() as patch:
-            patch.setattr(Election, "campaign", lambda *_, release: None)
+            patch.setattr(RaftReplica, "become_candidate", lambda *_, release: None)
             patch.setattr(Leadership, "campaign", lambda *_, release: None)
             inject(x, "leader", "loss 25 %")
             x.run(2)

@@ -8,6 +8,7 @@ from click.testing import CliRunner
 
 from raycons.buggify import buggify_points
 from raycons.cli.tools.simulate import command
+from raycons.consensus.raft.leader import Leader
 from raycons.lab.simulation.nemesis.buggify import (
     MULTIPAXOS_BENDS,
     MULTIPAXOS_POINTS,
@@ -36,9 +37,8 @@ def a_member(run: LogRun) -> VirtualMember:
 def test_every_point_is_marked_once_and_has_a_bend() -> None:
     engine = a_member(bent_run(1, {})).engine
     assert engine is not None
-    found = [
-        point for part in instrumented_parts(engine) for point, _ in buggify_points(type(part))
-    ]
+    kinds = [Leader, *map(type, instrumented_parts(engine))]
+    found = [point for kind in kinds for point, _ in buggify_points(kind)]
     assert sorted([*found, "late-sync"]) == sorted(POINTS)
     of_raft = [point for point in WRAPPERS if point not in MULTIPAXOS_POINTS | MULTIPAXOS_BENDS]
     assert sorted(found) == sorted(of_raft)

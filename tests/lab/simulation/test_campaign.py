@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from raycons.cli.main import run
 from raycons.cli.tools.simulate import command
-from raycons.consensus.raft.core import Core
+from raycons.consensus.common.outbox import Outbox
 from raycons.errors import BadArgument
 from raycons.lab.simulation.campaign import CampaignResult, simulate
 from tests.lab.simulation.seeds import first_seed, replay
@@ -137,7 +137,7 @@ def test_the_table_lists_violations_and_commits() -> None:
 @pytest.fixture
 def broken_voting() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Core, "after_hard_state", lambda replica: 0)
+        patch.setattr(Outbox, "after_hard_state", lambda outbox: 0)
         yield
 
 

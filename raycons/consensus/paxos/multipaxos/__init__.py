@@ -30,8 +30,7 @@ Reading order, and where the state is
 each class extends the previous one, and calls later ones through hooks. For the paper's algorithm,
 read `core`, `leadership`, `deciding` and `replica`. There, `receive` refuses an `Accept` with a
 lower ballot, and promises a higher one, before it calls the handler. The last column shows the
-state that a file maintains. Five more base classes are shared with Raft, and `consensus.raft` lists
-them.
+state that a file maintains. Five more base classes are in `consensus`, which lists them.
 
     messages          the messages above
     ballots           a round and an id in one number

@@ -114,7 +114,7 @@ class RaftInvariants(ReplicaAgreement):
         mirror.on_recovered(log.base, [entry.term for entry in entries], configurations, hard_state)
         self._terms[replica.id] = replica.term
         self._commit[replica.id] = 0  # the commit index is not on disk
-        self._applied[replica.id] = replica.applied
+        self._applied[replica.id] = replica.commit
 
     # --- effects ----------------------------------------------------------------------------------
 
@@ -124,7 +124,8 @@ class RaftInvariants(ReplicaAgreement):
         `now` is the time on the replica's own clock.
         """
         mirror = self._mirrors[replica.id]
-        if replica.role == "leader" and replica.term < self._last_led and replica.lease_holds(now):
+        leader = replica.leadership
+        if leader is not None and replica.term < self._last_led and leader.reads.lease_holds(now):
             raise Violation(
                 "lease-exclusivity",
                 f"leader {replica.id} of term {replica.term} holds a lease, but term "

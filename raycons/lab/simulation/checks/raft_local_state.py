@@ -154,10 +154,10 @@ class LocalStateChecker:
     ) -> None:
         role, _, deadline = before
         deposed = role == "leader" and replica.role != "leader"
-        if replica.election_deadline <= deadline or deposed:
+        if replica.timer.deadline <= deadline or deposed:
             return
         # The messages that the replica is about to send, from a private field.
-        said = [effect for effect in replica._effects if type(effect) is Send]
+        said = [effect for effect in replica.outbox._effects if type(effect) is Send]
         if not any(
             answer.to == sender and type(answer.message) is VoteReply and answer.message.granted
             for answer in said
@@ -200,7 +200,8 @@ class LocalStateChecker:
         for peer in replica.progress:
             self._check_match(replica, peer)
         for other, clock, _ in self._lives.values():
-            if other.role == "leader" and other.term < term and other.lease_holds(clock()):
+            leader = other.leadership
+            if leader is not None and other.term < term and leader.reads.lease_holds(clock()):
                 raise Violation(
                     "lease-exclusivity",
                     f"replica {replica.id} is elected in term {term}, while leader {other.id} of "

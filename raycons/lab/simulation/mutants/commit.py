@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from raycons.consensus.raft.replication import Replication
+from raycons.consensus.raft.follower import Follower
+from raycons.consensus.raft.leader import Leader
+from raycons.consensus.raft.state import RaftState
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
@@ -11,20 +13,16 @@ from raycons.lab.simulation.mutants.registry import mutant
 @mutant("Raft paper, figure 8")
 def older_terms_committed_by_counting(patch: Patch) -> None:
     """An entry of an older term commits because a quorum holds it."""
-    patch.edit(
-        Replication.advance_commit,
-        "candidate > self.commit and self.may_commit(candidate)",
-        "candidate > self.commit",
-    )
+    patch.edit(Leader.advance_commit, " or not state.may_commit(index)", "")
 
 
 @mutant("dissertation, section 10.2.1: only its own durable entries")
 def leader_counts_its_unsynced_log(patch: Patch) -> None:
     """The leader counts itself before its own write is durable."""
     patch.edit(
-        Replication.advance_commit,
-        "durable[self.id] = self.durable_index",
-        "durable[self.id] = self.log.last_index",
+        Leader.advance_commit,
+        "durable[state.id] = state.durable_index",
+        "durable[state.id] = state.log.last_index",
     )
 
 
@@ -32,9 +30,9 @@ def leader_counts_its_unsynced_log(patch: Patch) -> None:
 def no_op_skipped(patch: Patch) -> None:
     """A new leader assumes that it knows all committed entries."""
     patch.edit(
-        Replication.become_leader,
-        'self.append_as_leader(EntryKind.NOOP, b"", now).index',
-        "self.commit",
+        Leader.__init__,
+        'self.append(EntryKind.NOOP, b"", now).index',
+        "state.commit",
     )
 
 
@@ -44,20 +42,20 @@ def no_op_skipped(patch: Patch) -> None:
 def commit_beyond_what_was_verified(patch: Patch) -> None:
     """A follower commits entries at the end of its log that the leader's message did not cover."""
     patch.edit(
-        Replication.receive_append,
+        Follower.receive_append,
         "min(message.commit, last)",
-        "min(message.commit, self.log.last_index)",
+        "min(message.commit, state.log.last_index)",
     )
 
 
 @mutant("Raft paper, figure 2", scenarios.uncommitted_tails)
 def heartbeat_carries_the_raw_commit(patch: Patch) -> None:
     """A heartbeat carries the leader's commit index, even if the follower's log differs there."""
-    patch.edit(Replication.send_heartbeats, "min(progress.match, self.commit)", "self.commit")
+    patch.edit(Leader.send_heartbeats, "min(progress.match, state.commit)", "state.commit")
     patch.edit(
-        Replication.receive_heartbeat,
-        "message.commit[0] > self.commit and self.log.holds(message.commit)",
-        "self.log.last_index >= message.commit[0] > self.commit",
+        Follower.receive_heartbeat,
+        "message.commit[0] > state.commit and state.log.holds(message.commit)",
+        "state.log.last_index >= message.commit[0] > state.commit",
     )
 
 
@@ -65,14 +63,14 @@ def heartbeat_carries_the_raw_commit(patch: Patch) -> None:
 def heartbeat_commits_the_whole_log(patch: Patch) -> None:
     """A follower commits its whole log on a heartbeat."""
     patch.edit(
-        Replication.receive_heartbeat,
-        "message.commit[0] > self.commit and self.log.holds(message.commit):",
-        "self.log.last_index > self.commit:",
+        Follower.receive_heartbeat,
+        "message.commit[0] > state.commit and state.log.holds(message.commit):",
+        "state.log.last_index > state.commit:",
     )
     patch.edit(
-        Replication.receive_heartbeat,
-        "self.commit_to(message.commit[0], now)",
-        "self.commit_to(self.log.last_index, now)",
+        Follower.receive_heartbeat,
+        "state.commit_to(message.commit[0])",
+        "state.commit_to(state.log.last_index)",
     )
 
 
@@ -80,10 +78,10 @@ def heartbeat_commits_the_whole_log(patch: Patch) -> None:
 def commit_assigned_instead_of_raised(patch: Patch) -> None:
     """An old Append lowers the commit index."""
     patch.edit(
-        Replication.receive_append,
-        "if min(message.commit, last) > self.commit:",
-        "self.commit = min(self.commit, message.commit)\n"
-        "    if min(message.commit, last) > self.commit:",
+        Follower.receive_append,
+        "if min(message.commit, last) > state.commit:",
+        "state.commit = min(state.commit, message.commit)\n"
+        "    if min(message.commit, last) > state.commit:",
     )
 
 
@@ -91,7 +89,7 @@ def commit_assigned_instead_of_raised(patch: Patch) -> None:
 def entry_skipped_at_a_batch_limit(patch: Patch) -> None:
     """If committed entries are applied in several batches, one between two batches is lost."""
     patch.edit(
-        Replication.commit_to,
+        RaftState.commit_to,
         "first += len(entries)",
         "first += len(entries) + (entries[-1].index < index)",
     )

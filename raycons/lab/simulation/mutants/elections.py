@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from raycons.consensus import quorum
-from raycons.consensus.raft.core import Core
+from raycons.consensus.common.outbox import Outbox
 from raycons.consensus.raft.election import Election
 from raycons.consensus.raft.log import Log
 from raycons.consensus.raft.replica import RaftReplica
-from raycons.consensus.replica_state import ReplicaState
+from raycons.consensus.raft.state import RaftState
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
@@ -16,19 +16,19 @@ from raycons.lab.simulation.mutants.registry import mutant
 @mutant("Raft paper, figure 2: votedFor is persistent")
 def vote_not_persisted(patch: Patch) -> None:
     """The term is written to disk, but not the vote."""
-    patch.edit(Core.flush_writes, "HardState(self.term, self.vote)", "HardState(self.term, 0)")
+    patch.edit(RaftState.flush_writes, "HardState(self.term, self.vote)", "HardState(self.term, 0)")
 
 
 @mutant("PySyncObj 201: full restart after term loss")
 def term_not_persisted(patch: Patch) -> None:
     """A new term is written to disk only with a vote."""
-    patch.edit(Core.flush_writes, "if self.hard_state_dirty else", "if self.vote else")
+    patch.edit(RaftState.flush_writes, "if outbox.hard_state_dirty else", "if self.vote else")
 
 
 @mutant("Raft paper, figure 2: persist before answering")
 def vote_answered_before_fsync(patch: Patch) -> None:
     """A replica answers with its vote, or counts it, before the vote is on disk."""
-    patch.attribute(ReplicaState, "after_hard_state", lambda replica: 0)
+    patch.attribute(Outbox, "after_hard_state", lambda outbox: 0)
 
 
 @mutant("Raft paper, section 5.4.1")
@@ -56,16 +56,16 @@ def quorum_one_vote_short(patch: Patch) -> None:
 @mutant("Raft paper, section 5.2")
 def vote_forgotten_at_once(patch: Patch) -> None:
     """A replica grants its vote and does not remember it."""
-    patch.edit(Election.receive_request_vote, "self.vote = sender", "self.vote = 0")
+    patch.edit(Election.receive_request_vote, "state.vote_for(sender)", "state.vote_for(0)")
 
 
 @mutant("Raft paper, section 5.2: the vote belongs to the term", scenarios.dueling_candidates)
 def vote_cleared_on_stepping_down(patch: Patch) -> None:
     """A candidate or leader that steps down forgets that it voted for itself in the same term."""
     patch.edit(
-        Core.become_follower,
-        "changed = ",
-        'self.vote = 0 if self.role in ("candidate", "leader") else self.vote\n    changed = ',
+        RaftReplica.become_follower,
+        "ended, self",
+        'self.vote = 0 if self.role in ("candidate", "leader") else self.vote\n    ended, self',
     )
 
 
@@ -74,10 +74,10 @@ def votes_counted_without_the_name(patch: Patch) -> None:
     """A repeated vote counts twice."""
     patch.edit(
         Election.receive_vote_reply,
-        "(self.granted if message.granted else self.refused).add(sender)",
-        "if sender in self.granted:\n"
-        "        sender = next((one for one in self.electors() if one not in self.granted), sender)"
-        "\n    (self.granted if message.granted else self.refused).add(sender)",
+        "self.campaign.record(sender,",
+        "if sender in (granted := self.campaign.granted):\n"
+        "        sender = next((one for one in state.electors() if one not in granted), sender)\n"
+        "    self.campaign.record(sender,",
     )
 
 
@@ -86,8 +86,8 @@ def votes_of_an_older_term_counted(patch: Patch) -> None:
     """A late vote counts in the next election."""
     patch.edit(
         Election.receive_vote_reply,
-        'if self.role != "candidate" or message.term != self.term:',
-        'if self.role != "candidate":',
+        'if state.role != "candidate" or message.term != state.term:',
+        'if state.role != "candidate":',
     )
 
 
@@ -98,8 +98,9 @@ def timer_reset_by_a_refused_vote(patch: Patch) -> None:
     """A candidate that cannot win delays the elections of others."""
     patch.edit(
         Election.receive_request_vote,
-        "self.reply(sender, VoteReply(self.term, granted,",
-        "self.reset_election_timer(now)\n    self.reply(sender, VoteReply(self.term, granted,",
+        "state.outbox.reply(sender, VoteReply(state.term, granted,",
+        "state.reset_election_timer(now)\n"
+        "    state.outbox.reply(sender, VoteReply(state.term, granted,",
     )
 
 
@@ -108,8 +109,8 @@ def pre_vote_raises_the_term(patch: Patch) -> None:
     """A replica that is asked for a pre-vote adopts the candidate's next term."""
     patch.edit(
         Election.receive_pre_vote,
-        "self.reply(sender,",
-        "if granted:\n        self.adopt_term(message.campaign_term)\n    self.reply(sender,",
+        "reply = ",
+        "if granted:\n        state.adopt_term(message.campaign_term)\n    reply = ",
     )
 
 
@@ -117,7 +118,9 @@ def pre_vote_raises_the_term(patch: Patch) -> None:
 def pre_vote_counted_as_vote(patch: Patch) -> None:
     """Pre-votes count as votes in the election that follows."""
     patch.edit(
-        Election.campaign, "self.granted, self.refused = set(), set()", "self.refused = set()"
+        Election.request_votes,
+        "self.campaign = Campaign(state.term)",
+        "self.campaign = self.campaign or Campaign(state.term)",
     )
 
 
@@ -125,7 +128,7 @@ def pre_vote_counted_as_vote(patch: Patch) -> None:
 def pre_candidate_keeps_its_leader(patch: Patch) -> None:
     """A replica that asks for pre-votes still follows its old leader."""
     patch.edit(
-        Election.ask_pre_votes,
+        RaftReplica.become_pre_candidate,
         'self.role, self.leader = "pre-candidate", 0',
         'self.role = "pre-candidate"',
     )
@@ -136,6 +139,6 @@ def higher_term_never_heard(patch: Patch) -> None:
     """A leader of an older term gets no answer, and never learns of the newer term."""
     patch.edit(
         RaftReplica.receive,
-        "self.reply(sender, HeartbeatReply(self.term, 0, 0.0, self.log.last_index))",
+        "self.outbox.reply(sender, HeartbeatReply(self.term, 0, 0.0, self.log.last_index))",
         "pass",
     )

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raycons.consensus.raft.change import Changes
-from raycons.consensus.raft.core import Core
-from raycons.consensus.raft.reads import Reads
-from raycons.consensus.replica_state import ReplicaState
+from raycons.consensus.common.leader import LeaderState
+from raycons.consensus.common.state import ReplicaState
+from raycons.consensus.raft.reads import RaftReads
+from raycons.consensus.raft.state import RaftState
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
@@ -21,7 +21,7 @@ def promises_broken(patch: Patch) -> None:
 def promise_ends_with_the_connection(patch: Patch) -> None:
     """A follower breaks its promise once the connection to its leader has ended."""
     patch.edit(
-        Core.promised_not_to_vote,
+        ReplicaState.promised_not_to_vote,
         "now < self.promised_until",
         "now < self.promised_until and not self.leader_connection_lost",
     )
@@ -30,26 +30,26 @@ def promise_ends_with_the_connection(patch: Patch) -> None:
 @mutant("dissertation, section 6.4.1: from the start of the round", scenarios.leased_with_delays)
 def lease_counted_from_receipt(patch: Patch) -> None:
     """The leader's lease starts when the answer arrives, not when the request was sent."""
-    patch.edit(Reads.round_confirmed, "until = sent_at", "until = now")
+    patch.edit(LeaderState.record_echo, "until = sent_at", "until = now")
 
 
 @mutant("dissertation, section 6.4.1: bounded clock drift", scenarios.leased_with_drift)
 def lease_without_a_drift_margin(patch: Patch) -> None:
     """The leader's lease is as long as the promise, though a follower's clock may be faster."""
-    patch.edit(Reads.round_confirmed, " * (1 - self.settings.lease_margin)", "")
+    patch.edit(LeaderState.record_echo, " * (1 - self.state.settings.lease_margin)", "")
 
 
 @mutant("dissertation, section 6.4.1: transfers end a lease", scenarios.leased_with_transfers)
 def lease_kept_during_transfer(patch: Patch) -> None:
     """A leader still reads by its lease after it has told another replica to campaign."""
-    patch.edit(Reads.lease_holds, " or self.leases_ended", "")
+    patch.edit(RaftReads.lease_holds, " or leader.leases_ended", "")
 
 
 @mutant("a TimeoutNow may arrive late", scenarios.leased_with_transfers)
 def lease_resumed_after_a_transfer(patch: Patch) -> None:
     """A leader that cancels a transfer trusts its lease again, though its TimeoutNow may arrive."""
     patch.edit(
-        Changes.check_transfer,
+        LeaderState.check_transfer,
         "self.transferee = 0",
         "self.transferee, self.leases_ended = 0, False",
     )
@@ -59,8 +59,8 @@ def lease_resumed_after_a_transfer(patch: Patch) -> None:
 def promise_forgotten_in_a_restart(patch: Patch) -> None:
     """A replica votes right after a restart, against an earlier promise."""
     patch.edit(
-        Core.__init__,
-        "now + self.configuration.lease_s if self.configuration.lease_s else 0.0",
+        RaftState.__init__,
+        "now + self.lease_s if self.lease_s else 0.0",
         "0.0",
     )
 
@@ -68,4 +68,4 @@ def promise_forgotten_in_a_restart(patch: Patch) -> None:
 @mutant("dissertation, section 6.4", scenarios.leased_on_slow_disks)
 def lease_before_the_no_op(patch: Patch) -> None:
     """A new leader reads by its lease before it knows all committed entries."""
-    patch.edit(Reads.lease_holds, " or self.commit < self.term_start", "")
+    patch.edit(RaftReads.lease_holds, " or not self.knows_past()", "")

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raycons.consensus.raft.reads import Reads
-from raycons.consensus.reads import ReadRequests
+from raycons.consensus.common.reads import FollowerReads, LeaderReads
+from raycons.consensus.raft.reads import RaftReads
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
@@ -14,33 +14,33 @@ from raycons.member.serving.service import ClientService
 @mutant("etcd 741: stale read from a deposed leader", scenarios.stale_leaders)
 def read_without_asking_anybody(patch: Patch) -> None:
     """A deposed leader that does not know it yet returns old values."""
-    patch.edit(Reads._read_as_leader, "self.lease_holds(now)", "True")
+    patch.edit(LeaderReads.add, "self.lease_holds(now)", "True")
 
 
 @mutant("dissertation, section 6.4", scenarios.stale_leaders)
 def read_index_before_the_no_op(patch: Patch) -> None:
     """A new leader reads at its commit index before it knows all acknowledged entries."""
-    patch.edit(Reads.read_index, "self.commit < self.term_start", "False")
+    patch.edit(LeaderReads.begin_round, "not self.knows_past() or ", "")
 
 
 @mutant("etcd 20418: ReadIndex reused in a retry", scenarios.leaders_cut_off_from_clients)
 def read_context_reused(patch: Patch) -> None:
     """A late answer to an old request confirms a new one."""
-    patch.edit(ReadRequests.ask_leader, "self.next_question += 1", "pass")
+    patch.edit(FollowerReads.ask_leader, "self._question += 1", "pass")
 
 
 @mutant("dissertation, section 6.4", scenarios.stale_leaders)
 def read_confirmed_by_an_older_round(patch: Patch) -> None:
     """Answers to a heartbeat that was sent before the read began confirm the read."""
-    patch.edit(Reads.begin_read_round, "Round(self.round + 1,", "Round(self.round,")
+    patch.edit(LeaderReads.begin_round, "Round(rounds.newest + 1,", "Round(rounds.newest,")
 
 
 @mutant("dissertation, section 6.4", scenarios.stale_leaders)
 def read_quorum_one_short(patch: Patch) -> None:
     """One confirmation less than a majority is enough for a read."""
     patch.edit(
-        Reads._finish_rounds,
-        "self.quorum_index(acked)",
+        RaftReads.finish_rounds,
+        "state.quorum_index(acked)",
         "sorted(acked.values(), reverse=True)[max(0, len(acked) // 2 - 1)]",
     )
 

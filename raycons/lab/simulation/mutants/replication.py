@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from raycons.consensus.raft.core import Core
+from raycons.consensus.raft.follower import Follower
+from raycons.consensus.raft.leader import Leader
 from raycons.consensus.raft.progress import Progress
 from raycons.consensus.raft.replica import RaftReplica
-from raycons.consensus.raft.replication import Replication
+from raycons.consensus.raft.state import RaftState
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
@@ -14,16 +15,16 @@ from raycons.lab.simulation.mutants.registry import mutant
 @mutant("NATS 7564: acknowledged before fsync")
 def acknowledged_before_fsync(patch: Patch) -> None:
     """Followers acknowledge entries that are not on disk yet."""
-    patch.attribute(Core, "after_everything", lambda replica: 0)
+    patch.attribute(RaftState, "after_everything", lambda replica: 0)
 
 
 @mutant("Raft paper, figure 2, AppendEntries step 3", scenarios.duplicated_messages)
 def truncated_without_a_conflict(patch: Patch) -> None:
     """A delayed Append truncates later entries."""
     patch.edit(
-        Replication.receive_append,
-        "if entry.index <= self.log.base.index or self.log.term(entry.index) == entry.term:",
-        "if entry.index <= self.commit:",
+        Follower.receive_append,
+        "if entry.index <= log.base.index or log.term(entry.index) == entry.term:",
+        "if entry.index <= state.commit:",
     )
 
 
@@ -31,9 +32,9 @@ def truncated_without_a_conflict(patch: Patch) -> None:
 def logs_never_compared(patch: Patch) -> None:
     """A follower appends entries without checking the entry before them."""
     patch.edit(
-        Replication.receive_append,
-        "elif not self.log.holds(message.previous):",
-        "elif previous > self.log.last_index:",
+        Follower.receive_append,
+        "elif not log.holds(message.previous):",
+        "elif previous > log.last_index:",
     )
 
 
@@ -59,18 +60,18 @@ def match_lowered_by_an_old_acknowledgement(patch: Patch) -> None:
 def match_kept_across_elections(patch: Patch) -> None:
     """A leader starts with the match indexes of its last term as leader."""
     patch.edit(
-        Replication.become_leader,
-        "self.heartbeat_due = now\n",
-        "for peer, kept in getattr(self, 'kept', {}).items():\n"
+        Leader.__init__,
+        "self.term_start = ",
+        "for peer, kept in getattr(state, 'kept', {}).items():\n"
         "        if peer in self.progress:\n"
         "            self.progress[peer].match = kept\n"
-        "    self.heartbeat_due = now\n",
+        "    self.term_start = ",
     )
     patch.edit(
-        Core.stop_leading,
-        "self.progress = {}",
-        "self.kept = {peer: progress.match for peer, progress in self.progress.items()}\n"
-        "    self.progress = {}",
+        RaftReplica.become_follower,
+        "ended.end()",
+        "self.kept = {peer: progress.match for peer, progress in ended.progress.items()}\n"
+        "        ended.end()",
     )
 
 
@@ -84,11 +85,11 @@ def bytes_in_flight_leaked(patch: Patch) -> None:
 def entry_skipped_at_an_append_limit(patch: Patch) -> None:
     """An Append that cannot hold all remaining entries skips one."""
     patch.edit(
-        Replication.send_append,
+        Leader.send_append,
         "size = sum(",
         "end = previous + len(entries)\n"
-        "        if end < self.log.last_index:\n"
-        "            entries = (*entries[:-1], *self.log.slice(end + 1, end + 1, 1))\n"
+        "        if end < log.last_index:\n"
+        "            entries = (*entries[:-1], *log.slice(end + 1, end + 1, 1))\n"
         "        size = sum(",
     )
 
@@ -96,14 +97,16 @@ def entry_skipped_at_an_append_limit(patch: Patch) -> None:
 @mutant("ABA problem: an index alone does not identify an entry", scenarios.slow_disks)
 def durable_index_without_the_term(patch: Patch) -> None:
     """A finished write counts for a newer entry that has since replaced the written one."""
-    patch.edit(Core.note_durable, "self.log.holds(end)", "end.index <= self.log.last_index")
+    patch.edit(
+        RaftState.note_durable, "self.log.holds(ends[-1])", "ends[-1].index <= self.log.last_index"
+    )
 
 
 @mutant("Raft paper, section 5.3: retried until all logs agree")
 def rejection_ignored(patch: Patch) -> None:
     """A leader does not go back to where the follower's log differs."""
     patch.edit(
-        Replication.receive_append_rejected,
+        Leader.receive_append_rejected,
         "if stale or progress.mode is Mode.SNAPSHOT:",
         "if stale or progress.mode is not Mode.REPLICATE:",
     )

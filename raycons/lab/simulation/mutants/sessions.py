@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raycons.client.requests import outcome
 from raycons.client.requests.routing import Router
-from raycons.consensus.raft.replication import Replication
+from raycons.consensus.raft.leader import Leader
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
@@ -45,8 +45,8 @@ def unknown_session_registered_by_a_retry(patch: Patch) -> None:
 def time_of_the_local_clock(patch: Patch) -> None:
     """Sessions expire by the local clock of the current leader."""
     patch.edit(
-        Replication.replicated_time_us,
-        "self.led_from_us + int((now - self.led_since) * 1e6)",
+        Leader.replicated_time_us,
+        "self._elected_at_us + int((now - self.elected_at) * 1e6)",
         "int(now * 1e6)",
     )
 

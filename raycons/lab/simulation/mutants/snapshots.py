@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from raycons.consensus.raft.snapshot import Snapshots
+from raycons.consensus.raft.snapshots import SnapshotReceiver
+from raycons.consensus.raft.state import RaftState
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
@@ -30,13 +31,13 @@ def snapshot_leaves_the_old_log(patch: Patch) -> None:
 def snapshot_leaves_the_old_log_in_memory(patch: Patch) -> None:
     """Entries after the snapshot's last one stay in memory, though they conflict with it."""
     patch.edit(
-        Snapshots.install,
-        "self.log.reset(last, message.meta.time_us)",
+        RaftState.install,
+        "self.log.reset(last, meta.time_us)",
         "if self.log.last_index > last.index:\n"
         "        self.log.compact(last.index)\n"
-        "        self.log.base, self.log._base_time_us = last, message.meta.time_us\n"
+        "        self.log.base, self.log._base_time_us = last, meta.time_us\n"
         "    else:\n"
-        "        self.log.reset(last, message.meta.time_us)",
+        "        self.log.reset(last, meta.time_us)",
     )
 
 
@@ -44,8 +45,8 @@ def snapshot_leaves_the_old_log_in_memory(patch: Patch) -> None:
 def configuration_left_out_of_the_snapshot(patch: Patch) -> None:
     """A replica that installs a snapshot keeps its old configuration."""
     patch.edit(
-        Snapshots.install,
-        "self.configurations = [(message.meta.configuration_index, message.meta.configuration)]",
+        RaftState.install,
+        "self.configurations = [(meta.configuration_index, meta.configuration)]",
         "self.configurations = self.configurations[-1:]",
     )
 
@@ -60,9 +61,9 @@ def snapshot_installed_over_queued_entries(patch: Patch) -> None:
 def piece_out_of_turn_accepted(patch: Patch) -> None:
     """A repeated piece counts as the next one."""
     patch.edit(
-        Snapshots.receive_snapshot_chunk,
-        "if message.sequence == self.incoming_next:",
-        "if message.sequence <= self.incoming_next:",
+        SnapshotReceiver.receive,
+        "if chunk.sequence == self._next:",
+        "if chunk.sequence <= self._next:",
     )
 
 
@@ -70,11 +71,11 @@ def piece_out_of_turn_accepted(patch: Patch) -> None:
 def pieces_of_two_snapshots_mixed(patch: Patch) -> None:
     """A piece of a newer snapshot is added to those of an older one."""
     patch.edit(
-        Snapshots.receive_snapshot_chunk,
-        "if message.snapshot != self.incoming:\n        if message.sequence:",
-        "if message.sequence == self.incoming_next and self.incoming:\n"
-        "        self.incoming = message.snapshot\n"
-        "    if message.snapshot != self.incoming:\n        if message.sequence:",
+        SnapshotReceiver.receive,
+        "if chunk.snapshot != self.id:\n        if chunk.sequence:",
+        "if chunk.sequence == self._next and self.id:\n"
+        "        self.id = chunk.snapshot\n"
+        "    if chunk.snapshot != self.id:\n        if chunk.sequence:",
     )
     patch.edit(
         ReplicaStorage.stage,
@@ -107,7 +108,7 @@ def snapshot_installed_in_two_batches(patch: Patch) -> None:
 @mutant("Raft paper, figure 13: reply when it is saved", scenarios.small_logs_on_slow_disks)
 def snapshot_acknowledged_before_fsync(patch: Patch) -> None:
     """A follower acknowledges a snapshot before it is on disk."""
-    patch.edit(Snapshots.answer_installed, "self.after_everything()", "0")
+    patch.edit(SnapshotReceiver._finish, "state.after_everything()", "0")
 
 
 @mutant("a snapshot's index must be that of its state", scenarios.small_logs)

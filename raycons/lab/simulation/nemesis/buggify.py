@@ -18,8 +18,8 @@ from raycons.consensus.contract import Replica
 from raycons.consensus.paxos.multipaxos.messages import Ask
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import ReplicaId, majority
+from raycons.consensus.raft.leader import Leader
 from raycons.consensus.raft.progress import Mode, Progress
-from raycons.consensus.raft.replica import RaftReplica
 from raycons.consensus.shapes import Majorities
 from raycons.machines.contract import Command
 from raycons.member.engine import Engine
@@ -61,8 +61,18 @@ class Buggifier:
     def instrument(self, engine: Engine) -> None:
         """Wrap the marked methods of a newly opened member with the bends."""
         for part in instrumented_parts(engine):
-            for point, name in self._enabled_points(type(part)):
-                setattr(part, name, partial(WRAPPERS[point], self, part, getattr(part, name)))
+            self._wrap(part)
+        replica: Any = engine.replica
+        if hasattr(replica, "leadership"):
+            replica.become_leader = partial(self._become_leader, replica, replica.become_leader)
+
+    def _become_leader(self, replica: Any, elect: Callable[[float], None], now: float) -> None:
+        elect(now)
+        self._wrap(replica.leadership)
+
+    def _wrap(self, part: object) -> None:
+        for point, name in self._enabled_points(type(part)):
+            setattr(part, name, partial(WRAPPERS[point], self, part, getattr(part, name)))
 
     def _enabled_points(self, kind: type) -> list[tuple[str, str]]:
         """The points that this run bends in a class, each with the name of its method."""
@@ -109,28 +119,29 @@ class Buggifier:
 
     def early_snapshot(
         self,
-        replica: RaftReplica,
+        leader: Leader,
         send: Callable[..., bool],
         peer: ReplicaId,
         progress: Progress,
         now: float,
     ) -> bool:
         """Send a snapshot to a follower that the log could still bring up to date."""
-        behind = progress.next <= replica.log.last_index and progress.mode is not Mode.SNAPSHOT
+        behind = progress.next <= leader.state.log.last_index and progress.mode is not Mode.SNAPSHOT
         if behind and self.should_fire("early-snapshot"):
-            replica.begin_snapshot(peer, progress, now)
+            leader.snapshots.begin(peer, progress, now)
             return False
         return send(peer, progress, now)
 
     def minimal_quorum(
         self,
-        replica: Replica,
+        leader: Any,
         send: Callable[..., bool],
         peer: ReplicaId,
         progress: Any,
         now: float,
     ) -> bool:
         """For a while, send entries only to the smallest quorum."""
+        replica = getattr(leader, "state", leader)
         until, favoured = getattr(replica, "_favoured", NO_FAVOURED_QUORUM)
         if now < until:
             return peer in favoured and send(peer, progress, now)
@@ -194,9 +205,11 @@ class Buggifier:
         """Make a follower's election timeout much too short."""
         reset(now)
         if self.should_fire("impatient-election"):
-            replica.election_deadline = now + self._random.random() * (
-                replica.settings.election_timeout_s / 4
-            )
+            deadline = now + self._random.random() * (replica.settings.election_timeout_s / 4)
+            if isinstance(replica, MultiPaxosReplica):
+                replica.election_deadline = deadline
+            else:
+                replica.timer.deadline = deadline
 
     def smallest_chunk(
         self,

@@ -206,7 +206,7 @@ class VirtualMember(MemberProcess):
         assert self.engine is not None
         replica: Any = self.engine.replica
         if type(message) in self._local_checker.checked:
-            before = (replica.role, replica.commit, replica.election_deadline)
+            before = (replica.role, replica.commit, replica.timer.deadline)
             super()._receive(sender, message, now)
             self._local_checker.on_received(replica, sender, message, before)
         else:

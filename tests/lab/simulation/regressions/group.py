@@ -183,4 +183,4 @@ class Group:
         """Whether all running members hold, and have applied, the same log after a second."""
         self.wait(1.0)
         replicas = [m.engine.replica for m in self.members.values() if m.engine is not None]
-        return len({(replica.log.last, replica.applied) for replica in replicas}) == 1
+        return len({(replica.log.last, replica.commit) for replica in replicas}) == 1

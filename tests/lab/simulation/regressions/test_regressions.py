@@ -120,7 +120,7 @@ def reads_during_catch_up_after_a_restart() -> None:
     member.crash()  # before the state has reached the disk
     member.restart()
     assert member.engine is not None
-    assert member.engine.replica.applied == 0
+    assert member.engine.replica.commit == 0
     member.disk.slowness = 100.0  # the read is there before the term's first entry commits
     assert group.get(b"k") == b"4" + b"." * 100_000
 
