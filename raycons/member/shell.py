@@ -200,7 +200,7 @@ class EngineRunner:
         if self._transport is not None:
             await self._transport.close()
 
-    # --- requests of the engine (Ports) -----------------------------------------------------------
+    # --- requests of the engine (EnginePorts) -----------------------------------------------------
 
     def send(self, to: PeerId, message: Any) -> None:
         """See EnginePorts."""

@@ -114,7 +114,7 @@ class LeaseManager:
         self.under_way.discard(done)
         then(_outcome(done))
 
-    # --- Ports ------------------------------------------------------------------------------------
+    # --- LeaseEnvironment -------------------------------------------------------------------------
 
     def now(self) -> float:
         """See LeaseEnvironment."""

@@ -21,11 +21,11 @@ Rules of this file
 
 The core builds its parts. An operation passes through them in this order:
 
-    Gathering --form--> Outbox ---send---> Attempts --answer--> Replies --> `tell`
-    (queues)            (waiting calls)    (sent calls)            |
-        ^                   ^                                      |
-        |                   +--------------- try again ------------+
-        +--------------- requeue (every attempt was refused) ------+
+    PendingOperations --form--> Outbox --send--> InFlightAttempts --answer--> ReplyHandler --> tell
+    (queues)                    (waiting calls)  (sent calls)                      |
+        ^                           ^                                              |
+        |                           +----------------- try again ------------------+
+        +--------------------- requeue (every attempt was refused) ----------------+
 
 `Router` and `ReadRouter` know which member to ask, `SessionKeeper` has the session, and
 `DiscoverySchedule` decides when to look for the members outside the group.

@@ -45,7 +45,7 @@ class SimulatedDisks:
         self._log: list[Entry] = []
 
     def respond(self, client: int, message: Any) -> None:
-        """See Ports."""
+        """See EnginePorts."""
         self.sent.append((client, message))
 
     def image(self) -> SimulatedDisks:

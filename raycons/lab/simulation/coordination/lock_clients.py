@@ -193,11 +193,11 @@ class VirtualPorts:
         self.call_later = client.after
 
     def now(self) -> float:
-        """See Ports."""
+        """See LeaseEnvironment."""
         return self._client.now
 
     def submit(self, operation: Coordination, timeout_s: float, then: Callback) -> None:
-        """See Ports."""
+        """See LeaseEnvironment."""
         client = self._client
         if isinstance(operation, RevokeLease):
             client.lease_checker.on_revoke_sent(operation.lease)
@@ -226,13 +226,13 @@ class VirtualPorts:
         then(result)
 
     def ask(self, question: Question, then: Callback) -> None:
-        """See Ports."""
+        """See LeaseEnvironment."""
         self._client.begin(partial(self._client.core.ask, question), LONG_POLL_S, then)
 
     def report_held_leases(self, leases: tuple[int, ...]) -> None:
-        """See Ports."""
+        """See LeaseEnvironment."""
         self._client.core.report_held_leases(msgspec.msgpack.encode(leases))
 
     def grace_s(self) -> float:
-        """See Ports."""
+        """See LeaseEnvironment."""
         return GRACE_S

@@ -317,11 +317,11 @@ class VerifyingView:
         self._verified = verified
 
     def scan(self, space: Space, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """See View."""
+        """See StoreView."""
         return self._verified(space, self._view.scan(space, start, end))
 
     def close(self) -> None:
-        """See View."""
+        """See StoreView."""
         self._view.close()
 
 

@@ -419,41 +419,41 @@ class MemberProcess:
         self._due_at = engine.next_deadline()
         self._set_timer(self._due_at)
 
-    # --- calls from the engine (Ports) ------------------------------------------------------------
+    # --- calls from the engine (EnginePorts) ------------------------------------------------------
 
     def send(self, to: ReplicaId, message: Any) -> None:
-        """See Ports."""
+        """See EnginePorts."""
         self.sent[type(message)] += 1
         self._network.send(self.address, self._peers.get(to, to), message)
 
     def respond(self, client: ClientId, message: Any) -> None:
-        """See Ports."""
+        """See EnginePorts."""
         endpoint = self._endpoints.get(client)
         if endpoint is not None:
             self._network.send(self.address, endpoint, message)
 
     def buffered_bytes(self, client: ClientId) -> int:
-        """See Ports: the network takes each message at once, but a blocked link may be full."""
+        """See EnginePorts. The network takes each message at once, but a link may be full."""
         is_full = self._scenario.byte_limits and not self.is_connected(client)
         return CLIENT_BYTES if is_full else 0
 
     def is_connected(self, client: ClientId) -> bool:
-        """See Ports."""
+        """See EnginePorts."""
         endpoint = self._endpoints.get(client)
         return endpoint is not None and not self._network.is_blocked(self.address, endpoint)
 
     def flush(self) -> None:
-        """See Ports."""
+        """See EnginePorts."""
 
     def flush_and_yield(self) -> None:
-        """See Ports."""
+        """See EnginePorts."""
 
     def sync(self, number: int) -> None:
-        """See Ports."""
+        """See EnginePorts."""
         self._asked_sync = number
         self.disk.request_sync(number, partial(self._became_durable, self.incarnation))
 
     def event(self, name: str, fields: dict[str, Any]) -> None:
-        """See Ports."""
+        """See EnginePorts."""
         self._world.log_event(name, f"{self}", fields)
         self._counted(name, fields)

@@ -297,7 +297,7 @@ class VirtualMember(MemberProcess):
         original(context, now)
 
     def send(self, to: ReplicaId, message: Any) -> None:
-        """See Ports."""
+        """See EnginePorts."""
         self._invariants.on_sent(self.id, to, message)
         self._request_ids.on_sent(self.incarnation, message)
         kind = type(message)
@@ -312,12 +312,12 @@ class VirtualMember(MemberProcess):
         super().send(to, message)
 
     def sync(self, number: int) -> None:
-        """See Ports."""
+        """See EnginePorts."""
         self._mirror.on_write_submitted(number, self.disk.batches_written)
         super().sync(number)
 
     def event(self, name: str, fields: dict[str, Any]) -> None:
-        """See Ports."""
+        """See EnginePorts."""
         if name == "snapshot-installed":
             self._image.on_installed()
         super().event(name, fields)
