@@ -262,6 +262,7 @@ class Delegating(Deciding):
         self.handed, self.last_handed, self._late = [], self.last_proposed, {}
         self._announced, self._last_direct, self._awaited = self.commit, 0, {}
         self._recent.clear()
+        self._fetched_at, self._blamed = {}, {}
         self._times = ProxyTimes(self.settings.election_timeout_s)
         self._look_for_proxies(now)
 
