@@ -69,7 +69,7 @@ def test_a_member_loads_only_what_it_runs() -> None:
     loaded = loaded_by("import raycons.lab.experiments.actor, raycons.member.process.lifecycle")
     unused = {"client", "trace", "verify", "member.caspaxos"}
     assert not loaded & {"numpy", *(f"raycons.{name}" for name in unused)}
-    assert sum(name.startswith("raycons") for name in loaded) <= 303
+    assert sum(name.startswith("raycons") for name in loaded) <= 300
 
 
 def test_no_modules_import_each_other_in_a_circle() -> None:

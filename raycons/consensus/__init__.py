@@ -17,7 +17,4 @@ messages        the messages for snapshots, reads and leadership transfer
 health          the speed of disks and the loss on links
 deferral        sends first to the followers that a commit needs
 round_trips     the measured round-trip times to the peers
-
-The base classes of a MultiPaxos replica are `replica_state`, `events`, `reads`, `changes` and
-`degradation`.
 """

@@ -101,7 +101,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
     peers: tuple[Peer, ...]
     next_id: ReplicaId
     reserved: tuple[ReplicaId, ...] = ()  # ids assigned to stores that are being created
-    version: int = 1  # the newest format that members may write; see `raft.upgrade`
+    version: int = 1  # the newest format that members may write; see `common.changes`
     lease_s: float = 0.0  # how long a promise not to vote lasts; 0: no leases
     window: int = 0  # MultiPaxos: slots from this configuration's entry to its effect; 0: at once
     shape: Shape = Majorities()  # the quorums of the voters (Paxos)

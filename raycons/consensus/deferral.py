@@ -39,6 +39,10 @@ class DeferredFollowers:
 
     def __init__(self, interval_s: float) -> None:
         self.interval_s = interval_s
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget which followers are slow."""
         self.sent_to_all: Index = 0  # the newest entry when the leader last sent to everyone
         self.next_to_all = 0.0  # when it may do so again
         self.sample_index: Index = 0  # once this entry commits, it shows which followers are slow

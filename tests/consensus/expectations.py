@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from raycons.consensus.common.degradation import FAILED_TRIAL
 from raycons.consensus.contract import Entry
-from raycons.consensus.degradation import FAILED_TRIAL
 
 from .notation import show_configuration, show_entries, show_message
 from .world import FAILED

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from raycons.consensus.contract import InstallSnapshot, SnapshotMeta
+from raycons.consensus.contract import ENTRY_OVERHEAD_BYTES, InstallSnapshot, SnapshotMeta
 from raycons.consensus.messages import SnapshotChunk, SnapshotReply
-from raycons.consensus.raft.messages import Appended
+from raycons.consensus.raft.messages import Append, Appended
 from raycons.consensus.raft.replica import RaftReplica
 
 from .runner import Run
-from .test_durability import CONFIGURATION, follower, sends
+from .test_durability import CONFIGURATION, entry, follower, sends
+from .test_reads import elect
 
 
 def play(*lines: str) -> Run:
@@ -86,3 +87,28 @@ def test_an_inherited_change_waits_for_the_no_op_under_any_commit_rule(
         "wait 200ms",
         "expect configuration 2: 2 3",
     )
+
+
+def test_a_snapshot_is_incoming_until_the_log_matches_the_leaders() -> None:
+    replica = follower()
+    meta = SnapshotMeta((5, 1), 0, CONFIGURATION, 0)
+    replica.receive(1, SnapshotChunk(1, 77, meta, 0, b"state", final=False), 0.0)
+    assert replica.incoming == 77
+    replica.receive(1, Append(1, (0, 0), (), 0), 0.0)
+    assert replica.incoming == 0
+
+
+def test_an_overtaken_append_does_not_lower_the_acknowledgement() -> None:
+    replica = follower([entry(1, 1), entry(2, 1)])
+    for previous in (2, 1):
+        replica.receive(1, Append(1, (previous, 1), (), 0), 0.0)
+    assert [send.message for send in sends(replica.drain(0.0), Appended)] == [Appended(1, 2)]
+
+
+def test_only_a_leader_counts_time_and_uncommitted_bytes() -> None:
+    replica = elect(follower())
+    replica.propose(b"command", 0, 1, 1.0)
+    assert replica.replicated_time_us(2.0) == 2_000_000
+    assert replica.uncommitted_bytes == len(b"command") + ENTRY_OVERHEAD_BYTES
+    replica.become_follower(0, 2.0, "stepped down")
+    assert (replica.replicated_time_us(3.0), replica.uncommitted_bytes) == (1_000_000, 0)

@@ -6,8 +6,8 @@ from collections.abc import Collection
 
 import pytest
 
+from raycons.consensus.common.degradation import LOSS_WINDOW_BEATS, RECOVERY_WINDOWS
 from raycons.consensus.common.rounds import REMEMBERED_ROUNDS
-from raycons.consensus.degradation import LOSS_WINDOW_BEATS, RECOVERY_WINDOWS
 from raycons.consensus.raft.messages import HeartbeatReply
 from raycons.consensus.round_trips import LASTING_S, PeerRoundTrips
 
@@ -87,3 +87,11 @@ def test_a_trial_lasts_while_many_links_are_lossy_even_with_a_clean_quorum(group
         for _ in range(LOSS_WINDOW_BEATS):
             group.beat(2)
     assert group[2].lossy_leader == 0
+
+
+def test_a_leader_that_does_not_avoid_lossy_links_stays(
+    group: Apart, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(group[1], "avoids_lossy_links", False)
+    lose_heartbeats(group, 2 * (ACCEPTORS + REPLICAS))
+    assert leader_of(group) == 1

@@ -1,34 +1,44 @@
-"""A Raft replica stays a composition of parts that own their state."""
+"""The replicas of Raft and MultiPaxos stay compositions of parts that own their state."""
 
 from __future__ import annotations
 
 import ast
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 import raycons.consensus
 
+from .paxos.multipaxos import single
 from .test_durability import follower
 from .test_reads import elect
 
 PACKAGE = Path(raycons.consensus.__file__).parent
-FILES = sorted([*PACKAGE.glob("raft/*.py"), *PACKAGE.glob("common/*.py")])
+FILES = [
+    file
+    for folder in ("common", "raft", "paxos/multipaxos")
+    for file in sorted(PACKAGE.glob(f"{folder}/*.py"))
+]
+# The records that a part keeps, and whose fields it may therefore assign.
+RECORDS = {"leader": {"progress", "progress.health"}, "snapshots": {"stream"}}
 
 
-def test_a_replica_has_few_classes_and_attributes() -> None:
-    replica = elect(follower())
-    classes = type(replica).__mro__[:-1]
+@pytest.fixture(params=["raft", "multipaxos"])
+def leader(request: pytest.FixtureRequest) -> Any:
+    return elect(follower()) if request.param == "raft" else single.elect(single.started(), 2)
+
+
+def test_a_replica_has_few_classes_and_attributes(leader: Any) -> None:
+    classes = type(leader).__mro__[:-1]
     slots = [name for each in classes for name in vars(each).get("__slots__", ())]
     assert len(classes) <= 3
-    assert len({*slots, *vars(replica)}) <= 40
+    assert len({*slots, *vars(leader)}) <= 40
 
 
-def test_the_state_of_a_role_ends_with_it() -> None:
-    replica = elect(follower())
-    assert replica.election.campaign is None
-    replica.become_follower(0, 0.0, "stepped down")
-    assert replica.leadership is None
+def test_the_state_of_a_role_ends_with_it(leader: Any) -> None:
+    leader.become_follower(0, 0.0, "stepped down")
+    assert (leader.leadership, leader.election.campaign) == (None, None)
 
 
 @pytest.mark.parametrize("file", FILES, ids=lambda file: f"{file.parent.name}/{file.name}")
@@ -38,7 +48,4 @@ def test_a_part_assigns_only_its_own_fields(file: Path) -> None:
         for node in ast.walk(ast.parse(file.read_text()))
         if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
     }
-    # A leader also owns its record of each follower.
-    assert owners <= (
-        {"self", "progress", "progress.health"} if file.stem == "leader" else {"self"}
-    )
+    assert owners <= {"self", *RECORDS.get(file.stem, ())}

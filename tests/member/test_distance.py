@@ -66,13 +66,9 @@ def test_a_stream_of_reads_has_few_rounds_in_flight(protocol: str) -> None:
         member.replica.read(read, member.now)
         member.end_turn()
         group.run(0.001)
-        if protocol == "raft":
-            reads = member.replica.leadership.reads
-            waiting, in_flight = reads.waiting, reads.in_flight
-        else:
-            waiting, in_flight = member.replica.waiting_reads, member.replica.rounds
-        assert len(waiting) < 0.15 * 300
-        rounds.append(len(in_flight))
+        reads = member.replica.leadership.reads
+        assert len(reads.waiting) < 0.15 * 300
+        rounds.append(len(reads.in_flight))
     assert max(rounds) < MAX_ROUNDS
     assert rounds[-1] < 12
 
@@ -89,7 +85,7 @@ def test_expiries_follow_each_other_by_a_round_trip(
 def test_a_followers_pause_does_not_prolong_a_failed_transfer(protocol: str) -> None:
     group = start(protocol, 2)
     member = leader(group)
-    resumed, successor = getattr(member.replica, "leadership", member.replica).successors()
+    resumed, successor = member.replica.leadership.successors()
     group.pause(resumed)
     group.run(10.0)
     group.resume(resumed)

@@ -24,6 +24,7 @@ from __future__ import annotations
 from raycons.consensus.contract import Term
 from raycons.consensus.messages import TimeoutNow
 from raycons.consensus.quorum import Index, ReplicaId
+from raycons.consensus.raft.follower import Follower
 from raycons.consensus.raft.messages import PreVote, PreVoteReply, RequestVote, VoteReply
 from raycons.consensus.raft.state import RaftState
 
@@ -47,8 +48,9 @@ class Campaign:
 class Election:
     """A replica as a voter and as a candidate."""
 
-    def __init__(self, state: RaftState) -> None:
+    def __init__(self, state: RaftState, follower: Follower) -> None:
         self._state = state
+        self._follower = follower
         self.campaign: Campaign | None = None  # only as a pre-candidate or a candidate
         self._suspended: Campaign | None = None  # timed out; kept until a leader is known
         self._first_candidate: ReplicaId = 0  # the last one that got a head start
@@ -59,6 +61,10 @@ class Election:
     def timer_due(self, now: float) -> None:
         """There was no message from a leader for an election timeout: start a pre-vote."""
         state = self._state
+        if self._preferred_candidate(now) not in (0, state.id):
+            state.timer.wait_for_head_start()  # this replica has just granted another's pre-vote
+            return
+        self._follower.expect_usual_pace()
         reason = "leader's connection dropped" if state.leader_connection_lost else "leader silent"
         state.reset_election_timer(now)
         if self.may_campaign(now):
@@ -248,7 +254,7 @@ class Election:
 
     # --- head starts ------------------------------------------------------------------------------
 
-    def preferred_candidate(self, now: float) -> ReplicaId:
+    def _preferred_candidate(self, now: float) -> ReplicaId:
         """The replica with a head start for the next campaign, perhaps this one; 0: none."""
         state = self._state
         lasts = (
@@ -264,7 +270,7 @@ class Election:
 
     def _another_is_first(self, sender: ReplicaId, message: PreVote, now: float) -> bool:
         """Whether another candidate has a head start, and ranks above the sender."""
-        first = self.preferred_candidate(now)
+        first = self._preferred_candidate(now)
         if first in (0, sender):
             return False
         return _rank(sender, message) < _rank(first, self._first_pre_vote)

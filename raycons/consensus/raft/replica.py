@@ -81,8 +81,8 @@ class RaftReplica(RaftState):
     ) -> None:
         """`version` is the newest format that this release handles."""
         super().__init__(id, start, settings, random, now, version)
-        self.election = Election(self)
         self.follower = Follower(self, random)
+        self.election = Election(self, self.follower)
         self.leadership: Leader | None = None  # only while this replica leads
         self.rounds = HeartbeatRounds(settings.thrift_s)  # passed on to each `Leader`
         self.reset_election_timer(now)
@@ -204,17 +204,9 @@ class RaftReplica(RaftState):
         if self.leadership is not None:
             self.leadership.tick(now)
         elif now >= self.timer.deadline:
-            self.election_timer_due(now)
+            self.election.timer_due(now)
         if self.follower.reads.asked:
             self.follower.reads.expire(now)
-
-    def election_timer_due(self, now: float) -> None:
-        """The leader is silent: campaign, unless another replica has a head start."""
-        if self.election.preferred_candidate(now) not in (0, self.id):
-            self.timer.wait_for_head_start()
-            return
-        self.follower.expect_usual_pace()
-        self.election.timer_due(now)
 
     def next_deadline(self) -> float:
         """When `tick` should be called next, if nothing else happens before."""

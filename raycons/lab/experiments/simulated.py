@@ -99,9 +99,8 @@ class SimulatedBackend(SimulatedBase["_Member"]):
                 name = member_label(member.id)
                 raise ImpossibleStep(f"cannot time out {name}: a leader has no election timer")
         for member in members:
-            timer = getattr(member.replica, "timer", member.replica)
-            member.replica.leader_heard_at = timer.head_start_until = -math.inf
-            member.replica.election_timer_due(member.now)
+            member.replica.leader_heard_at = member.replica.timer.head_start_until = -math.inf
+            member.replica.election.timer_due(member.now)
             member.end_turn()
         return self.now
 

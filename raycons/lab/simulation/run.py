@@ -217,8 +217,8 @@ class LogRun(PhasedRun):
         """The changes that wait for a MultiPaxos leader's window, possibly beyond their order."""
         for member in self.members.values():
             replica = member.replica if isinstance(member, VirtualMember) else None
-            if isinstance(replica, MultiPaxosReplica):
-                for entry, _ in replica.assigned.values():
+            if isinstance(replica, MultiPaxosReplica) and replica.leadership is not None:
+                for entry, _ in replica.leadership.assigned.values():
                     if entry.kind == EntryKind.CONFIGURATION:
                         yield msgspec.msgpack.decode(entry.data, type=Configuration)
 

@@ -15,8 +15,8 @@ from raycons.consensus.common.election_timer import ElectionTimer
 from raycons.consensus.common.state import ReplicaState
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import NEVER, EntryId, Proposal, Term
-from raycons.consensus.events import ReplicaEvents
-from raycons.consensus.paxos.multipaxos.ballots import DECIDED
+from raycons.consensus.paxos.multipaxos.ballots import DECIDED, Ballot
+from raycons.consensus.paxos.multipaxos.campaign import Campaign
 from raycons.consensus.paxos.multipaxos.eras import Era
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import Index, ReplicaId
@@ -117,7 +117,7 @@ class _VariantTimer(ElectionTimer):
 
 
 class _Variant(ReplicaState):
-    """The first base of a variant; the second is its protocol's replica."""
+    """The first base of both variants; the second is the protocol's replica."""
 
     def __init__(
         self,
@@ -145,75 +145,6 @@ class _Variant(ReplicaState):
 
     def hears_leader(self, now: float) -> bool:
         return self.pre_vote and super().hears_leader(now)
-
-
-class _PaxosTimers(ReplicaEvents):
-    """The timers of a MultiPaxos variant."""
-
-    def __init__(
-        self,
-        variant: type[Rules],
-        pre_vote: bool,
-        id: ReplicaId,
-        start: Any,
-        settings: RaftSettings,
-        random: Random,
-        now: float,
-        version: int,
-    ) -> None:
-        # The papers have no pre-vote, and none of idle pacing, ranked followers and leader
-        # stickiness. Only leases need the last one for safety, and experiments have none.
-        self.pre_vote = pre_vote
-        settings = settings if pre_vote else replace(settings, idle_pace=1)
-        self.rules = new_rules(variant, member_label(id), settings, random)
-        for name in public_methods(variant):
-            setattr(self.rules, name, partial(_call_rule, name, getattr(self.rules, name)))
-        self._uses_default_timeout = False  # whether the rule called super() for the running timer
-        super().__init__(id, start, settings, random, now, version)
-
-    def all_connected(self, now: float) -> None:
-        self._shorten_timer(super().all_connected, now)
-
-    def schedule_quick_campaign(self, now: float) -> None:
-        if self.pre_vote:  # in the papers, a closed connection starts no election
-            self._shorten_timer(super().schedule_quick_campaign, now)
-
-    def check_links(self, now: float) -> None:
-        if self.pre_vote:  # in the papers, a leader stays until it is deposed
-            super().check_links(now)
-
-    def draw_election_timeouts(self, now: float) -> float:
-        draw, unit_s = super().draw_election_timeouts, self.settings.election_timeout_s
-        drawn: dict[float, float] = {}  # by their seconds, since dividing those would round
-
-        def default_s() -> float:
-            timeouts = draw(now) if self.pre_vote else 1 + self.random.random()
-            drawn[timeouts * unit_s] = timeouts
-            return timeouts * unit_s
-
-        seconds = self._ask_timeout(default_s)
-        if seconds <= 0:
-            raise BadArgument(f"election_timeout() returned {seconds:g}: expected seconds above 0")
-        self._uses_default_timeout = bool(drawn)
-        return drawn.get(seconds, seconds / unit_s)
-
-    def _shorten_timer(self, shorten: Callable[[float], None], now: float) -> None:
-        """Offer the protocol's early campaign to the rule, as the result of its `super()` call."""
-        if not self._uses_default_timeout:
-            return
-        usual, self.election_deadline = self.election_deadline, NEVER
-        shorten(now)
-        if (early := self.election_deadline) != NEVER:
-            default_s = early - now
-            early += max(0.0, self._ask_timeout(lambda: default_s)) - default_s
-        self.election_deadline = min(usual, early)
-
-    def _ask_timeout(self, default_s: Callable[[], float]) -> float:
-        self.rules._draw_default_timeout = default_s
-        answer = self.rules.election_timeout()
-        if (seconds := real_number(answer)) is None:
-            raise BadArgument(f"election_timeout() returned {answer!r}: expected seconds above 0")
-        return seconds
 
 
 class _RaftVariant(_Variant, RaftReplica):
@@ -249,17 +180,14 @@ class _RaftVariant(_Variant, RaftReplica):
         return 0
 
 
-class _MultiPaxosVariant(_PaxosTimers, MultiPaxosReplica):
+class _MultiPaxosVariant(_Variant, MultiPaxosReplica):
     rules: MultiPaxos
 
-    def hears_leader(self, now: float) -> bool:
-        return self.pre_vote and super().hears_leader(now)
-
-    def ask_acceptors(self, now: float, reason: str) -> None:
+    def become_pre_candidate(self, now: float, reason: str) -> None:
         if self.pre_vote:
-            super().ask_acceptors(now, reason)
+            super().become_pre_candidate(now, reason)
         else:
-            self.campaign(now, release=False)
+            self.become_candidate(now, release=False)
 
     def new_era(self, slot: Index, configuration: Configuration) -> Era:
         era = super().new_era(slot, configuration)
@@ -267,18 +195,26 @@ class _MultiPaxosVariant(_PaxosTimers, MultiPaxosReplica):
             return era
         return era._replace(quorums=_CustomQuorums(self.rules, configuration.voters))
 
-    def campaign(self, now: float, release: bool) -> None:
-        self._all_reported: dict[Index, list[Proposal]] = {}
-        super().campaign(now, release)
+    def new_campaign(self, released: Ballot, now: float) -> Campaign:
+        return _VariantCampaign(self, released, now)
 
-    def _note_reported(self, proposal: Proposal) -> None:
-        slot = proposal.entry.index
-        if proposal.ballot == DECIDED or slot <= self.commit or slot in self.chosen:
-            super()._note_reported(proposal)
+
+class _VariantCampaign(Campaign):
+    """Asks the rules which of the reported proposals to repeat."""
+
+    def __init__(self, replica: _MultiPaxosVariant, released: Ballot, now: float) -> None:
+        super().__init__(replica, replica.acceptor, replica.learner, released, now)
+        self._rules = replica.rules
+        self._all_reported: dict[Index, list[Proposal]] = {}
+
+    def note_reported(self, proposal: Proposal) -> None:
+        slot, state = proposal.entry.index, self._state
+        if proposal.ballot == DECIDED or slot <= state.commit or slot in state.chosen:
+            super().note_reported(proposal)
             return
         accepted = self._all_reported.setdefault(slot, [])
         accepted.append(proposal)
-        picked = self.rules.pick_value(list(accepted))
+        picked = self._rules.pick_value(list(accepted))
         if picked is None:
             self.reported.pop(slot, None)
         elif picked in accepted:

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.contract import NEVER, EntryId, Term
-from raycons.consensus.paxos.multipaxos.delegating import Delegating
+from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.member.ports import EnginePorts
 from raycons.member.protocol import (
@@ -236,8 +236,8 @@ class ProposerService(ClientService):
         """Handle a request that a replica forwarded."""
         if type(message) not in (Submit, ChangeMembership):
             return False
-        proposer = cast(Delegating, self._replica)
-        proposer.note_serving(sender, now + proposer.settings.heartbeat_interval_s)
+        proposer = cast(MultiPaxosReplica, self._replica)
+        proposer.routing.note_serving(sender, now + proposer.settings.heartbeat_interval_s)
         return self.handle_request(-sender, message, now)
 
     def takes_commands(self) -> bool:

@@ -6,9 +6,9 @@ import msgspec
 
 from raycons.config import MemberSettings
 from raycons.consensus.contract import ENTRY_OVERHEAD_BYTES, EntryId, PersistAccepted
-from raycons.consensus.paxos.multipaxos.core import Start
 from raycons.consensus.paxos.multipaxos.interpreter import without_void
 from raycons.consensus.paxos.multipaxos.slots import Slots
+from raycons.consensus.paxos.multipaxos.state import Start
 from raycons.consensus.quorum import Index
 from raycons.member.storage.layout import LogBase, put_proposals, restore_slots
 from raycons.member.storage.replica_storage import ReplicaStorage

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from raycons.cluster.supervision.creation import initial_configuration
-from raycons.consensus.paxos.multipaxos.leadership import Leadership
+from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.raft.replica import RaftReplica
 from raycons.lab import Experiment
 from raycons.lab.experiments import simulated
@@ -242,7 +242,7 @@ def test_lease_reads_return_after_a_handover_that_failed(
     with start(protocol, read_share=0.5) as x:
         with monkeypatch.context() as patch:
             patch.setattr(RaftReplica, "become_candidate", lambda *_, release: None)
-            patch.setattr(Leadership, "campaign", lambda *_, release: None)
+            patch.setattr(MultiPaxosReplica, "become_candidate", lambda *_, release: None)
             inject(x, "leader", "loss 25 %")
             x.run(2)
             x.heal()

@@ -8,6 +8,7 @@ from click.testing import CliRunner
 
 from raycons.buggify import buggify_points
 from raycons.cli.tools.simulate import command
+from raycons.consensus.paxos.multipaxos.leader import Leader as PaxosLeader
 from raycons.consensus.raft.leader import Leader
 from raycons.lab.simulation.nemesis.buggify import (
     MULTIPAXOS_BENDS,
@@ -50,9 +51,8 @@ def test_multipaxos_has_points_of_its_own() -> None:
     run = bent_run(1, bends, "multipaxos")
     engine = a_member(run).engine
     assert engine is not None
-    found = {
-        point for part in instrumented_parts(engine) for point, _ in buggify_points(type(part))
-    }
+    kinds = [PaxosLeader, *map(type, instrumented_parts(engine))]
+    found = {point for kind in kinds for point, _ in buggify_points(kind)}
     assert found == set(WRAPPERS) - {"early-snapshot"}
     reached: set[str] = set()
     for seed in range(4):

@@ -23,37 +23,45 @@ In each slot, the new leader proposes the reported value with the highest ballot
 may already be chosen. It fills the gaps with no-ops. Slots are chosen in any order, and applied in
 order. A replica that has missed some sends `CatchUp` to another, and gets `Chosen` or a snapshot.
 
-Reading order, and where the state is
--------------------------------------
+Reading order
+-------------
 
-`MultiPaxosReplica` is a single object, assembled from one class per duty. From `core` to `replica`,
-each class extends the previous one, and calls later ones through hooks. For the paper's algorithm,
-read `core`, `leadership`, `deciding` and `replica`. There, `receive` refuses an `Accept` with a
-lower ballot, and promises a higher one, before it calls the handler. The last column shows the
-state that a file maintains. Five more base classes are in `consensus`, which lists them.
+Four files contain the paper's algorithm:
 
-    messages          the messages above
-    ballots           a round and an id in one number
-    slots             the chosen prefix, open slots     `Slots`
-    eras              slots with the same acceptors     `Era`
-    interpreter       what a chosen entry means         `Interpreter`
-    clock             the time of new entries           `LeaderClock`
-    progress          a leader's view of a peer         `Progress`
-    core              invariants, writes, applying      `term`, `log`, `chosen`, `commit`, `eras`
-    leadership        phase 1                           `promised_us`, `reported`
-    deciding          phase 2                           `assigned`, `votes`, `progress`
-    delegating        phase 2 through proxy leaders     `handed`
-    learning          catching up                       `source`
-    reads             when a read is safe
-    snapshot          sending and installing state      `incoming`, `outgoing`
-    reconfiguration   changes of members and leader     `change_at`
-    isolation         a leader without replicas         `isolated`, `volunteer`
-    replica           ballot checks, dispatch, `drain`
-    proxy             a proxy leader, with no disk      `ProxyLeader`
-    proxy_times       how fast each proxy is            `ProxyTimes`
+    replica       `MultiPaxosReplica`   compares ballots, calls each handler, changes roles
+    campaign      `Campaign`            phase 1: collects promises, and what they report
+    leader        `Leader`              phase 2: proposes values, and counts who accepted them
+    acceptor      `Acceptor`            promises ballots, and accepts values
 
-Of this state, an acceptor stores its promise, its accepted proposals, and a lower bound of
-`commit`.
+They share the replica's state:
+
+    state         `PaxosState`          the promised ballot, the slots and the commit index
+
+An acceptor stores its promise, its accepted proposals, and a lower bound of the commit index.
+
+Each change of role is one method of `MultiPaxosReplica`. It creates a `Leader` when that role
+begins, and drops it when the role ends. The `Campaign` of a ballot is handed on to its leader,
+which also needs the promises of later acceptors. The other features are parts that own their state:
+
+    election          `Election`          when to campaign; pre-votes
+    learner           `Learner`           catching up
+    snapshots         `SnapshotSender`, `SnapshotReceiver`
+    reads             `PaxosReads`        when a read is safe
+    reconfiguration   `Reconfiguration`   changes of members
+    delegation        `Delegation`        phase 2 through proxy leaders
+    isolation         `Isolation`         a leader that reaches no replica
+
+`consensus.common` has the parts that Raft uses too. The remaining files are small and independent:
+
+    messages      the messages above
+    ballots       a round and an id in one number
+    slots         the chosen prefix, and the open slots
+    eras          slots with the same acceptors
+    interpreter   what a chosen entry means
+    clock         the time of new entries
+    progress      a leader's view of a peer
+    proxy         a proxy leader, which has no disk
+    proxy_times   how fast each proxy is
 
 Departures from the paper
 -------------------------
@@ -94,9 +102,9 @@ Without proxy leaders, a write takes one message delay less:
 In both forms, acceptors have no state machine, and replicas have no vote. That takes these rules:
 
 - Replicas learn chosen values from proxy leaders, perhaps before the leader does. So a read waits
-  for everything that the leader had proposed when the read was confirmed (`may_be_answered`).
+  for everything that the leader had proposed when the read was confirmed (`PaxosReads`).
 - Other members may also learn first that a change of acceptors is chosen, and elect another leader.
-  The leader serves no read while that is possible, not even by lease (`Reads.knows_past`).
+  The leader serves no read while that is possible, not even by lease (`knows_past`).
 - An acceptor has no state that could replace its log. It discards a slot only when a majority of
   the replicas has applied it and has the result on disk. So its log grows while they are down.
 - A proposer has only its ballots on disk. It keeps a slot in memory until a majority of the

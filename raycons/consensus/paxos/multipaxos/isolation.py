@@ -17,109 +17,88 @@ election after the leader has stepped down. A probe is an Ask because all releas
 
 from __future__ import annotations
 
-from random import Random
-
-from raycons.config import RaftSettings
+from raycons.consensus.common.leader import LeaderState
 from raycons.consensus.configuration import Duty
 from raycons.consensus.contract import NEVER
-from raycons.consensus.paxos.multipaxos.core import Start
-from raycons.consensus.paxos.multipaxos.messages import (
-    PROBE,
-    Ask,
-    AskReply,
-    Heartbeat,
-    HeartbeatReply,
-)
-from raycons.consensus.paxos.multipaxos.reconfiguration import Reconfiguration
+from raycons.consensus.paxos.multipaxos.messages import PROBE, Ask, AskReply
+from raycons.consensus.paxos.multipaxos.state import PaxosState
 from raycons.consensus.quorum import ReplicaId
 
 ABSTENTION_TIMEOUTS = 3  # for the acceptors to miss the leader, and for the standby's next pre-vote
 
 
-class Isolation(Reconfiguration):
-    """Replaces a leader that is cut off from all replicas."""
+class Isolation:
+    """What a leader, an acceptor or a standby knows about the leader's isolation."""
 
-    __slots__ = ("_make_way_at", "_probed_at", "_reached")  # see `Core`
-
-    def __init__(
-        self, id: ReplicaId, start: Start, settings: RaftSettings, random: Random, now: float
-    ) -> None:
-        super().__init__(id, start, settings, random, now)
+    def __init__(self, state: PaxosState) -> None:
+        self._state = state
+        self.isolated = False  # whether no replica answers the leader
+        self.volunteer: ReplicaId = 0  # a standby that offers to replace that leader
         self._make_way_at = NEVER  # when this leader makes way for `volunteer`
         self._probed_at = -NEVER
         self._reached: set[ReplicaId] = set()  # the members that answered the last probe
 
-    def leader_changed(self) -> None:
+    def forget_leader(self) -> None:
         """The next leader may reach the replicas."""
-        super().leader_changed()
         self.isolated, self.volunteer = False, 0
 
     # --- the leader -------------------------------------------------------------------------------
 
-    def beat(self, now: float) -> None:
-        """See Deciding; an isolated leader may step down instead."""
-        self.isolated = self.duty is Duty.PROPOSER and self._replicas_are_silent(now)
+    def make_way(self, leader: LeaderState, now: float) -> bool:
+        """Once a heartbeat: step down if isolated and a standby offers; return whether it did."""
+        state = self._state
+        self.isolated = state.duty is Duty.PROPOSER and self._replicas_are_silent(leader, now)
         if not self.isolated:
             self.volunteer = 0
-        if self.volunteer and now >= self._make_way_at:
-            self.step_down_for(self.volunteer, now, "no replica answers")
-            abstention_s = ABSTENTION_TIMEOUTS * self.settings.election_timeout_s
-            self.election_deadline += self.lease_s + abstention_s
-        else:
-            super().beat(now)
+        if not self.volunteer or now < self._make_way_at:
+            return False
+        leader.step_down_for(self.volunteer, now, "no replica answers")
+        abstention_s = state.lease_s + ABSTENTION_TIMEOUTS * state.settings.election_timeout_s
+        state.timer.postpone_to(state.timer.deadline + abstention_s)
+        return True
 
-    def _replicas_are_silent(self, now: float) -> bool:
-        timeout_s = self.settings.election_timeout_s
+    def note_volunteer(self, standby: ReplicaId, now: float) -> None:
+        """An acceptor reports an offer. A replica that has just restarted gets time to answer."""
+        if not self.volunteer:
+            self.volunteer = standby
+            self._make_way_at = now + self._state.settings.election_timeout_s
+
+    def _replicas_are_silent(self, leader: LeaderState, now: float) -> bool:
+        timeout_s = self._state.settings.election_timeout_s
         # A replica ignores a new leader until its lease promise to the previous one has expired.
-        since = now - timeout_s - max(timeout_s, self.lease_s)
-        replicas = self.configuration.playing(Duty.REPLICA)
-        return all(each.heard_at < since for id, each in self.progress.items() if id in replicas)
-
-    def receive_heartbeat_reply(
-        self, sender: ReplicaId, message: HeartbeatReply, now: float
-    ) -> None:
-        """See Deciding. A replica that has just restarted gets time to answer this leader, too."""
-        is_current = self.role == "leader" and message.ballot == self.term
-        if message.volunteer and is_current and not self.volunteer:
-            self.volunteer = message.volunteer
-            self._make_way_at = now + self.settings.election_timeout_s
-        super().receive_heartbeat_reply(sender, message, now)
+        since = now - timeout_s - max(timeout_s, self._state.lease_s)
+        replicas = self._state.configuration.playing(Duty.REPLICA)
+        return all(each.heard_at < since for id, each in leader.progress.items() if id in replicas)
 
     # --- acceptors and standbys -------------------------------------------------------------------
 
-    def receive_heartbeat(self, sender: ReplicaId, message: Heartbeat, now: float) -> None:
-        """See Deciding. An acceptor reports each offer only once, so none gets stale."""
-        super().receive_heartbeat(sender, message, now)
-        self.isolated, self.volunteer = message.isolated, 0
-        if message.isolated and self.id in self.proposers():
-            self._probe(now)
+    def note_offer(self, standby: ReplicaId) -> None:
+        """Keep a standby's offer for the answer to the leader's next heartbeat."""
+        self.volunteer = standby
 
-    def _probe(self, now: float) -> None:
-        timeout_s = self.settings.election_timeout_s
-        if now >= self._probed_at + timeout_s and not self.disk_silent(now, timeout_s):
+    def note_heartbeat(self, isolated: bool, now: float) -> None:
+        """A heartbeat was answered. An acceptor reports each offer once, so none gets stale."""
+        self.isolated, self.volunteer = isolated, 0
+        if isolated and self._state.id in self._state.proposers():
+            self.probe(now)
+
+    def probe(self, now: float) -> None:
+        """At most once per election timeout, test this standby's links."""
+        state = self._state
+        is_due = now >= self._probed_at + state.settings.election_timeout_s
+        if is_due and not state.disk_is_silent(now):
             self._probed_at, self._reached = now, set()
-            for peer in sorted({*self.electors(), *self.configuration.playing(Duty.REPLICA)}):
-                self.send(peer, Ask(PROBE, now))
+            for peer in sorted({*state.electors(), *state.configuration.playing(Duty.REPLICA)}):
+                state.outbox.send(peer, Ask(PROBE, now))
 
-    def receive_ask(self, sender: ReplicaId, message: Ask, now: float) -> None:
-        """See Leadership; an offer waits for the leader's next heartbeat."""
-        if message.volunteers:
-            self.volunteer = sender
-        else:
-            super().receive_ask(sender, message, now)
-
-    def receive_ask_reply(self, sender: ReplicaId, message: AskReply, now: float) -> None:
-        """See Leadership; volunteer once enough members have answered a probe."""
-        if message.ballot != PROBE:
-            super().receive_ask_reply(sender, message, now)
-            if message.isolated:
-                self._probe(now)
-        elif message.asked_at == self._probed_at and not self._reaches_enough():
+    def count_probe_answer(self, sender: ReplicaId, message: AskReply) -> None:
+        """Volunteer once enough members have answered the last probe."""
+        if message.asked_at == self._probed_at and not self._reaches_enough():
             self._reached.add(sender)
             if self._reaches_enough():
-                for acceptor in self.electors():
-                    self.send(acceptor, Ask(PROBE, volunteers=True))
+                for acceptor in self._state.electors():
+                    self._state.outbox.send(acceptor, Ask(PROBE, volunteers=True))
 
     def _reaches_enough(self) -> bool:
-        replicas = self.configuration.playing(Duty.REPLICA)
-        return bool(replicas & self._reached) and self.could_serve(self._reached)
+        replicas = self._state.configuration.playing(Duty.REPLICA)
+        return bool(replicas & self._reached) and self._state.could_serve(self._reached)

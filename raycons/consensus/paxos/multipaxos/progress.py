@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import deque
 
-from raycons.consensus.contract import NEVER
 from raycons.consensus.health import PeerHealth
 from raycons.consensus.quorum import Index
 
@@ -16,7 +15,6 @@ class Progress:
         "accepted",
         "acked_round",
         "beyond",
-        "catch_up_target",
         "checked_accepted",
         "checked_round",
         "health",
@@ -42,7 +40,6 @@ class Progress:
         self.inflight_bytes = 0
         self.heard_at = now
         self.health = PeerHealth()
-        self.catch_up_target = 0, -NEVER  # of a joining member: an index, and its deadline
         self.acked_round = 0  # the newest heartbeat that it confirmed
         self.checked_round = 0  # the last heartbeat at which the leader checked for lost messages
         self.checked_accepted: Index = 0  # the value of `accepted` at that check

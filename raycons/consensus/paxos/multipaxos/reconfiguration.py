@@ -14,157 +14,88 @@ The present leader promotes joining members and raises the version.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from random import Random
+from typing import TYPE_CHECKING
 
 import msgspec
 
-from raycons.config import RaftSettings
 from raycons.consensus import membership
-from raycons.consensus.changes import ConfigurationChanges
+from raycons.consensus.common.changes import Changes
 from raycons.consensus.configuration import Configuration, Role
-from raycons.consensus.contract import NEVER, Entry, EntryId, EntryKind
-from raycons.consensus.messages import TimeoutNow
-from raycons.consensus.paxos.multipaxos.core import Start
+from raycons.consensus.contract import EntryId, EntryKind
 from raycons.consensus.paxos.multipaxos.messages import Heartbeat
-from raycons.consensus.paxos.multipaxos.progress import Progress
-from raycons.consensus.paxos.multipaxos.snapshot import Snapshots
 from raycons.consensus.quorum import Index, ReplicaId
 
+if TYPE_CHECKING:
+    from raycons.consensus.paxos.multipaxos.leader import Leader
 
-class Reconfiguration(ConfigurationChanges, Snapshots):
-    """Changes members, and hands leadership over."""
 
-    def __init__(
-        self, id: ReplicaId, start: Start, settings: RaftSettings, random: Random, now: float
-    ) -> None:
-        super().__init__(id, start, settings, random, now)
-        self.change_at: Index = 0  # the slot of this leader's last change
-        self.command_at = -NEVER  # when a command was last proposed to this replica
+class Reconfiguration(Changes):
+    """The steps of a change of members."""
 
-    # --- configurations ---------------------------------------------------------------------------
+    leader: Leader
 
-    def settled(self) -> bool:
-        """Whether a new change may begin: the last one is in force, and this leader knows all of
-        them.
-        """
-        return (
-            self.commit >= self.term_start and self.commit >= self.change_at and len(self.eras) == 1
-        )
+    def __init__(self, leader: Leader) -> None:
+        super().__init__(leader)
+        self.slot: Index = 0  # of this leader's last change
 
-    def append_configuration(self, configuration: Configuration, now: float) -> EntryId:
+    def append(self, configuration: Configuration, now: float) -> EntryId:
         """Propose a configuration, which takes effect `window` slots later."""
         if configuration.joint:
             # Each slot belongs to one era, so the quorums of two eras need not intersect.
             configuration = membership.leave_joint(configuration)
-        data, version = msgspec.msgpack.encode(configuration), self.configuration.version
-        id = self.append_as_leader(EntryKind.CONFIGURATION, data, now, version=version)
-        self.change_at = id.index
+        data, version = (
+            msgspec.msgpack.encode(configuration),
+            self.leader.state.configuration.version,
+        )
+        id = self.leader.append(EntryKind.CONFIGURATION, data, now, version=version)
+        self.slot = id.index
         return id
 
-    def become_leader(self, now: float) -> None:
-        """Continue a change that an earlier leader began."""
-        self.change_at = 0
-        super().become_leader(now)
-        self._fill_window()
+    def fill_window(self) -> None:
+        """Propose no-ops up to the first slot of the newest era."""
+        self.leader.fill_through(self.leader.state.eras[-1].first)
 
-    def eras_changed(self, now: float) -> None:
-        """Take the next step of a change: contact the new members, or release the old ones."""
-        super().eras_changed(now)
-        if self.role != "leader":
+    def fill_window_unless_busy(self, now: float) -> None:
+        """During a change, fill the window, unless a command is likely to arrive soon."""
+        state = self.leader.state
+        is_busy = state.command_at < now < state.command_at + state.reply_timeout_s(now)
+        if self.leader.assigned or not is_busy:
+            self.fill_window()
+
+    def take_next_step(self, eras_changed: bool, now: float) -> None:
+        """More slots are chosen: continue a change of members, or a transfer."""
+        leader, state = self.leader, self.leader.state
+        if state.eras[-1].first == state.commit + 1:
+            leader.send_heartbeats(now)  # the next era waits for a quorum to know of this one's end
+        if leader.transferee in leader.progress and state.configuration.has_separate_roles:
+            leader.continue_transfer()  # these may be the last slots that it waits for
+        if not eras_changed:
             return
-        self._update_peers(now)
-        self.conclude(now)
-        self.heartbeat_due = now  # tell all members soon, so that the era can open
-        if len(self.eras) == 1 and self.id not in self.configuration.proposers:
-            self._step_down_as_removed(now)
+        leader.reads.restart_rounds()
+        farewell = Heartbeat(state.term, state.commit, leader.first_own, leader.rounds.newest)
+        for peer in leader.track_peers(now):
+            state.outbox.send(peer, farewell)
+        leader.campaign.conclude(now)  # asks the new acceptors for their promises
+        leader.schedule_heartbeats(now)  # so that the era can open soon
+        is_removed = len(state.eras) == 1 and state.id not in state.configuration.proposers
+        if is_removed and leader.is_current:
+            best = max(leader.successors(), key=lambda id: leader.held(leader.progress[id]))
+            leader.step_down_for(best, now, "removed from the configuration")
 
-    def propose_assigned(self, now: float) -> None:
-        """During a change, first fill the window, unless a command is likely to arrive soon."""
-        if len(self.eras) > 1 and (
-            self.assigned or not self.command_at < now < self.command_at + self.reply_timeout_s(now)
-        ):
-            self._fill_window()
-        super().propose_assigned(now)
-
-    def committed_further(self, entries: Sequence[Entry], now: float) -> None:
-        """Announce the end of an era at once, because the next one waits for a quorum to know."""
-        super().committed_further(entries, now)
-        if self.role == "leader" and self.eras[-1].first == self.commit + 1:
-            self.send_heartbeats(now)
-        if self.transferee in self.progress and self.configuration.has_separate_roles:
-            self.request_campaign()  # these may be the last slots that the transfer waits for
-
-    def _fill_window(self) -> None:
-        """Propose no-ops up to the first slot of the next era; see `_value_for`."""
-        self.next_slot = max(self.next_slot, self.eras[-1].first + 1)
-
-    def _update_peers(self, now: float) -> None:
-        """Start to send to new members, and send the commit index to those that leave."""
-        known = self.progress
-        self.track_peers(now)
-        farewell = Heartbeat(self.term, self.commit, self.first_own, self.round)
-        for peer in known:
-            if peer not in self.progress:
-                self.send(peer, farewell)
-
-    def peer_advanced(self, peer: ReplicaId, progress: Progress, now: float) -> None:
-        """A joining member, or the successor in a transfer, may have caught up."""
-        self._promote_if_caught_up(peer, progress, now)
-        if peer == self.transferee:
-            self.request_campaign()
-
-    def _promote_if_caught_up(self, peer: ReplicaId, progress: Progress, now: float) -> bool:
-        member = self.configuration.peer(peer)
-        if member is None or member.role != Role.JOINING or not self.settled() or self.transferee:
-            return False
-        if not self.has_caught_up(progress, self.commit, now):
-            return False
-        if progress.known < self.configuration_index:
-            return False  # in a short log, a member that has received nothing is not far behind
-        if progress.known < max(self.kept, self.term_start):
+    def promote_if_caught_up(self, peer: ReplicaId, now: float) -> None:
+        """Give a joining member its role once it has caught up."""
+        leader, state = self.leader, self.leader.state
+        member = state.configuration.peer(peer)
+        if member is None or member.role != Role.JOINING or not self.may_begin():
+            return
+        if not self.has_caught_up(peer, state.commit, now):
+            return
+        known = leader.progress[peer].known
+        if known < state.configuration_index:
+            return  # in a short log, a member that has received nothing is not far behind
+        if known < max(state.kept, leader.term_start):
             # Other members discard entries that a majority of the replicas keeps, so a new replica
             # must have all of them. An earlier leader may have reported more as kept than this one
             # knows, but nothing after `term_start`.
-            return False
-        self.append_configuration(membership.promote(self.configuration, peer), now)
-        return True
-
-    def _step_down_as_removed(self, now: float) -> None:
-        """The committed configuration excludes this leader: hand over to the most caught-up
-        successor.
-        """
-        if not self.progress:
-            return  # the last promise reported more than this replica knows: it no longer leads
-        others = [id for id in self.peers() if id in self.configuration.proposers]
-        best = max(others, key=lambda id: self.progress[id].held(self.first_own))
-        self.step_down_for(best, now, "removed from the configuration")
-
-    # --- handing over -----------------------------------------------------------------------------
-
-    def step_down_for(self, successor: ReplicaId, now: float, reason: str) -> None:
-        """Ask the successor to campaign, and stop leading whether or not it does."""
-        self.leases_ended = True
-        self.send(successor, TimeoutNow(self.term))
-        self.become_follower(0, now, reason)
-
-    def successors(self) -> list[ReplicaId]:
-        """The other proposers."""
-        return [id for id in self.peers() if id in self.configuration.proposers]
-
-    def held(self, progress: Progress) -> Index:
-        """The slot up to which the peer has a value in every slot."""
-        return progress.held(self.first_own)
-
-    def request_campaign(self) -> None:
-        """Ask the successor to campaign, once it has every slot."""
-        needed = self.next_slot - 1
-        if self.configuration.has_separate_roles and self.commit == needed:
-            # The last values are on their way, but it would only report them at a heartbeat.
-            # If they were lost, it learns them in phase 1.
-            needed -= self.settings.caught_up_entries
-        elif self.lossy_leader:
-            needed -= self.settings.caught_up_entries  # phase 1 is faster than this leader's links
-        if self.held(self.progress[self.transferee]) >= needed:
-            self.leases_ended = True  # no lease reads in this ballot: the message may arrive late
-            self.send(self.transferee, TimeoutNow(self.term))
+            return
+        self.append(membership.promote(state.configuration, peer), now)

@@ -173,7 +173,8 @@ class MultiPaxosInvariants(ReplicaAgreement):
         `now` is the time on the replica's own clock.
         """
         mirror = self._mirrors[replica.id]
-        if replica.role == "leader" and replica.term < self._last_led and replica.lease_holds(now):
+        leader = replica.leadership
+        if leader is not None and replica.term < self._last_led and leader.reads.lease_holds(now):
             raise Violation(
                 "lease-exclusivity",
                 f"leader {replica.id} of {ballot_text(replica.term)} holds a lease, but "
@@ -384,7 +385,7 @@ class MultiPaxosInvariants(ReplicaAgreement):
 
     def last_change(self, replica: MultiPaxosReplica) -> Index:
         """The slot of the last change of the configuration that the replica has proposed."""
-        return replica.change_at
+        return 0 if replica.leadership is None else replica.leadership.changes.slot
 
     # --- messages ---------------------------------------------------------------------------------
 

@@ -49,7 +49,7 @@ class MultiPaxosLocalStateChecker:
 
     def check_local_state(self, replica: MultiPaxosReplica, mirror: MultiPaxosDiskMirror) -> None:
         """Check that the replica counts no write as durable that it has not made."""
-        if replica.durable_number > replica.write_number:
+        if replica.durable_number > replica.outbox.write_number:
             raise Violation("own-disk", f"replica {replica.id} counts a write that it never made")
 
     def check_effects(self, replica: MultiPaxosReplica, effects: Sequence[Effect]) -> None:
@@ -62,7 +62,8 @@ class MultiPaxosLocalStateChecker:
 
     def _on_elected(self, replica: MultiPaxosReplica, ballot: int) -> None:
         for other, clock, _ in self._lives.values():
-            if other.role == "leader" and other.term < ballot and other.lease_holds(clock()):
+            leader = other.leadership
+            if leader is not None and other.term < ballot and leader.reads.lease_holds(clock()):
                 raise Violation(
                     "lease-exclusivity",
                     f"replica {replica.id} leads {ballot_text(ballot)}, while leader {other.id} of "

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
+from raycons.consensus.common.leader import LeaderState
 from raycons.consensus.paxos.multipaxos import eras
+from raycons.consensus.paxos.multipaxos.acceptor import Acceptor
+from raycons.consensus.paxos.multipaxos.campaign import Campaign
 from raycons.consensus.paxos.multipaxos.clock import LeaderClock
-from raycons.consensus.paxos.multipaxos.core import Core
-from raycons.consensus.paxos.multipaxos.deciding import Deciding
-from raycons.consensus.paxos.multipaxos.delegating import Delegating
 from raycons.consensus.paxos.multipaxos.eras import Era
 from raycons.consensus.paxos.multipaxos.interpreter import Interpreter
-from raycons.consensus.paxos.multipaxos.leadership import Leadership
-from raycons.consensus.paxos.multipaxos.learning import Learning
+from raycons.consensus.paxos.multipaxos.leader import Leader
 from raycons.consensus.paxos.multipaxos.proxy import ProxyLeader
-from raycons.consensus.paxos.multipaxos.reads import Reads
+from raycons.consensus.paxos.multipaxos.reads import PaxosReads
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.paxos.multipaxos.slots import Slots
+from raycons.consensus.paxos.multipaxos.state import PaxosState
 from raycons.consensus.shapes import Sizes
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
@@ -28,7 +28,7 @@ COMPARTMENTS = "Scaling Replicated State Machines with Compartmentalization"
 @mutant(f"{SIMPLE}, section 2.5: stable storage", scenarios.dueling_candidates)
 def promise_forgotten(patch: Patch) -> None:
     """Promises are not written to disk, so a restart forgets them."""
-    patch.edit(Core.promise, "self.hard_state_dirty = True", "pass")
+    patch.edit(PaxosState.promise, "self.outbox.mark_hard_state_dirty()", "pass")
 
 
 @mutant(f"{SIMPLE}, P1a", scenarios.dueling_candidates)
@@ -45,9 +45,9 @@ def accepted_below_the_promise(patch: Patch) -> None:
 def own_value_though_one_was_accepted(patch: Patch) -> None:
     """A new leader proposes its own commands in slots where others may be chosen."""
     patch.edit(
-        Deciding.become_leader,
-        "self.next_slot = max([self.commit, *self.reported]) + 1",
-        "self.next_slot = self.commit + 1\n    self.reported = {}",
+        Leader.__init__,
+        "self.next_slot = max([state.commit, *campaign.reported]) + 1",
+        "self.next_slot = state.commit + 1\n    campaign.reported = {}",
     )
 
 
@@ -55,7 +55,7 @@ def own_value_though_one_was_accepted(patch: Patch) -> None:
 def value_of_the_lowest_proposal(patch: Patch) -> None:
     """Of the values accepted in a slot, a new leader proposes the one with the lowest ballot."""
     patch.edit(
-        Leadership._note_reported,
+        Campaign.note_reported,
         "proposal.ballot > known.ballot",
         "proposal.ballot < known.ballot",
     )
@@ -86,16 +86,16 @@ def sizes_kept_when_a_voter_joins(patch: Patch) -> None:
 )
 def slot_lease_of_who_can_prepare(patch: Patch) -> None:
     """A quorum of phase 1 is enough for a lease, though another such quorum can elect a leader."""
-    patch.edit(Reads.lease_holds, "self.chosen_by", "self.prepared_by")
+    patch.edit(PaxosReads.lease_holds, "state.chosen_by", "state.prepared_by")
     # Candidates first ask a quorum that can also choose values. It would always include an acceptor
     # that is bound by the lease, and so hide the mistake.
-    patch.edit(Core.could_serve, " and self.chosen_by(granted)", "")
+    patch.edit(PaxosState.could_serve, " and self.chosen_by(granted)", "")
 
 
 @mutant("a promise reports how far its sender's log is compacted", scenarios.small_logs)
 def slot_reused_after_compaction(patch: Patch) -> None:
     """A candidate leads though it lacks slots that others have already compacted."""
-    patch.edit(Leadership.conclude, "if through > self.proposed():", "if through < 0:")
+    patch.edit(Campaign.conclude, "if through > state.last_used_slot():", "if through < 0:")
 
 
 @mutant(
@@ -104,7 +104,7 @@ def slot_reused_after_compaction(patch: Patch) -> None:
 def hole_skipped_in_execution(patch: Patch) -> None:
     """A replica skips a slot that is not known to be chosen if a later one is."""
     patch.edit(
-        Core.advance,
+        PaxosState.advance,
         "while self.commit + 1 in chosen:\n",
         "while chosen and max(chosen) > self.commit:\n"
         "        if self.commit + 1 not in chosen:\n"
@@ -118,33 +118,33 @@ def hole_skipped_in_execution(patch: Patch) -> None:
 @mutant("dissertation on Raft, section 6.4.1: bounded clock drift", scenarios.leased_with_drift)
 def slot_lease_without_a_margin(patch: Patch) -> None:
     """The leader's lease is as long as the promise, though an acceptor's clock may be faster."""
-    patch.edit(Reads.round_confirmed, "* (1 - self.settings.lease_margin)", "* 1.0")
+    patch.edit(LeaderState.record_echo, "* (1 - self.state.settings.lease_margin)", "* 1.0")
 
 
 @mutant("a lease ends when its leader hands over", scenarios.leased_with_transfers)
 def slot_lease_kept_during_transfer(patch: Patch) -> None:
     """A leader still reads by its lease after it has told another replica to campaign."""
-    patch.edit(Reads.lease_holds, "self.leases_ended or", "")
+    patch.edit(PaxosReads.lease_holds, "leader.leases_ended or", "")
 
 
 @mutant("another ballot may have another value", scenarios.stale_leaders)
 def watermark_trusted_in_another_ballot(patch: Patch) -> None:
     """A follower considers its accepted values chosen, even those of another ballot."""
     patch.edit(
-        Core.learn_watermark, "held is not None and held.ballot == ballot", "held is not None"
+        Acceptor._learn_watermark, "held is not None and held.ballot == ballot", "held is not None"
     )
 
 
 @mutant(f"{SIMPLE}, section 2.5: stable storage")
 def slot_acknowledged_before_fsync(patch: Patch) -> None:
     """An acceptor answers before its write is on disk."""
-    patch.edit(Deciding.send_acknowledgement, "self.after_everything()", "0")
+    patch.edit(Acceptor.send_acknowledgement, "state.after_everything()", "0")
 
 
 @mutant(f"{SIMPLE}, section 2.5: stable storage", scenarios.dueling_candidates)
 def promised_before_fsync(patch: Patch) -> None:
     """An acceptor sends a promise before it is on disk."""
-    patch.edit(Leadership.receive_prepare, "self.after_everything()", "0")
+    patch.edit(Acceptor.receive_prepare, "state.after_everything()", "0")
 
 
 @mutant(
@@ -152,17 +152,13 @@ def promised_before_fsync(patch: Patch) -> None:
 )
 def ballot_used_before_it_is_on_disk(patch: Patch) -> None:
     """A candidate may use the same ballot again after a restart."""
-    patch.edit(
-        Leadership._prepare,
-        "self.reply(peer, Prepare(self.term, first, self.campaign_released))",
-        "self.send(peer, Prepare(self.term, first, self.campaign_released))",
-    )
+    patch.edit(Campaign._prepare, "outbox.reply(", "outbox.send(")
 
 
 @mutant("Paxos Made Live, 2007: all that was accepted", scenarios.duplicated_small_appends)
 def promise_cut_short(patch: Patch) -> None:
     """A promise that is too large for one message is sent as complete."""
-    patch.edit(Leadership._accepted_from, "return held, slot", "return held, 0")
+    patch.edit(Acceptor._accepted_from, "return held, slot", "return held, 0")
 
 
 @mutant("Reconfiguring a State Machine, 2010, section 3", scenarios.membership_churn)
@@ -174,7 +170,7 @@ def reconfiguration_at_once(patch: Patch) -> None:
 @mutant("old acceptors may be removed once the new ones serve", scenarios.membership_churn)
 def era_opened_without_its_past(patch: Patch) -> None:
     """New acceptors take over before a quorum of them holds all earlier slots."""
-    patch.edit(Deciding.may_propose, "slot != era.first or", "True or")
+    patch.edit(Leader.may_propose, "slot != era.first or", "True or")
 
 
 @mutant("values accepted after a snapshot may already be chosen", scenarios.small_logs)
@@ -187,14 +183,14 @@ def snapshot_empties_the_slots_above(patch: Patch) -> None:
 @mutant("a deposed leader may not know it yet", scenarios.stale_leaders)
 def slot_read_without_asking_anybody(patch: Patch) -> None:
     """A leader reads without confirming that it still leads."""
-    patch.edit(Reads.lease_holds, "return self.chosen_by(bound | {self.id})", "return True")
-    patch.edit(Reads.lease_holds, "if not self.lease_s or", "if")
+    patch.edit(PaxosReads.lease_holds, "return state.chosen_by(bound | {state.id})", "return True")
+    patch.edit(PaxosReads.lease_holds, "if not state.lease_s or", "if")
 
 
 @mutant("a read must see what earlier leaders committed", scenarios.stale_leaders)
 def slot_read_before_the_past_is_known(patch: Patch) -> None:
     """A new leader reads before the values that it proposes again are chosen."""
-    patch.edit(Reads.knows_past, "self.commit >= self.term_start and", "")
+    patch.edit(PaxosReads.knows_past, "state.commit >= leader.term_start and", "")
 
 
 @mutant(f"{COMPARTMENTS}, section 3.1: proxy leaders", scenarios.separate_roles)
@@ -211,7 +207,7 @@ def proxy_settles_one_short(patch: Patch) -> None:
 @mutant("replicas learn of chosen values before the leader does", scenarios.separate_roles)
 def read_at_what_the_leader_knows(patch: Patch) -> None:
     """A read waits only for what the leader knows to be chosen, though clients may know more."""
-    patch.edit(Delegating.may_be_answered, "if self.configuration.has_separate_roles", "if False")
+    patch.edit(PaxosReads.read_index, "if state.configuration.has_separate_roles", "if False")
 
 
 @mutant(
@@ -219,7 +215,9 @@ def read_at_what_the_leader_knows(patch: Patch) -> None:
 )
 def log_cut_before_replicas_have_it(patch: Patch) -> None:
     """Acceptors drop chosen values before most replicas hold them."""
-    patch.edit(Learning.apply_kept, "self.kept if self.duty.logs", "self.commit if self.duty.logs")
+    patch.edit(
+        PaxosState.apply_kept, "self.kept if self.duty.logs", "self.commit if self.duty.logs"
+    )
 
 
 @mutant(
@@ -227,16 +225,14 @@ def log_cut_before_replicas_have_it(patch: Patch) -> None:
 )
 def knowledge_in_memory_only(patch: Patch) -> None:
     """Acceptors and replicas report chosen slots that they no longer know after a restart."""
-    patch.edit(
-        Core.flush_writes, "self.hard_state_dirty or self.duty.vouches", "self.hard_state_dirty"
-    )
+    patch.edit(PaxosState.flush_writes, "is_dirty or self.duty.vouches", "is_dirty")
 
 
 @mutant("raycons up to 0.7.0", scenarios.separate_roles_with_failing_leaders)
 def void_change_stored(patch: Patch) -> None:
     """Proposers and acceptors store a void change of members, and adopt it when they restart."""
     patch.edit(
-        Learning.apply_kept,
+        PaxosState.apply_kept,
         "self.at_applied.interpret(entry)",
         "Entry(*(it := self.at_applied.interpret(entry)).id, entry.kind if entry.kind == 2 "
         "else it.kind, it.machine, it.version, it.time_us, entry.data)",
@@ -248,8 +244,8 @@ def time_jumps_with_an_old_proposal(patch: Patch) -> None:
     """A deposed leader's proposal sets the time, even behind the entries of a later leader."""
     patch.edit(Interpreter.interpret, "entry.version >= ORDERED_BALLOTS", "False")
     patch.edit(
-        Deciding.become_leader,
-        "self.at_commit.time_us",
-        "max([self.at_commit.time_us, *(it.entry.time_us for it in self.reported.values())])",
+        Leader.__init__,
+        "state.at_commit.time_us",
+        "max([state.at_commit.time_us, *(it.entry.time_us for it in campaign.reported.values())])",
     )
     patch.edit(LeaderClock.__init__, "= False", "= True")

@@ -14,7 +14,10 @@ from random import Random
 from typing import Any
 
 from raycons.buggify import buggify_points
-from raycons.consensus.contract import Replica
+from raycons.consensus.common.leader import LeaderState
+from raycons.consensus.common.state import ReplicaState
+from raycons.consensus.paxos.multipaxos.election import Election
+from raycons.consensus.paxos.multipaxos.learner import Learner
 from raycons.consensus.paxos.multipaxos.messages import Ask
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import ReplicaId, majority
@@ -63,8 +66,7 @@ class Buggifier:
         for part in instrumented_parts(engine):
             self._wrap(part)
         replica: Any = engine.replica
-        if hasattr(replica, "leadership"):
-            replica.become_leader = partial(self._become_leader, replica, replica.become_leader)
+        replica.become_leader = partial(self._become_leader, replica, replica.become_leader)
 
     def _become_leader(self, replica: Any, elect: Callable[[float], None], now: float) -> None:
         elect(now)
@@ -134,14 +136,14 @@ class Buggifier:
 
     def minimal_quorum(
         self,
-        leader: Any,
+        leader: LeaderState,
         send: Callable[..., bool],
         peer: ReplicaId,
         progress: Any,
         now: float,
     ) -> bool:
         """For a while, send entries only to the smallest quorum."""
-        replica = getattr(leader, "state", leader)
+        replica = leader.state
         until, favoured = getattr(replica, "_favoured", NO_FAVOURED_QUORUM)
         if now < until:
             return peer in favoured and send(peer, progress, now)
@@ -153,7 +155,7 @@ class Buggifier:
 
     def needless_snapshot(
         self,
-        replica: MultiPaxosReplica,
+        learner: Learner,
         tell: Callable[[ReplicaId, int, float], None],
         to: ReplicaId,
         first: int,
@@ -161,13 +163,13 @@ class Buggifier:
     ) -> None:
         """Send a snapshot to a replica that the log could still bring up to date."""
         if self.should_fire("needless-snapshot"):
-            replica.begin_snapshot(to, now)
+            learner.outgoing.begin(to, now)
         else:
             tell(to, first, now)
 
     def lagging_candidate(
         self,
-        replica: MultiPaxosReplica,
+        election: Election,
         is_far_ahead: Callable[[Ask, float], bool],
         ask: Ask,
         now: float,
@@ -175,7 +177,7 @@ class Buggifier:
         """Let a replica campaign though it is far behind, as earlier releases do."""
         return is_far_ahead(ask, now) and not self.should_fire("lagging-candidate")
 
-    def _smallest_quorum(self, replica: Replica) -> frozenset[ReplicaId]:
+    def _smallest_quorum(self, replica: ReplicaState) -> frozenset[ReplicaId]:
         configuration = replica.configuration
         if configuration.shape != Majorities():
             fewest = set(configuration.voters)
@@ -205,11 +207,8 @@ class Buggifier:
         """Make a follower's election timeout much too short."""
         reset(now)
         if self.should_fire("impatient-election"):
-            deadline = now + self._random.random() * (replica.settings.election_timeout_s / 4)
-            if isinstance(replica, MultiPaxosReplica):
-                replica.election_deadline = deadline
-            else:
-                replica.timer.deadline = deadline
+            longest_s = replica.settings.election_timeout_s / 4
+            replica.timer.deadline = now + self._random.random() * longest_s
 
     def smallest_chunk(
         self,
@@ -226,9 +225,12 @@ class Buggifier:
 
 
 def instrumented_parts(engine: Engine) -> tuple[object, ...]:
-    """The objects of a member that have marked methods; some are private."""
+    """The objects of a member that have marked methods, except its leader; some are private."""
     replica, storage = engine.replica, engine._storage
-    return replica, replica.log, storage._size, storage.state, engine._applier
+    parts = replica, replica.log, storage._size, storage.state, engine._applier
+    if isinstance(replica, MultiPaxosReplica):
+        return *parts, replica.election, replica.learner
+    return parts
 
 
 def draw_rates(random: Random, points: Mapping[str, float] = POINTS) -> dict[str, float]:

@@ -43,7 +43,7 @@ class MemberProcess:
     address that differs from the id.
     """
 
-    # As in `raft.core`, a small `__dict__` makes calls faster. An tracer needs the `__dict__`.
+    # As in `ReplicaState`, a small `__dict__` makes calls faster. A tracer needs the `__dict__`.
     __slots__ = (
         "__dict__", "_asked_sync", "_book", "_clients", "_counted", "_due_at", "_endpoints",
         "_greeting", "_inbox", "_known_configuration", "_make_machine", "_met", "_network",

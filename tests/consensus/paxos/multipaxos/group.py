@@ -26,9 +26,9 @@ from raycons.consensus.contract import (
     StreamSnapshot,
 )
 from raycons.consensus.messages import SnapshotChunk
-from raycons.consensus.paxos.multipaxos.core import Start
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.paxos.multipaxos.slots import Slots
+from raycons.consensus.paxos.multipaxos.state import Start
 
 SETTINGS = RaftSettings(election_timeout_s=1.0, heartbeat_interval_s=0.1, thrift_s=0.0)
 Message = tuple[int, int, Any]  # from, to, what
@@ -103,7 +103,7 @@ class Group:
 
     def elect(self, id: int) -> None:
         """Let the election timer of one replica come due, and everything settle."""
-        self[id].tick(max(self.now, self[id].election_deadline))
+        self[id].tick(max(self.now, self[id].timer.deadline))
         self.run()
         assert self[id].role == "leader", self[id].role
 

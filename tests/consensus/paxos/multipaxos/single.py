@@ -8,10 +8,10 @@ from typing import Any
 from raycons.config import RaftSettings
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.contract import EntryId, HardState, Proposal, Send
-from raycons.consensus.paxos.multipaxos.core import Start
 from raycons.consensus.paxos.multipaxos.messages import Promise
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.paxos.multipaxos.slots import Slots
+from raycons.consensus.paxos.multipaxos.state import Start
 
 from .group import SETTINGS, voters
 from .test_replica import NOW
@@ -52,12 +52,12 @@ def recipients(one: MultiPaxosReplica, kind: type, now: float = NOW) -> list[int
 
 def sync(one: MultiPaxosReplica) -> None:
     one.drain(NOW)
-    one.durable(one.write_number, NOW)
+    one.durable(one.outbox.write_number, NOW)
 
 
 def campaign(one: MultiPaxosReplica) -> MultiPaxosReplica:
     """Begin phase 1, with the replica's own promise on disk."""
-    one.campaign(NOW, release=False)
+    one.become_candidate(NOW, release=False)
     sync(one)
     return one
 
@@ -66,7 +66,11 @@ def promise(
     one: MultiPaxosReplica, sender: int, *accepted: Proposal, next: int = 0, base: int = 0
 ) -> None:
     """Deliver the piece of a promise that the replica has asked `sender` for."""
-    one.receive(sender, Promise(one.term, one.asked_from[sender], accepted, next, base, base), NOW)
+    one.receive(
+        sender,
+        Promise(one.term, one.election.campaign.asked_from[sender], accepted, next, base, base),
+        NOW,
+    )
 
 
 def elect(one: MultiPaxosReplica, *acceptors: int) -> MultiPaxosReplica:

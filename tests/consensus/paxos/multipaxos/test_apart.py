@@ -116,7 +116,7 @@ def test_another_proxy_gets_the_slots_of_a_dead_one_accepted(group: Apart) -> No
     group.propose(1, b"a")
     group.run()
     assert commands(group, 8) == []  # one of them was given it in vain
-    [lost] = {each.proxy for each in group[1].handed}
+    [lost] = {each.proxy for each in group[1].leadership.delegation.handed}
     group.cut_off(lost)
     group[1].connection_lost(lost, group.now)
     group.run()
@@ -454,10 +454,10 @@ def test_a_successor_that_alone_may_lead_finds_out(group: Apart) -> None:
 
 def test_nothing_more_is_forgotten_while_a_replica_may_have_been_replaced(group: Apart) -> None:
     succeed_8(group)
-    began = group[1].change_at
+    began = group[1].leadership.changes.slot
     # Of the promotion all learn but the leader, and the successor nothing after it.
     group.lost = lambda source, to, message: (
-        group[1].change_at > began
+        group[1].leadership.changes.slot > began
         and (to == 11 or type(message) is Settled or (to == 1 and type(message) is Accepted))
     )
     for _ in range(10):
@@ -532,7 +532,7 @@ def test_reads_wait_for_the_promises_of_the_next_acceptors() -> None:
         group[leader].connection_lost(proxy, group.now)
     group.run()
     for id in (7, 11):
-        group[id].catch_up_from(9, group.now)
+        group[id].learner.catch_up_from(9, group.now)
     for _ in range(4):
         group.beat(1)
     assert commands(group, 9)[-1] == b"new"  # its client is told

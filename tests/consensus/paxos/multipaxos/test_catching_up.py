@@ -10,13 +10,13 @@ from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.contract import (
     PersistAccepted,
 )
-from raycons.consensus.paxos.multipaxos.core import OPEN_WINDOWS
 from raycons.consensus.paxos.multipaxos.messages import (
     CatchUp,
     Chosen,
     Heartbeat,
     HeartbeatReply,
 )
+from raycons.consensus.paxos.multipaxos.state import OPEN_WINDOWS
 
 from .group import SETTINGS, voters
 from .single import (
@@ -83,7 +83,7 @@ def test_a_peers_position_follows_its_requests_and_its_reports() -> None:
     one = started(decided=5)
     one.receive(3, CatchUp(3), NOW)
     assert one.position_of(3) == 2
-    elect(one, 2).receive(3, HeartbeatReply(one.term, one.round, 0.0, 4, 4), NOW)
+    elect(one, 2).receive(3, HeartbeatReply(one.term, one.rounds.newest, 0.0, 4, 4), NOW)
     assert one.position_of(3) == 4
 
 

@@ -22,7 +22,7 @@ def group() -> Apart:
     group = Apart(founders())
     group.elect(1)
     group[1].settings = msgspec.structs.replace(group[1].settings, thrift_s=DEFER_S)
-    group[1].note_serving(8, group.now + 1.0)
+    group[1].routing.note_serving(8, group.now + 1.0)
     write(group, b"first")
     return group
 

@@ -31,7 +31,7 @@ from .test_replica import HIGH, LOW, NOW, entry
 
 def ask(one: MultiPaxosReplica) -> tuple[int, float]:
     """Let the election timer expire; return the ballot of the pre-vote, and the time."""
-    now = one.election_deadline
+    now = one.timer.deadline
     one.tick(now)
     return sends(one, Ask, now)[0].message.ballot, now
 
@@ -116,3 +116,21 @@ def test_a_pre_candidate_repeats_its_promise_without_resetting_its_timer() -> No
     deadline = one.next_deadline()
     one.receive(3, Prepare(HIGH, 1, 0), now)
     assert (recipients(one, Promise, now), one.next_deadline()) == ([3], deadline)
+
+
+def test_a_refused_quick_campaign_is_repeated_soon() -> None:
+    """The others may notice the dropped connection a little later."""
+    one = started()
+    one.receive(2, Heartbeat(LOW, 0, 1, 1), NOW)
+    sync(one)
+    one.connection_lost(2, NOW)
+    ballot, now = ask(one)
+    one.receive(3, AskReply(ballot, False, LOW, 0), now)
+    assert one.next_deadline() == now + 2 * SETTINGS.reconnect_stagger_s
+
+
+def test_a_suspended_campaign_does_not_resume_by_catching_up() -> None:
+    one = campaign(started())
+    _, now = ask(one)
+    one.receive(3, Chosen((entry(1, EARLIER),), 1), now)
+    assert (one.role, one.commit) == ("pre-candidate", 1)

@@ -74,7 +74,7 @@ def test_a_leader_hands_over_when_a_heartbeat_reply_completes_its_removal() -> N
     for slot in (8, 9):
         sync(one)
         for id in (2, 3):
-            one.receive(id, HeartbeatReply(one.term, one.round, 0.0, slot, slot), NOW)
+            one.receive(id, HeartbeatReply(one.term, one.rounds.newest, 0.0, slot, slot), NOW)
     assert (one.role, recipients(one, TimeoutNow)) == ("follower", [2])
 
 
@@ -95,5 +95,17 @@ def test_a_joining_member_is_not_promoted_while_it_is_far_behind() -> None:
     propose(one, *[b"x"] * count)
     one.receive(2, Accepted(one.term, ((1, count),), 0), NOW)
     for known, kinds in (0, set()), (1, {EntryKind.CONFIGURATION}):
-        one.receive(4, HeartbeatReply(one.term, one.round, 0.0, known, known), NOW)
+        one.receive(4, HeartbeatReply(one.term, one.rounds.newest, 0.0, known, known), NOW)
         assert {it.kind for send in sends(one, Accept) for it in send.message.entries} == kinds
+
+
+@pytest.mark.parametrize(("is_busy", "last"), [(True, 1), (False, 8)])
+def test_a_busy_leader_fills_the_window_with_its_next_command(is_busy: bool, last: int) -> None:
+    one = elect(started(), 2)
+    one.propose_change(lambda _: voters(1, 2), 0, NOW)
+    sync(one)
+    if is_busy:
+        one.note_command(NOW - 0.001)
+    one.receive(2, Accepted(one.term, ((1, 1),), 0), NOW)
+    one.drain(NOW)
+    assert one.last_used_slot() == last

@@ -22,7 +22,6 @@ from raycons.consensus.contract import (
 )
 from raycons.consensus.messages import TimeoutNow
 from raycons.consensus.paxos.multipaxos.ballots import DECIDED
-from raycons.consensus.paxos.multipaxos.core import Start
 from raycons.consensus.paxos.multipaxos.messages import (
     Accept,
     Accepted,
@@ -34,6 +33,7 @@ from raycons.consensus.paxos.multipaxos.messages import (
 )
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.paxos.multipaxos.slots import Slots
+from raycons.consensus.paxos.multipaxos.state import Start
 from tests.consensus.paxos.multipaxos.group import SETTINGS, Group, voters
 
 NOW = 50.0
@@ -46,7 +46,7 @@ def only_between(*ids: int) -> Any:
 
 def elect(group: Group, id: int) -> None:
     """As `Group.elect`, by one that must first be told how high others have promised."""
-    group[id].tick(max(group.now, group[id].election_deadline))
+    group[id].tick(max(group.now, group[id].timer.deadline))
     group.run()
     if group[id].role != "leader":
         group.elect(id)
@@ -66,7 +66,7 @@ def test_a_leader_that_learns_of_another_choice_does_not_announce_its_own() -> N
     group.propose(4, b"theirs")
     group.run()
     group.lost = lambda source, to, message: type(message) not in (CatchUp, Chosen)
-    group[3].catch_up_from(4, group.now)
+    group[3].learner.catch_up_from(4, group.now)
     group.run()
     assert group.data(3) == [b"theirs"]
     group.lost = only_between(1, 2, 3)
@@ -99,11 +99,11 @@ def test_a_late_word_to_campaign_releases_no_promise_to_a_later_leader() -> None
     group.now += 10
     group.elect(1)
     group.beat(1)
-    assert group[1].lease_holds(group.now)
+    assert group[1].leadership.reads.lease_holds(group.now)
     group.cut_off(1)
     group[3].receive(1, late[0], group.now)
     group.run()
-    assert group[3].role != "leader" or not group[1].lease_holds(group.now)
+    assert group[3].role != "leader" or not group[1].leadership.reads.lease_holds(group.now)
 
 
 def test_a_change_that_was_made_of_one_replaced_since_is_void() -> None:
@@ -152,7 +152,7 @@ def test_a_queued_change_does_not_undo_the_change_of_a_later_leader() -> None:
     for _ in range(3):
         group.beat(2)
     group.lost = lambda source, to, message: type(message) not in (CatchUp, Chosen)
-    group[3].catch_up_from(2, group.now)
+    group[3].learner.catch_up_from(2, group.now)
     group.run()
     assert group[3].configuration.voters == {1, 2, 3, 4, 5, 6}
     group.lost = only_between(1, 3)
@@ -176,8 +176,8 @@ def replacing(lease_s: float = 0.0) -> Group:
     group = Group(Configuration(peers, 5, window=2, lease_s=lease_s))
     group.now += 10
     group.cut_off(1)
-    group[3].tick(max(group.now, group[3].election_deadline))
-    while not group[3].change_at:
+    group[3].tick(max(group.now, group[3].timer.deadline))
+    while not (group[3].leadership and group[3].leadership.changes.slot):
         for node in group.nodes.values():
             group.drain(node)
         source, to, message = group.messages.popleft()
@@ -221,7 +221,7 @@ def test_a_promise_binds_against_a_leader_of_an_era_that_is_over() -> None:
     elect(group, 1)
     for _ in range(4):
         group.beat(1)
-    assert group[3].lease_holds(group.now)
+    assert group[3].leadership.reads.lease_holds(group.now)
     assert group[4].leader == 3
     group.now += 2
     group.beat(1)
@@ -233,7 +233,7 @@ def leader(configuration: Configuration, settings: RaftSettings = SETTINGS) -> M
     slots = Slots(None, EntryId(0, 0), 0)  # type: ignore[arg-type]
     start = Start(HardState(), slots, [(0, configuration)], 0)
     one = MultiPaxosReplica(1, start, settings, Random(1), NOW)
-    one.campaign(NOW, release=False)
+    one.become_candidate(NOW, release=False)
     settle(one)
     one.receive(2, Promise(one.term, 1, (), 0, 0, 0), NOW)
     assert one.role == "leader"
@@ -244,7 +244,7 @@ def leader(configuration: Configuration, settings: RaftSettings = SETTINGS) -> M
 def settle(one: MultiPaxosReplica) -> list[Effect]:
     """What it gives out; its disk is done with it at once."""
     effects = one.drain(NOW)
-    one.durable(one.write_number, NOW)
+    one.durable(one.outbox.write_number, NOW)
     return effects
 
 
@@ -255,13 +255,13 @@ def test_a_read_is_confirmed_by_the_acceptors_at_its_beginning() -> None:
     settle(one)
     one.read(7, NOW)
     settle(one)
-    asked = one.round
+    asked = one.rounds.newest
     # 2 accepted this before it promised 3, by whom it may have been chosen, and more, long ago.
     one.receive(2, Accepted(one.term, ((1, 1),), 0), NOW)
     one.receive(4, Promise(one.term, 2, (), 0, 0, 0), NOW)
     one.receive(4, HeartbeatReply(one.term, asked, 0.0, 0, 0), NOW)
     assert not [effect for effect in settle(one) if isinstance(effect, ReadReady)]
-    one.receive(4, HeartbeatReply(one.term, one.round, 0.0, 1, 1), NOW)
+    one.receive(4, HeartbeatReply(one.term, one.rounds.newest, 0.0, 1, 1), NOW)
     assert [effect for effect in settle(one) if isinstance(effect, ReadReady)] == [ReadReady(7, 1)]
 
 
@@ -271,7 +271,7 @@ def test_the_leader_commits_what_a_follower_reports_as_chosen() -> None:
         one.propose(data, 0, 1, NOW)
     settle(one)
     # A learner told it, for which no promise was asked: it will be sent none of this any more.
-    one.receive(2, HeartbeatReply(one.term, one.round, 0.0, 3, 3), NOW)
+    one.receive(2, HeartbeatReply(one.term, one.rounds.newest, 0.0, 3, 3), NOW)
     assert one.commit == 3
 
 
@@ -293,13 +293,13 @@ def test_a_lagging_replica_does_not_keep_the_entries_it_caught_up_in_memory() ->
     slots = Slots(None, EntryId(0, 0), 0)  # type: ignore[arg-type]
     start = Start(HardState(), slots, [(0, voters(1, 2, 3))], 0)
     one = MultiPaxosReplica(1, start, SETTINGS, Random(1), NOW)
-    one.campaign(NOW, release=False)
+    one.become_candidate(NOW, release=False)
     settle(one)
     chosen = [Entry(slot, 1, EntryKind.COMMAND, 0, 1, 0, b"x") for slot in range(1, 9)]
     held = tuple(Proposal(DECIDED, entry) for entry in chosen)
     one.receive(2, Promise(one.term, 1, held, 0, 8, 0), NOW)
     assert (one.role, one.commit) == ("leader", 8)
-    assert one.reported == {}
+    assert one.election.campaign.reported == {}
 
 
 def test_a_follower_reads_in_a_group_that_was_never_written_to() -> None:

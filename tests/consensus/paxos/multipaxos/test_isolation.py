@@ -83,9 +83,9 @@ def test_the_leader_stays_while_all_replicas_are_down_and_when_they_return() -> 
     group.heal()
     cut(group, [1], REPLICAS)  # they connect to the standbys first
     for _ in range(10):
-        if not group[1].volunteer:
+        if not group[1].isolation.volunteer:
             wait(group, 0.1)
-    assert group[1].volunteer and wait(group, 0.5) == [1]
+    assert group[1].isolation.volunteer and wait(group, 0.5) == [1]
     group.heal()
     assert (wait(group, 3), group[1].term) == ([1], ballot)
 

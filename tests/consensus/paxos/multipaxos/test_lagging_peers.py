@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raycons.consensus.paxos.multipaxos.core import OPEN_WINDOWS
 from raycons.consensus.paxos.multipaxos.messages import (
     Accept,
     Accepted,
     CatchUp,
     HeartbeatReply,
 )
+from raycons.consensus.paxos.multipaxos.state import OPEN_WINDOWS
 
 from .group import SETTINGS
 from .single import (
@@ -57,7 +57,7 @@ def test_a_follower_behind_the_compacted_log_gets_no_accepts_until_it_has_caught
     one.log.compact(1)
     one.propose(b"b", 0, 1, NOW)
     assert recipients(one, Accept) == [2]
-    one.receive(3, HeartbeatReply(one.term, one.round, 0.0, 1, 1), NOW)
+    one.receive(3, HeartbeatReply(one.term, one.rounds.newest, 0.0, 1, 1), NOW)
     assert recipients(one, Accept) == [3]
 
 
@@ -95,5 +95,5 @@ def test_slow_answers_count_as_distance_only_if_the_peer_has_caught_up(
     for _ in range(8):
         one.tick(now)
         now += 0.5
-        one.receive(3, HeartbeatReply(one.term, one.round, 0.0, known, known), now)
+        one.receive(3, HeartbeatReply(one.term, one.rounds.newest, 0.0, known, known), now)
     assert one.round_trips.excessive_s({3}, now) == distance_s

@@ -95,7 +95,7 @@ def test_values_chosen_in_a_new_era_displace_the_commands_that_wait_for_it() -> 
 def test_a_report_from_an_era_that_is_over_is_ignored() -> None:
     one = elect(started(successor=THREE, decided=8), 2)
     propose(one)
-    one.receive(2, HeartbeatReply(one.term, one.round, 0.0, 8, 8), NOW)
+    one.receive(2, HeartbeatReply(one.term, one.rounds.newest, 0.0, 8, 8), NOW)
     propose(one)
     one.receive(2, Accepted(one.term, ((9, 9),), 8), NOW)
     one.propose_change(membership.reserve, 1, NOW)
@@ -103,10 +103,10 @@ def test_a_report_from_an_era_that_is_over_is_ignored() -> None:
         sync(one)
         sync(one)
         one.receive(2, Accepted(one.term, ((10, last),), last), NOW)
-    assert (one.configuration_index, one.settled()) == (10, True)
+    assert (one.configuration_index, one.leadership.settled()) == (10, True)
     one.drain(NOW)
     promise(one, 3, Proposal(EARLIER, entry(9, EARLIER)))
-    assert (one.role, one.reported, proposed(one)) == ("leader", {}, {})
+    assert (one.role, one.election.campaign.reported, proposed(one)) == ("leader", {}, {})
 
 
 def test_a_value_that_is_known_to_be_chosen_outranks_every_report() -> None:

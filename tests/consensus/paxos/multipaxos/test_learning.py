@@ -72,11 +72,13 @@ def test_only_a_request_after_progress_gets_a_full_window(group: Group) -> None:
             answers.append(0)
         elif isinstance(message, Chosen):
             answers[-1] += 1
-            group[3].catch_up_from(2, group.now)  # a heartbeat must not start a second stream
+            group[3].learner.catch_up_from(
+                2, group.now
+            )  # a heartbeat must not start a second stream
         return False
 
     group.lost = lost
-    group[3].catch_up_from(2, group.now)
+    group[3].learner.catch_up_from(2, group.now)
     group.run()
     assert group[3].commit == group[2].commit
     assert answers == [1, WINDOW, WINDOW, WINDOW]

@@ -22,7 +22,7 @@ def group_with_a_long_promise() -> Group:
         entry = Entry(slot, LOW, EntryKind.COMMAND, 0, 1, 0, LARGE)
         group.nodes[2].slots[slot] = Proposal(LOW, entry)
     group.restart(2)
-    group[1].highest = LOW
+    group[1].election.highest = LOW
     return group
 
 
@@ -48,7 +48,7 @@ def leads(group: Group) -> bool:
 
 def test_one_ballot_suffices_while_a_long_promise_arrives_in_pieces() -> None:
     group = group_with_a_long_promise()
-    group[1].tick(group[1].election_deadline)
+    group[1].tick(group[1].timer.deadline)
     live(group, 2 * DELAY_S * (PIECES + 10), lambda: leads(group))
     assert group[1].role == "leader"
     assert round_of(group[1].term) == 2
@@ -65,7 +65,7 @@ def test_a_lost_piece_is_asked_for_again() -> None:
         return True
 
     group.lost = lost
-    group[1].tick(group[1].election_deadline)
+    group[1].tick(group[1].timer.deadline)
     live(group, 10 * DELAY_S * PIECES, lambda: leads(group))
     assert group[1].role == "leader"
     assert round_of(group[1].term) == 2
@@ -75,12 +75,12 @@ def test_a_leader_receives_all_pieces_of_a_long_promise() -> None:
     group = Group(voters(1, 2, 3))
     group.nodes[2].slots = group_with_a_long_promise().nodes[2].slots
     group.restart(2)
-    group[1].highest = LOW
+    group[1].election.highest = LOW
     group.cut_off(2)
     group.elect(1)
     group.heal()
-    live(group, 10 * DELAY_S * PIECES, lambda: 2 in group[1].promised_us)
-    assert 2 in group[1].promised_us
+    live(group, 10 * DELAY_S * PIECES, lambda: 2 in group[1].election.campaign.promised)
+    assert 2 in group[1].election.campaign.promised
 
 
 def test_pre_votes_are_refused_while_a_candidate_makes_progress() -> None:

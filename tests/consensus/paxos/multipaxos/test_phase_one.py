@@ -55,7 +55,7 @@ def test_a_retired_replica_neither_promises_nor_campaigns() -> None:
 def test_a_candidate_counts_its_own_promise_once_that_write_is_durable() -> None:
     one = started(voters(1))
     for _ in range(2):
-        one.campaign(NOW, release=False)
+        one.become_candidate(NOW, release=False)
         one.drain(NOW)
     roles = []
     for number in (1, 2):
@@ -68,7 +68,7 @@ def test_a_proposer_that_is_no_acceptor_reports_none_of_its_own_proposals() -> N
     one = elect(started(founders(), duty=Duty.PROPOSER), *ACCEPTORS)
     propose(one, b"reached no acceptor")
     one.become_follower(0, NOW, "stepped down")
-    assert campaign(one).reported == {}
+    assert campaign(one).election.campaign.reported == {}
 
 
 def test_a_promise_of_an_earlier_ballot_does_not_count() -> None:
@@ -95,7 +95,7 @@ def test_a_promise_counts_only_with_its_last_piece() -> None:
 def test_a_late_promise_resumes_the_campaign_with_its_earlier_reports() -> None:
     one = campaign(started(FIVE))
     promise(one, 2, REPORTED)
-    one.ask_acceptors(NOW, "timed out")
+    one.become_pre_candidate(NOW, "timed out")
     promise(one, 3)
     assert {send.message.entries for send in sends(one, Accept)} == {(REPORTED.entry,)}
 
@@ -147,20 +147,20 @@ def test_a_candidate_needs_the_old_acceptors_while_their_last_slot_is_open() -> 
 
 def test_a_leader_proposes_nothing_in_an_era_that_has_not_promised() -> None:
     one = elect(started(), 2)
-    one.append_as_leader(EntryKind.CONFIGURATION, msgpack.encode(voters(1, 4, 5)), NOW)
+    one.leadership.append(EntryKind.CONFIGURATION, msgpack.encode(voters(1, 4, 5)), NOW)
     propose(one, *[b"x"] * 8)
     one.receive(2, Accepted(one.term, ((1, 8),), 0), NOW)
     one.receive(4, HeartbeatReply(one.term, 1, 0.0, 8, 8), NOW)
     sync(one)
-    assert not one.may_propose(9)
+    assert not one.leadership.may_propose(9)
     promise(one, 4)
-    assert one.may_propose(9)
+    assert one.leadership.may_propose(9)
 
 
 def test_an_era_opens_once_its_quorum_has_the_last_slot_of_the_previous_one() -> None:
     one = elect(started(successor=voters(1, 4, 5), decided=8), 4)
     propose(one, b"x")
     one.receive(4, HeartbeatReply(one.term, 1, 0.0, 7, 7), NOW)
-    assert not one.may_propose(9)
+    assert not one.leadership.may_propose(9)
     one.receive(4, HeartbeatReply(one.term, 1, 0.0, 8, 8), NOW)
-    assert one.may_propose(9)
+    assert one.leadership.may_propose(9)

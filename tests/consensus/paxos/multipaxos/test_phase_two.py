@@ -105,7 +105,7 @@ def test_a_leader_counts_itself_only_for_the_writes_that_are_durable() -> None:
     for command in (b"a", b"b"):
         one.propose(command, 0, 1, NOW)
         one.drain(NOW)
-    one.durable(one.write_number - 1, NOW)
+    one.durable(one.outbox.write_number - 1, NOW)
     assert one.commit == 1
 
 

@@ -59,7 +59,7 @@ def test_sizes_follow_the_voters() -> None:
     assert isinstance(told, EntryId)
     for _ in range(4):
         group.beat(1)
-    assert group[1].settled()
+    assert group[1].leadership.settled()
     assert group[1].configuration.shape == Sizes(prepare=2, accept=2)
 
 

@@ -40,7 +40,7 @@ def test_a_read_waits_for_the_last_slot_that_an_earlier_leader_proposed(lease_s:
 
 def test_a_lease_ends_when_the_leader_asks_a_successor_to_campaign() -> None:
     one = elect(started(voters(1, 2, 3, lease_s=LEASE_S)), 2)
-    one.receive(2, HeartbeatReply(one.term, one.round, LEASE_S, 0, 0), NOW)
+    one.receive(2, HeartbeatReply(one.term, one.rounds.newest, LEASE_S, 0, 0), NOW)
     one.read(7, NOW)
     assert served(one) == [0]
     assert one.transfer(2, NOW) is None
@@ -53,9 +53,9 @@ def test_an_echo_of_an_earlier_ballot_confirms_no_read() -> None:
     one = elect(started(), 2)
     one.read(7, NOW)
     one.drain(NOW)
-    one.receive(2, HeartbeatReply(ballot_of(0, 1), one.round, 0.0, 0, 0), NOW)
+    one.receive(2, HeartbeatReply(ballot_of(0, 1), one.rounds.newest, 0.0, 0, 0), NOW)
     assert served(one) == []
-    one.receive(2, HeartbeatReply(one.term, one.round, 0.0, 0, 0), NOW)
+    one.receive(2, HeartbeatReply(one.term, one.rounds.newest, 0.0, 0, 0), NOW)
     assert served(one) == [0]
 
 
@@ -66,7 +66,7 @@ def test_an_acceptor_whose_disk_lost_slots_confirms_no_read() -> None:
     one.receive(2, Accepted(one.term, ((1, 1),), 0), NOW)
     one.read(7, NOW)
     one.drain(NOW)
-    one.receive(2, HeartbeatReply(one.term, one.round, 0.0, decided=0, last=0), NOW)
+    one.receive(2, HeartbeatReply(one.term, one.rounds.newest, 0.0, decided=0, last=0), NOW)
     assert served(one) == []
 
 
@@ -82,5 +82,5 @@ def test_a_window_full_of_commands_does_not_block_reads() -> None:
     one.read(7, NOW)
     one.drain(NOW)
     for id in ACCEPTORS:
-        one.receive(id, HeartbeatReply(one.term, one.round, 0.0, 0, 0), NOW)
+        one.receive(id, HeartbeatReply(one.term, one.rounds.newest, 0.0, 0, 0), NOW)
     assert served(one) == [one.window]

@@ -22,7 +22,6 @@ from raycons.consensus.contract import (
 )
 from raycons.consensus.messages import Retire, SnapshotChunk, TimeoutNow
 from raycons.consensus.paxos.multipaxos.ballots import DECIDED, ballot_of, owner_of, round_of
-from raycons.consensus.paxos.multipaxos.core import Start
 from raycons.consensus.paxos.multipaxos.messages import (
     Accept,
     Accepted,
@@ -37,6 +36,7 @@ from raycons.consensus.paxos.multipaxos.messages import (
 )
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.paxos.multipaxos.slots import Slots
+from raycons.consensus.paxos.multipaxos.state import Start
 from tests.consensus.paxos.multipaxos.group import SETTINGS, Group, voters
 
 LOW, HIGH = ballot_of(1, 2), ballot_of(2, 3)
@@ -66,9 +66,9 @@ def said(one: MultiPaxosReplica, to: int = 0) -> list[object]:
 def candidate(*held: Proposal, decided: int = 0) -> MultiPaxosReplica:
     """Replica 1 in the middle of phase 1, its own promise on disk."""
     one = replica(*held, decided=decided)
-    one.campaign(NOW, release=False)
+    one.become_candidate(NOW, release=False)
     one.drain(NOW)
-    one.durable(one.write_number, NOW)
+    one.durable(one.outbox.write_number, NOW)
     return one
 
 
@@ -86,8 +86,10 @@ def test_a_promise_leaves_when_it_is_on_disk() -> None:
     one = replica()
     one.receive(3, Prepare(HIGH, 1, 0), NOW)
     sends = [effect for effect in one.drain(NOW) if isinstance(effect, Send)]
-    assert [(type(send.message), send.after) for send in sends] == [(Promise, one.write_number)]
-    assert one.write_number == 1
+    assert [(type(send.message), send.after) for send in sends] == [
+        (Promise, one.outbox.write_number)
+    ]
+    assert one.outbox.write_number == 1
 
 
 def test_nothing_is_accepted_below_a_promise() -> None:
@@ -115,9 +117,9 @@ def test_a_promise_reports_all_accepted_values_in_pieces() -> None:
 def test_a_request_for_the_next_piece_of_a_promise_resets_the_election_timer() -> None:
     one = replica(Proposal(LOW, entry(3, LOW)), Proposal(LOW, entry(5, LOW)))
     one.receive(3, Prepare(HIGH, 1, 0), NOW)
-    later = one.election_deadline
+    later = one.timer.deadline
     one.receive(3, Prepare(HIGH, 5, 0), later)
-    assert one.election_deadline > later
+    assert one.timer.deadline > later
 
 
 def test_a_follower_that_hears_its_leader_promises_nobody() -> None:
@@ -160,10 +162,10 @@ def test_holes_are_filled_with_no_ops_and_values_keep_their_names() -> None:
 
 def test_no_ballot_is_used_before_it_is_on_disk() -> None:
     one = replica()
-    one.campaign(NOW, release=False)
+    one.become_candidate(NOW, release=False)
     sends = [effect for effect in one.drain(NOW) if isinstance(effect, Send)]
     assert sends
-    assert all(send.after == one.write_number for send in sends)
+    assert all(send.after == one.outbox.write_number for send in sends)
 
 
 def test_a_candidate_behind_the_compacted_log_installs_a_snapshot_before_it_leads() -> None:
@@ -181,7 +183,7 @@ def test_a_candidate_behind_the_compacted_log_installs_a_snapshot_before_it_lead
     group.now += 10
     seen: list[object] = []
     group.lost = lambda source, to, message: bool(seen.append(message))
-    group[3].is_far_ahead_of = lambda ask, now: False  # as in earlier releases
+    group[3].election.is_far_ahead_of = lambda ask, now: False  # as in earlier releases
     group.elect(1)
     assert any(isinstance(message, SnapshotChunk) for message in seen)
     accepted = [e.index for m in seen if isinstance(m, Accept) for e in m.entries]
@@ -205,7 +207,7 @@ def test_a_lower_rank_asks_first_when_the_leader_is_lost() -> None:
     group.elect(1)
     for id in (2, 3):
         group[id].connection_lost(1, group.now)
-    assert group[2].election_deadline < group[3].election_deadline < group.now + 0.02
+    assert group[2].timer.deadline < group[3].timer.deadline < group.now + 0.02
 
 
 # --- deciding and learning ------------------------------------------------------------------------
@@ -217,7 +219,7 @@ def test_slots_are_decided_out_of_order_and_applied_in_order() -> None:
     for data in (b"a", b"b"):
         one.propose(data, 0, 1, NOW)
     one.drain(NOW)
-    one.durable(one.write_number, NOW)
+    one.durable(one.outbox.write_number, NOW)
     one.receive(2, Accepted(one.term, ((2, 2),), 0), NOW)
     assert (one.commit, one.chosen) == (0, {2})
     one.receive(2, Accepted(one.term, ((1, 1),), 0), NOW)
@@ -263,7 +265,7 @@ def test_a_laggard_learns_from_any_replica() -> None:
     group.run()
     group.beat(1)
     group.cut_off(1)
-    group[3].catch_up_from(2, group.now)
+    group[3].learner.catch_up_from(2, group.now)
     group.run()
     assert group.data(3) == [b"a"]
 
@@ -281,7 +283,7 @@ def test_a_time_that_is_proposed_again_does_not_run_backwards() -> None:
     held = (Proposal(LOW, late), Proposal(LOW, early))
     one.receive(3, Promise(one.term, 1, held, 0, 0, 0), NOW)
     one.drain(NOW)
-    one.durable(one.write_number, NOW)
+    one.durable(one.outbox.write_number, NOW)
     one.receive(3, Accepted(one.term, ((1, 2),), 0), NOW)
     applied = [each for effect in one.drain(NOW) for each in getattr(effect, "entries", ())]
     assert [each.time_us for each in applied] == [900, 900]
@@ -313,8 +315,11 @@ def test_waiting_proposals_are_bounded() -> None:
     for _ in range(4):
         group.propose(1, b"x")
     group.run()
-    assert (group[1].last_proposed, group[1].next_slot) == (2, 5)  # two in the window, two behind
-    group[1].uncommitted_bytes = SETTINGS.max_uncommitted_bytes
+    assert (group[1].leadership.last_proposed, group[1].leadership.next_slot) == (
+        2,
+        5,
+    )  # two in the window, two behind
+    group[1].leadership.uncommitted_bytes = SETTINGS.max_uncommitted_bytes
     assert group[1].propose(b"x", 0, 1, group.now) == Refusal("overloaded", 1)
 
 
@@ -361,9 +366,9 @@ def test_a_late_answer_retires_nobody() -> None:
     one = candidate()
     one.receive(3, Promise(one.term, 1, (), 0, 0, 0), NOW)
     one.propose(b"a", 0, 1, NOW)
-    one.beat(NOW)
+    one.leadership.beat(NOW)
     one.drain(NOW)
-    early = HeartbeatReply(one.term, one.round, 0.0, 0, 0)  # sent before what follows
+    early = HeartbeatReply(one.term, one.rounds.newest, 0.0, 0, 0)  # sent before what follows
     one.receive(3, Accepted(one.term, ((1, 1),), 1), NOW)
     one.receive(3, early, NOW)
     assert not any(isinstance(message, Retire) for message in said(one))
@@ -416,7 +421,7 @@ def test_a_deposed_leader_steps_down_at_the_first_refusal() -> None:
     group.now += 10
     group.elect(2)
     group.heal()
-    group[1].beat(group.now)
+    group[1].leadership.beat(group.now)
     group.run()
     assert group[1].role == "follower"
     assert owner_of(group[2].term) == 2
@@ -464,7 +469,7 @@ def test_a_read_waits_for_a_quorum_and_for_the_past() -> None:
 def test_a_read_asks_no_more_than_a_quorum_while_that_answers() -> None:
     group = Group(voters(1, 2, 3))
     group.elect(1)
-    group[1].confirmations.interval_s = 0.01
+    group[1].rounds.recipients.interval_s = 0.01
     heard: list[tuple[int, int]] = []  # by whom, of which read
 
     def read(context: int, *silent: int) -> None:
@@ -506,7 +511,9 @@ def test_a_lease_ends_a_margin_before_the_promises(later_s: float, holds: bool) 
     group.now += 10  # since a restart forgets promises
     group.elect(1)
     group.beat(1)
-    assert group[1].lease_holds(group.now + later_s) is holds  # of 2.0 s, less a tenth
+    assert (
+        group[1].leadership.reads.lease_holds(group.now + later_s) is holds
+    )  # of 2.0 s, less a tenth
 
 
 def test_a_promise_to_a_leader_binds_though_its_connection_dropped() -> None:
@@ -515,7 +522,7 @@ def test_a_promise_to_a_leader_binds_though_its_connection_dropped() -> None:
     group.elect(1)
     group.beat(1)
     group[2].connection_lost(1, group.now)
-    assert not group[2].may_campaign(group.now + 1.9)
+    assert not group[2].election.may_campaign(group.now + 1.9)
     group[2].receive(3, Prepare(ballot_of(9, 3), 1, 0), group.now + 1.9)
     assert owner_of(group[2].term) == 1
 
@@ -531,7 +538,7 @@ def change(group: Group, leader: int, what: object) -> EntryId | Refusal:
 def test_reads_continue_after_the_only_confirming_follower_is_removed() -> None:
     group = Group(voters(1, 2, 3, window=4))
     group.elect(1)
-    group[1].confirmations.interval_s = 10.0
+    group[1].rounds.recipients.interval_s = 10.0
     group.cut_off(3)
     group[1].read(1, group.now)
     group.run()
@@ -559,7 +566,7 @@ def test_a_change_governs_a_window_later_and_waits_for_no_traffic() -> None:
     kinds = [each.kind for each in group.nodes[1].applied]
     assert kinds == [EntryKind.CONFIGURATION, *[EntryKind.NOOP] * 4]
     assert 3 not in group[3].proposers()  # it was told, and falls silent
-    assert group[1].settled()
+    assert group[1].leadership.settled()
 
 
 def test_an_era_opens_when_its_quorum_knows_the_past() -> None:
@@ -570,10 +577,10 @@ def test_an_era_opens_when_its_quorum_knows_the_past() -> None:
     assert isinstance(told, EntryId)
     for _ in range(3):
         group.now += 0.1
-        group[1].send_heartbeats(group.now)
+        group[1].leadership.send_heartbeats(group.now)
         group.run()
     opens = told.index + 4
-    assert group[1].commit == opens - 1 == group[1].last_proposed
+    assert group[1].commit == opens - 1 == group[1].leadership.last_proposed
     group.heal()
     for _ in range(4):
         group.beat(1)
@@ -584,21 +591,21 @@ def test_nothing_is_proposed_in_an_era_that_has_not_promised() -> None:
     slots = Slots(None, EntryId(9, LOW), 9)  # type: ignore[arg-type]
     eras = [(0, voters(1, window=4)), (6, voters(1, 2, window=4))]
     one = MultiPaxosReplica(1, Start(HardState(), slots, eras, 0), SETTINGS, Random(1), NOW)
-    one.campaign(NOW, release=False)
+    one.become_candidate(NOW, release=False)
     one.drain(NOW)
-    one.durable(one.write_number, NOW)
-    assert (one.role, one.promised_us) == (
+    one.durable(one.outbox.write_number, NOW)
+    assert (one.role, one.election.campaign.promised) == (
         "candidate",
         {1},
     )  # the lone one of the past is not enough
     one.receive(2, Promise(one.term, 10, (Proposal(LOW, entry(10, LOW)),), 0, 9, 9), NOW)
     assert one.role == "leader"
     one.drain(NOW)
-    assert one.last_proposed == 9  # until both know what came before
-    one.receive(2, HeartbeatReply(one.term, one.round, 0.0, 9, 10), NOW)
-    one.durable(one.write_number, NOW)
+    assert one.leadership.last_proposed == 9  # until both know what came before
+    one.receive(2, HeartbeatReply(one.term, one.rounds.newest, 0.0, 9, 10), NOW)
+    one.durable(one.outbox.write_number, NOW)
     one.drain(NOW)
-    assert one.last_proposed == 10
+    assert one.leadership.last_proposed == 10
     assert one.log.open[10].entry.term == LOW
 
 
@@ -663,7 +670,7 @@ def test_the_successor_of_the_only_member_learns_its_role_without_a_leader() -> 
     group.heal()
     assert group[2].proposers() == {1}
     for _ in range(3):
-        group.now = max(group.now, group[2].election_deadline)
+        group.now = max(group.now, group[2].timer.deadline)
         group[2].tick(group.now)
         group.run()
     assert group[2].role == "leader"

@@ -22,7 +22,7 @@ from raycons.consensus.paxos.multipaxos.messages import (
     Heartbeat,
 )
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
-from raycons.consensus.paxos.multipaxos.snapshot import PATIENCE
+from raycons.consensus.paxos.multipaxos.snapshots import PATIENCE
 
 from .group import SETTINGS
 from .single import (
@@ -83,7 +83,7 @@ def test_a_stream_to_a_silent_receiver_ends() -> None:
 def test_an_acceptor_never_sends_its_empty_state_to_a_replica() -> None:
     one = started(founders(), decided=5, duty=Duty.ACCEPTOR, id=5)
     for id in (6, 8):
-        one.begin_snapshot(id, NOW)
+        one.learner.outgoing.begin(id, NOW)
     assert effects(one, StreamSnapshot) == [StreamSnapshot(6, 0, 0)]
 
 

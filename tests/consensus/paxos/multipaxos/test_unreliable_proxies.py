@@ -48,7 +48,7 @@ def test_a_proxys_accept_names_the_leader_but_does_not_prove_that_it_is_alive() 
 def group() -> Apart:
     group = Apart(founders())
     group.elect(1)
-    group[1].note_serving(SERVING, group.now + 100)
+    group[1].routing.note_serving(SERVING, group.now + 100)
     return group
 
 

@@ -28,7 +28,7 @@ def deferring(roles: Roles) -> Apart:
 def group() -> Apart:
     """Replica 6 has a client, whose first command has just reached all members."""
     group = deferring(Roles(proxies=0))
-    group[1].note_serving(6, group.now + 1.0)
+    group[1].routing.note_serving(6, group.now + 1.0)
     write(group, b"first")
     return group
 
@@ -70,7 +70,7 @@ def test_deferred_values_have_a_deadline_of_their_own() -> None:
 
 
 def test_a_replica_is_not_deferred_because_its_command_took_long(group: Apart) -> None:
-    group[1].note_serving(7, group.now + DEFER_S / 4)
+    group[1].routing.note_serving(7, group.now + DEFER_S / 4)
     group.propose(1, b"a")
     group.drain(group.nodes[1])
     group.now += DEFER_S / 2
@@ -94,10 +94,10 @@ def test_the_loss_of_a_fast_acceptor_delays_one_commit_by_one_interval(group: Ap
 
 
 def test_the_leader_discards_nothing_that_it_has_deferred(group: Apart) -> None:
-    group.now = group[1].beat_due - DEFER_S / 2
+    group.now = group[1].leadership.beat_due - DEFER_S / 2
     for number in range(6):
         write(group, b"%d" % number)
-    group.now = group[1].beat_due
+    group.now = group[1].leadership.beat_due
     group[1].tick(group.now)
     group.run()
     assert group[1].log.base.index > 2
@@ -112,7 +112,7 @@ def test_a_replica_fetches_each_lost_value_from_the_leader(group: Apart) -> None
         group.beat(1)
         group.beat(1)
         assert (6, 1, CatchUp) in heard and commands(group, 6)[-1] == data
-        group[6].source = 1
+        group[6].learner.source = 1
         write(group, b"delivered")
 
 

@@ -91,7 +91,10 @@ class Script:
         self.step(1, crash=(1, 3))
         # Leader 2 promotes 7 in the slot of the put, and fails.
         self.step(0, start=(2, 4, 5, 7))
-        self.world.run(self.world.now + 5, lambda: bool(self.members[2].engine.replica.change_at))
+        second = self.members[2].engine.replica
+        self.world.run(
+            self.world.now + 5, lambda: bool(second.leadership and second.leadership.changes.slot)
+        )
         self.step(0.1, crash=(2,))
         # Leader 1 gets both changes chosen.
         self.step(2, crash=(5,), start=(1, 3))

@@ -1,0 +1,265 @@
+"""Delegation: phase 2 through proxy leaders, with separate roles.
+
+The leader assigns a slot to each command and forwards it. A proxy leader sends it to the acceptors,
+and reports when a quorum has accepted it (`proxy`). The leader's work therefore does not grow with
+the number of acceptors and replicas (Whittaker and others, "Scaling Replicated State Machines with
+Compartmentalization", VLDB 2021, section 3.1).
+
+A proxy leader's state is expendable. If it does not settle its slots in time, or its connection
+drops, another proxy gets the same values in the same ballot. A proxy that answers may still reach
+too few acceptors, so a late one gets no slots for a while. Neither does one that is clearly slower
+than another, or whose values do not reach the replicas.
+
+If the group has no proxies, or none is left, the leader does their work. It contacts the acceptors
+as with shared roles, and sends the chosen values to the replicas and the other proposers. Like a
+proxy, it defers the members that no client waits for.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from collections.abc import Collection
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+
+from raycons.consensus.configuration import Duty
+from raycons.consensus.contract import NEVER
+from raycons.consensus.paxos.multipaxos.eras import Era
+from raycons.consensus.paxos.multipaxos.messages import Chosen, Relay
+from raycons.consensus.paxos.multipaxos.proxy import Backlog
+from raycons.consensus.paxos.multipaxos.proxy_times import VALID_TIMEOUTS, ProxyTimes
+from raycons.consensus.quorum import Index, ReplicaId, committed_index
+
+if TYPE_CHECKING:
+    from raycons.consensus.paxos.multipaxos.leader import Leader
+
+PATIENCE = 2  # round trips to settle a slot; after that, another proxy gets it
+RECENT_RELAYS = 1024  # the leader remembers which proxy got each of these
+FETCH_TIMEOUTS = 3  # two fetches within this many election timeouts count against a proxy
+
+
+class Handed(NamedTuple):
+    """Slots that a proxy leader must get accepted."""
+
+    first: Index
+    last: Index
+    proxy: ReplicaId
+    at: float
+
+    @property
+    def slots(self) -> range:
+        """All slots, settled or not."""
+        return range(self.first, self.last + 1)
+
+
+class ProxyRouting:
+    """Whose turn it is among the proxies, and where clients wait; this outlasts a term."""
+
+    def __init__(self) -> None:
+        self.turn = 0
+        self.serving_until: dict[ReplicaId, float] = {}
+
+    def next_turn(self) -> None:
+        """Give the next slots to the next proxy."""
+        self.turn += 1
+
+    def note_serving(self, replica: ReplicaId, until: float) -> None:
+        """Clients wait at `replica`, so its entries must not be deferred before `until`."""
+        self.serving_until[replica] = max(until, self.serving_until.get(replica, until))
+
+    def serving(self, now: float) -> tuple[ReplicaId, ...]:
+        """The replicas at which clients wait."""
+        return tuple([id for id, until in self.serving_until.items() if now < until])
+
+
+class Delegation:
+    """A leader's use of proxies, or its work in their place."""
+
+    def __init__(self, leader: Leader, routing: ProxyRouting) -> None:
+        self._leader = leader
+        self._state = state = leader.state
+        self.routing = routing
+        self.proxies: list[ReplicaId] = []  # those that answer; they take turns
+        self.handed: list[Handed] = []
+        self._recent: deque[Handed] = deque(maxlen=RECENT_RELAYS)  # settled or not
+        self._last_handed: Index = state.commit
+        self._late: dict[ReplicaId, float] = {}  # until when a late proxy gets no slots
+        self._fetched_at: dict[ReplicaId, float] = {}  # when a replica last fetched a proxy's slot
+        self._blamed: dict[ReplicaId, ReplicaId] = {}  # the proxy last avoided for each replica
+        self._times = ProxyTimes(state.settings.election_timeout_s)
+        self._encoded: tuple[Era | None, bytes] = None, b""
+        # Without proxies:
+        self._last_direct: Index = 0  # the last slot that the leader proposed without one
+        self._announced: Index = state.commit  # chosen values up to here are sent, or deferred
+        self._awaited: dict[ReplicaId, Index] = {}  # the last slot that each replica may wait for
+        self.for_learners = Backlog()
+
+    def has_unsent(self) -> bool:
+        """Whether a proxy must get new slots, or the learners chosen values."""
+        if self._announced < self._last_direct and self._announced < self._state.commit:
+            return True
+        return bool(self.proxies) and self._last_handed < self._leader.last_proposed
+
+    def relay_new_slots(self, now: float) -> None:
+        """Send all new slots to one proxy."""
+        last = self._leader.last_proposed
+        if self._last_handed < last:
+            self._hand_on(self._last_handed + 1, last, now)
+            self._last_handed = last
+
+    def beat(self, now: float) -> None:
+        """Once a heartbeat: find what members may discard, and reassign unsettled slots."""
+        self._note_kept()
+        self._leader.deferral.include_all()  # the next drain discards what most acceptors have
+        self.routing.next_turn()
+        self._hand_on_again(now)
+
+    def flush(self, now: float) -> None:
+        """The term ends: send the deferred values, which learners would have to fetch."""
+        self._send_chosen(self._leader.progress, now)
+
+    # --- with proxies -----------------------------------------------------------------------------
+
+    def _hand_on(self, first: Index, last: Index, now: float) -> None:
+        """Assign these slots to some proxy, except those already chosen."""
+        state = self._state
+        first = max(first, state.commit + 1)
+        serving = self.routing.serving(now)
+        while first <= last:
+            era = state.era_at(first)
+            ends = [other.first - 1 for other in state.eras if other.first > first]
+            entries = state.log.run(first, min([last, *ends]), state.settings.max_append_bytes)
+            # A proxy can combine deferred entries only if they are consecutive. So it keeps its
+            # turn until the next heartbeat, unless there is work for several.
+            if first > state.commit + 1:
+                self.routing.next_turn()
+            proxy = self.proxies[self.routing.turn % len(self.proxies)]
+            relay = Relay(
+                state.term,
+                tuple(entries),
+                state.commit,
+                era.slot,
+                self._encode(era),
+                state.settings.thrift_s,
+                serving,
+            )
+            state.outbox.send(proxy, relay)
+            self.handed.append(Handed(first, entries[-1].index, proxy, now))
+            self._recent.append(self.handed[-1])
+            self._times.handed(proxy, first, now)
+            first = entries[-1].index + 1
+
+    def choose_proxies(self, now: float) -> None:
+        """Choose the proxies that answer, and are neither late nor slow."""
+        state = self._state
+        since, known = now - state.settings.election_timeout_s, self._leader.progress
+        answering = [
+            id
+            for id in sorted(state.configuration.proxies)
+            if id in known and known[id].heard_at > since and self._late.get(id, -NEVER) <= now
+        ]
+        self.proxies = self._times.fast(answering, now)
+        if self.proxies:
+            self._leader.deferral.reset()  # cancels its deadline
+
+    def _avoid(self, proxy: ReplicaId, timeouts: int, now: float) -> None:
+        until = now + timeouts * self._state.settings.election_timeout_s
+        self._late[proxy] = max(until, self._late.get(proxy, until))
+
+    def _encode(self, era: Era) -> bytes:
+        if self._encoded[0] is not era:
+            self._encoded = era, msgspec.msgpack.encode(era.configuration)
+        return self._encoded[1]
+
+    def _hand_on_again(self, now: float, lost: ReplicaId = 0) -> None:
+        """Reassign the slots of proxy `lost`, and those that no proxy has settled for a while."""
+        state = self._state
+        # The reply timeout follows the slowest peer, so a slow proxy would extend its own deadline.
+        fastest_s = max(self._times.fastest_s(now), state.settings.heartbeat_interval_s)
+        since = now - PATIENCE * min(state.reply_timeout_s(now), fastest_s)
+        for each in self.handed:
+            if each.at <= since and any(slot in self._leader.votes for slot in each.slots):
+                self._avoid(each.proxy, 1, now)
+                self._times.missed(each.proxy, each.at, now)
+        self.choose_proxies(now)
+        if not self.proxies:
+            # Everything that is not chosen goes to the acceptors at once, and to the next proxy
+            # that answers.
+            self.handed, self._last_handed = [], state.commit
+            return
+        handed, self.handed = self.handed, []
+        for each in handed:
+            if each.proxy == lost or each.at <= since:
+                self._hand_on(each.first, each.last, now)
+            elif each.last > state.commit:
+                self.handed.append(each)
+
+    def proxy_lost(self, proxy: ReplicaId, now: float) -> None:
+        """The connection to a proxy closed: reassign its slots."""
+        self._times.forget(proxy)
+        self._hand_on_again(now, proxy)
+
+    def note_settled(self, proxy: ReplicaId, last: Index, now: float) -> None:
+        """A proxy has settled slots up to `last`."""
+        self._times.settled(proxy, last, now)
+
+    def note_fetched(self, asker: ReplicaId, slot: Index, now: float) -> None:
+        """A member asks for a chosen slot. Avoid its proxy if clients keep waiting for fetches."""
+        state = self._state
+        handed = next((each for each in reversed(self._recent) if slot in each.slots), None)
+        if handed is None or handed.at >= self.routing.serving_until.get(asker, -NEVER):
+            return
+        if now < handed.at + state.settings.heartbeat_interval_s:
+            return  # the value may still be on its way
+        if now < self._late.get(self._blamed.get(asker, 0), -NEVER):
+            return  # another proxy does no better, so the replica itself loses messages
+        # One fetch proves little: a replica that has stalled may read its heartbeats first.
+        since = now - FETCH_TIMEOUTS * state.settings.election_timeout_s
+        earlier = self._fetched_at.get(handed.proxy, -NEVER)
+        if earlier < since:
+            self._fetched_at[handed.proxy] = now
+        elif earlier < handed.at:
+            self._blamed[asker] = handed.proxy
+            self._avoid(handed.proxy, VALID_TIMEOUTS, now)
+
+    # --- without proxies --------------------------------------------------------------------------
+
+    def inform_learners(self, now: float) -> None:
+        """Send the chosen values that no proxy sends; at once only where clients wait."""
+        serving = self.routing.serving(now)
+        if not self.proxies:
+            self._last_direct = self._leader.last_proposed
+            # A round trip to the acceptors may outlast `serving_until`.
+            self._awaited.update(dict.fromkeys(serving, self._leader.last_proposed))
+        waiting = [id for id, slot in self._awaited.items() if slot > self._announced]
+        self._send_chosen([*serving, *waiting], now)
+
+    def _send_chosen(self, urgent: Collection[ReplicaId], now: float) -> None:
+        state = self._state
+        first, last = self._announced + 1, min(state.commit, self._last_direct)
+        self._announced = state.commit
+        if first <= last:
+            leader = self._leader
+            learners = leader.progress.keys() - leader.accepting.keys() - state.listed.proxies
+            self.for_learners.add(sorted(learners), state.log.slice(first, last, sys.maxsize))
+        for learner, entries in self.for_learners.take(urgent, state.settings.thrift_s, now):
+            # With `decided` 0, a learner that once asked this leader would wait for more.
+            state.outbox.send(learner, Chosen(entries, entries[-1].index))
+
+    # --- truncating logs --------------------------------------------------------------------------
+
+    def _note_kept(self) -> None:
+        """Find the slot up to which a majority of the replicas has everything.
+
+        The slot does not rise during a membership change, because a successor may have less than
+        the replica that it replaces.
+        """
+        state = self._state
+        if not self._leader.settled():
+            return
+        replicas = state.configuration.playing(Duty.REPLICA)
+        known = {id: progress.known for id, progress in self._leader.progress.items()}
+        voters = state.configuration.voters
+        state.note_kept(committed_index([replicas], known), committed_index([voters], known))
