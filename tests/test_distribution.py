@@ -172,10 +172,11 @@ def test_the_comparison_runs_with_the_wheel_alone(wheel: Path, sandbox: Sandbox)
     names = [row.protocol for row in report.protocols]
     assert names == ["Raft", "MultiPaxos", "MultiPaxos with separate roles"]
     for row in report.protocols:
-        assert row.linearizable and row.failover_ms
+        assert row.linearizable and row.failover_ms and row.pause_failover_ms
         assert all(row.operations_per_second[n] and row.p50_ms[n] for n in report.clients)
     assert page.count('<li class="holds">') == 3
-    assert "One election" in page
+    assert "One election" in page and "failover after a pause" in page
+    assert "the noise: throughput" in page and "did not alternate" not in page
 
 
 @pytest.mark.long

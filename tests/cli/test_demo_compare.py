@@ -19,7 +19,7 @@ import sys
 from raycons.cli import main
 from raycons.lab.bench.demo import comparison
 
-comparison.CLIENTS, comparison.ROUNDS, comparison.KILLS = (1, 8), 1, 1
+comparison.CLIENTS, comparison.ROUNDS, comparison.KILLS, comparison.PAUSES = (1, 8), 3, 1, 1
 {change}
 sys.exit(main.run(["demo", "--compare", "--format", "json"]))
 """
@@ -42,7 +42,7 @@ class CommitsAlone(MultiPaxos):
         return bool(members)
 
 comparison.SETUPS = [Setup(Shape(protocol="multipaxos"), CommitsAlone)]
-comparison.CLIENTS, comparison.KILLS = (1,), 3
+comparison.CLIENTS, comparison.KILLS, comparison.PAUSES = (1,), 3, 0
 """
 
 
@@ -78,6 +78,7 @@ def test_the_table_fits_80_columns_and_says_what_failed() -> None:
         operations_per_second=dict.fromkeys(CLIENTS, 123_456),
         p50_ms=dict.fromkeys(CLIENTS, 1234.5),
         failover_ms=2345,
+        pause_failover_ms=3456,
         linearizable=True,
         problems=[],
     )
@@ -90,12 +91,13 @@ def test_the_table_fits_80_columns_and_says_what_failed() -> None:
         problems=["its cluster did not start"],
     )
     report = ComparisonReport(verdict=False, clients=CLIENTS, kills=3, protocols=[measured, failed])
-    console = Console(width=200, record=True)
+    console = Console(width=80, record=True)
     console.print(comparison_table(report))
     text = console.export_text()
-    assert max(map(len, text.splitlines())) <= 80
+    assert "…" not in text and "linearizable" in text
     assert text.count("123,456/s") == text.count("1,234.5 ms") == len(CLIENTS)
-    assert "2,345 ms" in text and "Raft: its cluster did not start" in text
+    assert "kill 2,345 ms" in text and "pause 3,456 ms" in text
+    assert "Raft: its cluster did not start" in text
 
 
 @pytest.mark.parametrize("options", [["--dashboard"], ["--port", "1"], ["--report", "demo.txt"]])

@@ -56,7 +56,9 @@ def comparison_table(report: ComparisonReport) -> RenderableType:
     table = Table(
         "protocol",
         title="Durable writes per second, and their median latency",
-        caption=f"Failover is the median write outage after {report.kills} kills of the leader.",
+        caption=f"Failover is the median write outage after {report.kills} kills and "
+        f"{report.pauses} pauses of the leader. A kill closes its connections, which the others "
+        "notice at once. After a pause, they wait for their election timeout.",
         title_justify="left",
         caption_justify="left",
         box=box.HORIZONTALS,
@@ -71,11 +73,17 @@ def comparison_table(report: ComparisonReport) -> RenderableType:
         table.add_row(
             row.protocol,
             *(_load(row, count) for count in report.clients),
-            "-" if row.failover_ms is None else f"{row.failover_ms:,.0f} ms",
+            _failovers(row),
             LINEARIZABLE[row.linearizable],
         )
     problems = (f"{row.protocol}: {each}" for row in report.protocols for each in row.problems)
     return Group(table, *map(Text, problems))
+
+
+def _failovers(row: ProtocolResult) -> str:
+    times_ms = {"kill": row.failover_ms, "pause": row.pause_failover_ms}
+    lines = (f"{fault} {ms:,.0f} ms" for fault, ms in times_ms.items() if ms is not None)
+    return "\n".join(lines) or "-"
 
 
 def _load(row: ProtocolResult, clients: int) -> str:

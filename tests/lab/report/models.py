@@ -91,7 +91,9 @@ def demo_report(path: Path) -> Path:
     shapes = Shape(), Shape(protocol="multipaxos"), apart
     loads = [closed_loop_case("write", clients=n, shape=it) for it in shapes for n in (1, 8, 64)]
     kills = [election_case("kill", trials=3, shape=shape) for shape in shapes]
-    plan, records = Plan(profile="demo", cases=(*loads, *kills), rounds=3), ResultStore(path)
+    pauses = [election_case("pause", trials=3, shape=shape) for shape in shapes]
+    plan = Plan(profile="demo", cases=(*loads, *kills, *pauses), rounds=3)
+    records = ResultStore(path)
     fill_with(path, plan, {"raft": Model(4000, 4), "multipaxos": Model(3000, 7)})
     claims = (CheckResult(f"{it.case.subject} is linearizable", True, "900 calls") for it in kills)
     records.begin(replace(begin_suite(records, plan, ENVIRONMENT), claims=tuple(claims)))

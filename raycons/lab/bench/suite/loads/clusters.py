@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from types import TracebackType
 from typing import Self
 
@@ -106,6 +106,28 @@ class LoadRunner:
             else:
                 measured = await measure_at(planned.operations_per_second, planned.seconds)
         return replace(measured, leader=leaders[0], leader_changed=len({*leaders} - {None}) > 1)
+
+    @contextlib.asynccontextmanager
+    async def connected(
+        self, planned: LoadCase
+    ) -> AsyncIterator[Callable[[], Awaitable[Measurement]]]:
+        """Keep a load's clients connected between rounds; yields a function that measures one.
+
+        This is for rounds that take less time than connecting. The leader is not placed.
+        """
+        target = await self._target(planned)
+        await target.table(planned.value_bytes)
+        cluster = target.cluster
+
+        async def measure() -> Measurement:
+            leader = cluster.client.leader or None
+            measured = await measure_load(cluster, clients, planned, planned.operations_per_second)
+            has_changed = (cluster.client.leader or None) != leader
+            return replace(measured, leader=leader, leader_changed=has_changed)
+
+        with ClientProcessPool(cluster, self.survey) as clients:
+            async with clients.connected(_inside_ray(planned), seed=0):
+                yield measure
 
     @contextlib.asynccontextmanager
     async def in_background(self, planned: LoadCase) -> AsyncIterator[ClientProcessPool]:
