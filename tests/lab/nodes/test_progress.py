@@ -53,7 +53,25 @@ class FollowsTheClock(HandsOver):
             self.on_turn(self.name, slot)
 
 
-@pytest.mark.parametrize("protocol", [HandsOver, FollowsTheClock])
+class WaitsForAMajority(HandsOver):
+    """Every member's timer begins the next view, as in HotStuff."""
+
+    def on_start(self):
+        self.ready = []
+        self.on_next(0)
+
+    def on_next(self, slot):
+        self.send(self.members[slot % len(self.members)], "ready", slot=slot)
+        self.set_timer("next", 0.5, slot=slot + 1)
+
+    def on_ready(self, sender, slot):
+        self.ready.append(slot)
+        if self.ready.count(slot) == 2:
+            self.announce("leader", slot)
+            self.decide(slot, self.name)
+
+
+@pytest.mark.parametrize("protocol", [HandsOver, FollowsTheClock, WaitsForAMajority])
 def test_leaders_may_take_turns(protocol):
     assert NodeSearch(protocol, {}).run_healthy(0).remarks == {}
 

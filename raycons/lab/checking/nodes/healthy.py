@@ -29,6 +29,7 @@ class HealthyRun:
         # Each with its time of arrival, and the member whose timer led to it, if any.
         self._in_flight: deque[tuple[float, Message, str]] = deque()
         self._elections = 0  # that replaced a leader
+        self._handovers: set[str] = set()  # the kinds of messages that a leader's timer has sent
         self._max_steps = 2 * MAX_TIMER_CALLS * len(cluster.members)
 
     def run(self) -> dict[str, str]:
@@ -75,31 +76,37 @@ class HealthyRun:
 
     def _run_until(self, end_s: float) -> bool:
         """Return False if a violation or the limit on steps ends the run first."""
-        cluster, in_flight, origin = self._cluster, self._in_flight, ""
+        cluster, in_flight = self._cluster, self._in_flight
+        origin = timed_out = ""  # the second only if the last step was that member's timer
         while max(len(cluster.steps), len(cluster.bodies)) < self._max_steps:
             if cluster.violation:
                 break
             for message in cluster.take_outbox():
                 delay_s = self._latency_s * self._random.uniform(0.8, 1.2)
                 in_flight.append((cluster.now + delay_s, message, origin))
+                if cluster.leaders and cluster.leaders[-1][0] == message.sender == timed_out:
+                    self._handovers.add(message.kind)
             next_s = min(in_flight[0][0], end_s) if in_flight else end_s
             if cluster.fire_next(next_s):
-                origin = cluster.steps[-1].member
+                origin = timed_out = cluster.steps[-1].member
                 continue
             cluster.now = max(cluster.now, next_s)
             if next_s == end_s:
                 return True
             _, message, origin = in_flight.popleft()
             self._deliver(message, origin)
+            timed_out = ""
         return False
 
     def _deliver(self, message: Message, origin: str) -> None:
         """Count an election if a follower's timer has led to a message that makes a new leader.
 
-        Leaders that take turns on purpose hand over, or begin their turn without asking anyone.
+        Leaders that take turns on purpose hand over, perhaps with the same message as everyone
+        else, or begin their turn without asking anyone.
         """
         leaders = self._cluster.leaders
         old = leaders[-1][0] if leaders else ""
         self._cluster.deliver(message)
-        if old and leaders[-1][0] != old and origin not in ("", old):
+        is_handover = origin in ("", old) or message.kind in self._handovers
+        if old and leaders[-1][0] != old and not is_handover:
             self._elections += 1
