@@ -81,8 +81,11 @@ def test_only_the_real_difference_is_claimed(host: Host, tmp_path: Path) -> None
     assert slower.startswith("Exceeds the noise: throughput -")
 
 
-def test_a_round_without_a_write_is_repeated_for_longer(host: Host, tmp_path: Path) -> None:
-    host.min_seconds = 2 * comparison.LOAD_S
+@pytest.mark.parametrize("stall_s", [0.3, 5.0])
+def test_a_round_without_a_write_is_repeated_for_longer(
+    host: Host, tmp_path: Path, stall_s: float
+) -> None:
+    host.min_seconds = stall_s
     assert all(row.operations_per_second and not row.problems for row in compare(tmp_path))
 
 

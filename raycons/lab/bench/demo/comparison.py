@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from functools import partial
 from typing import TypeVar
 
 import msgspec
@@ -51,7 +52,7 @@ CLIENTS = (1, 8, 64)
 ROUNDS = 15
 LOAD_S = 0.15
 WARM_UP_S = 0.05
-RETRY_S = 1.0
+RETRIES_S = (1.0, 8.0)  # a disk can stall for seconds, for example after an installation
 KILLS = 3
 PAUSES = 2
 PACE_S = 0.02  # between the operations of a recorded client, which should add little load
@@ -116,10 +117,12 @@ async def _measure_loads(clusters: LoadRunner, plan: Plan, records: ResultStore)
         name = planned.case.name
         if name not in loads:
             loads[name] = await connections.enter_async_context(clusters.connected(planned))
-        try:
-            return await loads[name]()
-        except ClusterError:  # on a busy host, a short round can end before any write does
-            return await clusters.measure(replace(planned, seconds=RETRY_S), number)
+        attempt = loads[name]
+        for seconds in RETRIES_S:  # on a busy host, a short round can end before any write does
+            with contextlib.suppress(ClusterError):
+                return await attempt()
+            attempt = partial(clusters.measure, replace(planned, seconds=seconds), number)
+        return await attempt()
 
     async with contextlib.AsyncExitStack() as connections:
         await _alternate(plan, "clients", records, measure)
