@@ -136,8 +136,8 @@ def test_a_store_on_disk_is_synced_by_the_kernel_and_settles(tmp_path: Path) -> 
         await wait_until(lambda: told[-1] == 29)
         assert told == sorted(set(told))
         assert store._log._durable == 29
-        assert store._log._claimed < 29
-        await wait_until(lambda: store._log._claimed == 29)
+        assert store._log._marked < 29
+        await wait_until(lambda: store._log._marked == 29)
         assert 10 <= len(syncer.take_durations()) <= 31
         await syncer.close()
         store.close()
