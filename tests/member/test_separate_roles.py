@@ -35,7 +35,7 @@ def test_only_one_due_command_is_forwarded_at_a_time() -> None:
     ports, unused = Ports(), SimpleNamespace()
     replica = SimpleNamespace(leader=1, configuration=Configuration((), 1))
     service = ReplicaService(
-        replica, unused, unused, unused, unused, ports, unused, unused, random=Random(1)
+        replica, unused, unused, unused, unused, ports, unused, MemberSettings(), random=Random(1)
     )
     service.submit_due(b"sweep", 0.0)
     service.submit_due(b"sweep", 0.02)
@@ -53,7 +53,7 @@ def test_a_lost_change_of_the_members_does_not_keep_leases_from_ending() -> None
     ports, unused = Ports(), SimpleNamespace()
     replica = SimpleNamespace(leader=1, configuration=Configuration((), 1))
     service = ReplicaService(
-        replica, unused, unused, unused, unused, ports, unused, unused, random=Random(1)
+        replica, unused, unused, unused, unused, ports, unused, MemberSettings(), random=Random(1)
     )
     service.handle_request(7, ChangeMembership(1, TransferLeadership(2), 0), 0.0)
     service.submit_due(b"lapse", 1.0)
