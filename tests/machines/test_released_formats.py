@@ -27,6 +27,7 @@ RELEASED = {
     4: "f8385b21a88ba373",
     5: "a838822a1a65b6d8",
     6: "2def13eec91c205d",
+    7: "2def13eec91c205d",  # only the effect of some entries differs
 }
 
 
