@@ -13,8 +13,16 @@ import pytest
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 
 ROOT = Path(__file__).parent.parent
-# Commits, with formats 2, 4, 5, 6, 6, 6 and 6 of commands: two of 0.1.0, then 0.2.0 to 0.6.0.
-RELEASES = ("514b2f56", "c3eabead", "2cf2629a", "359aaf1f", "623ccbae", "7500a4f1", "48d14663")
+RELEASES = (
+    "514b2f56",  # 0.1.0, with format 2 of commands
+    "c3eabead",  # 0.1.0, format 4
+    "2cf2629a",  # 0.2.0, format 5
+    "359aaf1f",  # 0.3.0, format 6
+    "623ccbae",  # 0.4.0
+    "7500a4f1",  # 0.5.0
+    "48d14663",  # 0.6.0
+    "b9933a3f",  # 0.7.0
+)
 
 
 def check_out(commit: str, folder: Path, part: str = "raycons") -> Path:
@@ -40,20 +48,23 @@ def run(release: Path, module: str, *arguments: str, input: bytes = b"") -> str:
     return subprocess.check_output(command, cwd=release, env=environment, input=input).decode()
 
 
-def up_with(sandbox: Sandbox, release: Path) -> None:
+def up_with(sandbox: Sandbox, release: Path, *options: str) -> None:
     """`raycons up` on a host on which `release` is installed."""
     installed = sandbox.root / "installed"
     installed.mkdir()
     package = installed / "raycons"
     package.symlink_to(release / "raycons")
-    up = [sys.executable, "-m", "raycons.cli", "up"]
+    up = [sys.executable, "-m", "raycons.cli", "up", *options]
     paths = str(installed), sandbox.environment.get("PYTHONPATH")
     environment = sandbox.environment | {"PYTHONPATH": os.pathsep.join(filter(None, paths))}
     subprocess.run(up, cwd=installed, env=environment, timeout=TIMEOUT_S * 2, check=True)
 
 
 def install_present_code(sandbox: Sandbox) -> None:
-    """Replace the release under its Ray: processes that start from now on run this clone's code."""
+    """Replace the release under its Ray: members that start from now on run this clone's code.
+
+    That holds only for the cluster of `up_with`. Actors import from the folder of their creator.
+    """
     package = sandbox.root / "installed" / "raycons"
     package.unlink()
     package.symlink_to(ROOT / "raycons")

@@ -8,9 +8,11 @@ from typing import Any
 
 import pytest
 
+import raycons
 from tests import releases
 from tests.cli.sandbox import Sandbox
-from tests.cli.user_programs import kill_session, ray_head, run
+from tests.cli.user_programs import kill_session, ray_head, run, running_script
+from tests.recording import assert_linearizable
 
 # Each run finds what the earlier ones have stored, and adds to it. It uses only what every release
 # has.
@@ -161,18 +163,31 @@ def test_programs_of_both_releases_work_during_an_upgrade_and_find_their_data(
         assert (results[0][1], results[-1][1]) == (False, True)  # the first did not run again
 
 
-# For each form: the arguments of `start`, and the members to upgrade in each step.
+SEPARATE_ROLES = "--protocol multipaxos --roles 2,3,2,2"
+# For each form: the options of `raycons up`, and the members to upgrade in each step.
 FORMS = {
-    "actor calls": ("transport='actor'", [[2], [1]]),
-    "caspaxos": ("protocol='caspaxos'", [[1], [2]]),
-    "separate roles": ("protocol='multipaxos', roles=raycons.Roles(replicas=2)", [[3, 5], [1, 2]]),
+    "actor calls": ("--transport actor", [[2], [1]]),
+    "caspaxos": ("--protocol caspaxos", [[1], [2]]),
+    "separate roles": (SEPARATE_ROLES, [[3, 5], [1, 2]]),
 }
+CONNECT = f"""
+import json, os, time, raycons
+
+cluster = raycons.connect("default", client=raycons.ClientSettings(timeout_s=60))
+{RESTART}
+def upgraded():
+    while True:
+        replicas = cluster.status().replicas
+        if all(one.version for one in replicas):
+            return sorted(one.id for one in replicas if one.version == {raycons.__version__!r})
+        time.sleep(0.1)
+"""
 COUNT = """
 kv = cluster.kv()
 for _ in range(100):
     count = kv.get("count")
     assert kv.compare_and_swap("count", expect=count, value=b"%d" % (int(count or 0) + 1))
-print([int(kv.get("count"))])
+print([int(kv.get("count")), upgraded()])
 """
 
 
@@ -183,12 +198,78 @@ print([int(kv.get("count"))])
 @pytest.mark.timeout(900)
 def test_members_and_clients_of_both_releases_work_together(sandbox: Sandbox, form: str) -> None:
     old, new = releases.check_out(releases.RELEASES[-1], sandbox.root / "old"), releases.ROOT
-    arguments, steps = FORMS[form]
-    begin = f"import os, time, raycons\ncluster = raycons.start('mixed', {arguments})\n{RESTART}"
-    releases.up_with(sandbox, old)
-    counts = run(sandbox, begin + COUNT, old)
+    options, steps = FORMS[form]
+    releases.up_with(sandbox, old, *options.split())
+    counts = run(sandbox, CONNECT + COUNT, old)
     releases.install_present_code(sandbox)
     for members, release in zip(steps, (new, old), strict=True):
         restarts = "".join(f"restart({member})\n" for member in members)
-        counts += run(sandbox, begin + restarts + COUNT, release)
-    assert counts == [[100], [200], [300]]
+        counts += run(sandbox, CONNECT + restarts + COUNT, release)
+    assert counts == [[100, []], [200, steps[0]], [300, sorted(steps[0] + steps[1])]]
+
+
+# Four clients count without a pause, while their program holds a lock and a key with a TTL.
+LOAD = """
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from raycons.verify import Recorder
+
+folder = Path(os.environ["SANDBOX"])
+
+def count(kv):
+    swaps = 0
+    while not (folder / "stop").exists():
+        seen = kv.get("count")
+        swaps += kv.compare_and_swap("count", expect=seen, value=b"%d" % (int(seen or 0) + 1))
+    return swaps
+
+kv = cluster.kv()
+kv.put("expiring", b"kept", ttl=900)
+with Recorder(folder / "history.jsonl") as recorder, cluster.lock("load") as lock:
+    with ThreadPoolExecutor(4) as pool:
+        swaps = pool.map(count, [recorder.wrap(kv)] * 4)
+        print(json.dumps(["started"]))
+    kv.put("still held", b"", holding=lock)
+print(json.dumps([sum(swaps), int(kv.get("count")), kv.get("expiring").decode()]))
+"""
+UPGRADE_ALL = """
+from raycons.client.background import background
+from raycons.machines.contract import VERSION
+
+def wait_for_writes():
+    kv = cluster.kv()
+    before = int(kv.get("count") or 0)
+    while int(kv.get("count") or 0) < before + 20:
+        time.sleep(0.05)
+
+assert not upgraded()
+status = cluster.status()
+# The leader goes first, so that members of both releases take part in the later elections.
+for member in sorted((one.id for one in status.replicas), key=lambda id: id != status.leader):
+    wait_for_writes()
+    restart(member)
+    assert member in upgraded()
+while background().run(cluster._cluster._configuration(60)).version < VERSION:
+    time.sleep(0.1)
+wait_for_writes()
+"""
+
+
+@pytest.mark.parametrize(
+    "options",
+    ["--protocol raft", "--protocol multipaxos", SEPARATE_ROLES],
+    ids=["raft", "multipaxos", "separate roles"],
+)
+@pytest.mark.timeout(900)
+def test_an_upgrade_under_load_loses_no_write_and_no_lock(sandbox: Sandbox, options: str) -> None:
+    old = releases.check_out(releases.RELEASES[-1], sandbox.root / "old")
+    releases.up_with(sandbox, old, *options.split())
+    with running_script(sandbox, CONNECT + LOAD, old) as load:
+        load.wait_for(1)
+        releases.install_present_code(sandbox)
+        with running_script(sandbox, CONNECT + UPGRADE_ALL, releases.ROOT) as upgrade:
+            upgrade.finish(within_s=240)
+        (sandbox.root / "stop").touch()
+        _, (swaps, count, expiring) = load.finish()
+    assert (count, expiring) == (swaps, "kept")
+    assert_linearizable([sandbox.root / "history.jsonl"])

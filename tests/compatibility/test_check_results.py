@@ -10,7 +10,7 @@ import pytest
 from tests import releases
 from tests.compatibility.check_results import contents
 
-COMMITS = "623ccbae", "7500a4f1", "48d14663"  # 0.4.0, which has no `Node`, to 0.6.0
+COMMITS = releases.RELEASES[releases.RELEASES.index("623ccbae") :]  # 0.4.0 has no `Node`
 
 
 @pytest.mark.usefixtures("processes")

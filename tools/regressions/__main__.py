@@ -20,7 +20,6 @@ from tools.regressions.comparison import Outcome, accepted_since, regressions
 
 ROOT = Path(__file__).resolve().parents[2]
 ACCEPTED = "tools/regressions/accepted.toml"
-UNLISTED = ("b9933a3f",)  # 0.7.0; a release needs no entry here once tests/releases.py has it
 
 
 def git(*arguments: str, clone: Path = ROOT) -> bytes:
@@ -73,7 +72,7 @@ def measure(tree: Path, examples: Path, words: Sequence[str]) -> dict[str, Outco
 def main(old: str | None, new: str | None, words: tuple[str, ...]) -> None:
     """Run the programs whose names have all the words, and fail if one has regressed."""
     scratch = Path(click.get_current_context().with_resource(TemporaryDirectory()))
-    old = old or last_release([*runpy.run_module("tests.releases")["RELEASES"], *UNLISTED])
+    old = old or last_release(runpy.run_module("tests.releases")["RELEASES"])
     before = check_out(old, scratch / "old")
     after = check_out(new, scratch / "new") if new else ROOT
     release = runpy.run_path(str(before / "raycons/version.py"))["__version__"]
