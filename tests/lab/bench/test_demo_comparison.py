@@ -81,6 +81,12 @@ def test_only_the_real_difference_is_claimed(host: Host, tmp_path: Path) -> None
     assert slower.startswith("Exceeds the noise: throughput -")
 
 
+def test_only_probed_rounds_have_the_long_warm_up(host: Host, tmp_path: Path) -> None:
+    compare(tmp_path)
+    warm_ups_s = [planned.warm_up_s for planned in host.measured]
+    assert warm_ups_s == [comparison.PROBED_WARM_UP_S] * 9 + [comparison.WARM_UP_S] * 36
+
+
 @pytest.mark.parametrize("stall_s", [0.3, 5.0])
 def test_a_round_without_a_write_is_repeated_for_longer(
     host: Host, tmp_path: Path, stall_s: float

@@ -49,9 +49,13 @@ SETUPS = (
     Setup(Shape(protocol="multipaxos", roles=Roles(proxies=0))),
 )
 CLIENTS = (1, 8, 64)
-ROUNDS = 15
-LOAD_S = 0.15
-WARM_UP_S = 0.05
+ROUNDS = 25
+LOAD_S = 0.08
+WARM_UP_S = 0.04
+# Probing the members for their CPU time and messages can take longer than a round. So only a few
+# rounds do that, and their warm-up outlasts the probe.
+PROBE_EVERY = 12
+PROBED_WARM_UP_S = 0.25
 RETRIES_S = (1.0, 8.0)  # a disk can stall for seconds, for example after an installation
 KILLS = 3
 PAUSES = 2
@@ -118,6 +122,9 @@ async def _measure_loads(clusters: LoadRunner, plan: Plan, records: ResultStore)
         if name not in loads:
             loads[name] = await connections.enter_async_context(clusters.connected(planned))
         attempt = loads[name]
+        if number % PROBE_EVERY == 0:
+            probed = replace(planned, warm_up_s=PROBED_WARM_UP_S)
+            attempt = partial(clusters.measure, probed, number)
         for seconds in RETRIES_S:  # on a busy host, a short round can end before any write does
             with contextlib.suppress(ClusterError):
                 return await attempt()

@@ -23,7 +23,7 @@ from raycons.lab.bench.harness.ray_client import ignore_late_replies, uses_ray_c
 from raycons.lab.bench.suite.failures import failure_reason
 from raycons.lab.bench.suite.leaders import current_leader, place_leader
 from raycons.lab.bench.suite.loads.cases import LoadCase
-from raycons.lab.bench.suite.loads.measuring import measure_load
+from raycons.lab.bench.suite.loads.measuring import measure_load, pool_closed_loops
 from raycons.lab.bench.suite.loads.processes import ClientProcessPool
 from raycons.lab.bench.suite.loads.search import search_rates
 from raycons.lab.bench.suite.loads.table import RecordTable
@@ -113,7 +113,8 @@ class LoadRunner:
     ) -> AsyncIterator[Callable[[], Awaitable[Measurement]]]:
         """Keep a load's clients connected between rounds; yields a function that measures one.
 
-        This is for rounds that take less time than connecting. The leader is not placed.
+        This is for closed loops that take less time than connecting. The leader is not placed, and
+        the members are not probed for their costs, which would disturb such a short round.
         """
         target = await self._target(planned)
         await target.table(planned.value_bytes)
@@ -121,7 +122,7 @@ class LoadRunner:
 
         async def measure() -> Measurement:
             leader = cluster.client.leader or None
-            measured = await measure_load(cluster, clients, planned, planned.operations_per_second)
+            measured, _ = pool_closed_loops(await clients.closed_loop())
             has_changed = (cluster.client.leader or None) != leader
             return replace(measured, leader=leader, leader_changed=has_changed)
 
