@@ -1,11 +1,13 @@
-"""The protocols and etcd between virtual hosts: `python -m benchmarks.protocols [ROUNDS [TRIALS]]`.
+"""The protocols and etcd between virtual hosts: `python -m benchmarks.protocols [ROUNDS]`.
 
 It needs Linux, root, etcd and grpcio, and prints the samples of each system as JSON. The host's
-speed changes within seconds, so all systems run at the same time, and take turns in short rounds.
+speed drifts, so each round measures every system. Each gets a new cluster and the host to itself,
+because the idle members of all the others would take much of two cores.
 """
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import sys
@@ -51,15 +53,15 @@ SHAPES = {
 ETCD, GRPCIO, BARE = "etcd", "etcd with grpcio", "bare actor calls"
 CLIENTS = 64
 VALUE = b"x" * 64
-ROUNDS = 10
-SECONDS = 0.5
-WARM_UP_S = 0.3
+ROUNDS = 7
+SECONDS = 1.5
+WARM_UP_S = 0.5
+SETTLE_S = 2.0  # after an actor has started, Ray starts spare workers
 TIMEOUT_S = 10.0  # of a call with grpcio, as in raycons
-TRIALS = 5  # of each fault
 
 Figures = dict[str, float]
-Load = Callable[[], Awaitable[Figures]]
-Samples = dict[str, defaultdict[str, list[float]]]
+Rows = dict[str, Figures]  # by system
+Turn = Callable[[], Awaitable[Rows]]
 
 
 def cpu_s(pid: int) -> float:
@@ -92,20 +94,27 @@ async def rate(name: str, operation: Operation) -> Figures:
     return {name: done.operations_per_second}
 
 
-async def raycons_loads(stack: AsyncExitStack, cluster: AsyncCluster) -> list[Load]:
+async def raycons_loads(cluster: AsyncCluster) -> Figures:
     """Independent and batching clients with the full library."""
-    handles = await stack.enter_async_context(open_connections(cluster, CLIENTS))
-    writes = [write_operation(each, len(VALUE)) for each in handles]
-
-    async def with_messages() -> Figures:
+    async with open_connections(cluster, CLIENTS) as handles:
+        writes = [write_operation(each, len(VALUE)) for each in handles]
+        for write in writes:
+            await write(0)  # opens its session
+        await asyncio.sleep(SETTLE_S)
         before = await read_usage(cluster)
         members = sorted(before, key=lambda member: member[0] != cluster.client.leader)
         figures = await independent(writes, [pid for _, pid in members])
-        return figures | costs_per_commit(before, await read_usage(cluster), int(figures["writes"]))
+        figures |= costs_per_commit(before, await read_usage(cluster), int(figures["writes"]))
+        return figures | await rate("batching", writes[0])
 
-    for write in writes:
-        await write(0)  # opens its session
-    return [with_messages, partial(rate, "batching", writes[0])]
+
+async def raycons_round(hosts: LocalHosts, name: str) -> Rows:
+    """The loads, and then one trial of each fault."""
+    async with remote_cluster(hosts, SHAPES[name]) as cluster:
+        figures = await raycons_loads(cluster)
+        for fault in COMPARED_FAULTS:
+            figures[fault] = (await failover_report(cluster, fault=fault, count=1)).failover_ms.p50
+    return {name: figures}
 
 
 async def minimal_put(stack: AsyncExitStack, leader: Address) -> Operation:
@@ -128,7 +137,7 @@ async def grpcio_put(stack: AsyncExitStack, leader: Address) -> Operation:
     return put
 
 
-async def etcd_loads(stack: AsyncExitStack, hosts: LocalHosts) -> dict[str, list[Load]]:
+async def etcd_loads(stack: AsyncExitStack, hosts: LocalHosts) -> Rows:
     """The same writes with both clients, sent to the leader of a new etcd cluster."""
     folder = stack.enter_context(scratch_directory("etcd"))
     processes = stack.enter_context(ProcessGroup("etcd", folder, await worker_niceness()))
@@ -136,14 +145,25 @@ async def etcd_loads(stack: AsyncExitStack, hosts: LocalHosts) -> dict[str, list
     leader = await processes.wait_until_ready(lambda: etcd.find_leader(members))
     pids = [*map(processes.pid, etcd.MEMBERS)]
     pids.insert(0, pids.pop(members.index(leader)))
-    loads: dict[str, list[Load]] = {}
+    rows = {}
     for name, connect in (ETCD, minimal_put), (GRPCIO, grpcio_put):
         puts = [await connect(stack, leader) for _ in range(CLIENTS)]
-        loads[name] = [partial(independent, puts, pids), partial(rate, "batching", puts[0])]
-    return loads
+        await asyncio.sleep(SETTLE_S)
+        rows[name] = await independent(puts, pids) | await rate("batching", puts[0])
+    return rows
 
 
-async def bare_calls(stack: AsyncExitStack) -> Load:
+async def etcd_round(hosts: LocalHosts) -> Rows:
+    """The loads, and then one trial of each fault, with Raft's election timeout."""
+    async with AsyncExitStack() as stack:
+        rows = await etcd_loads(stack, hosts)
+    timeout_ms, niceness = Setup(SHAPES["Raft"]).election_timeout_ms, await worker_niceness()
+    for fault in COMPARED_FAULTS:
+        rows[ETCD][fault] = 1e3 * await measure_trial(fault, timeout_ms, niceness, hosts)
+    return rows
+
+
+async def bare_round() -> Rows:
     """Calls of an actor on another host, which only returns its argument."""
 
     class Echo:
@@ -153,52 +173,28 @@ async def bare_calls(stack: AsyncExitStack) -> Load:
     elsewhere = {"ray.io/node-id": f"!{ray.get_runtime_context().get_node_id()}"}
     remote: Any = ray.remote(Echo)
     actor = remote.options(num_cpus=0, label_selector=elsewhere, enable_task_events=False).remote()
-    stack.callback(ray.kill, actor)
-    await actor.echo.remote(VALUE)
-    return partial(rate, "independent", lambda _: actor.echo.remote(VALUE))
+    try:
+        await actor.echo.remote(VALUE)
+        await asyncio.sleep(SETTLE_S)
+        return {BARE: await rate("independent", lambda _: actor.echo.remote(VALUE))}
+    finally:
+        ray.kill(actor)
 
 
-async def alternate(loads: dict[str, list[Load]], rounds: int) -> Samples:
-    """Run the loads of all systems in each round, in reverse order in every other one."""
-    samples: Samples = {name: defaultdict(list) for name in loads}
-    # The first loads of all systems are compared, so they run next to each other.
-    turns = [(name, each[at]) for at in (0, 1) for name, each in loads.items() if at < len(each)]
-    for _ in range(rounds):
-        for name, load in turns:
-            for figure, value in (await load()).items():
-                samples[name][figure].append(value)
+async def main(hosts: LocalHosts, rounds: int = ROUNDS) -> None:
+    """Measure all systems in each round, in reverse order in every other one."""
+    samples: dict[str, defaultdict[str, list[float]]] = {
+        name: defaultdict(list) for name in (*SHAPES, BARE, ETCD, GRPCIO)
+    }
+    raft, *others = (partial(raycons_round, hosts, name) for name in SHAPES)
+    turns: list[Turn] = [raft, partial(etcd_round, hosts), *others, bare_round]
+    for number in range(rounds):
+        sys.stderr.write(f"round {number + 1} of {rounds}\n")
+        for turn in turns:
+            for name, figures in (await turn()).items():
+                for figure, value in figures.items():
+                    samples[name][figure].append(value)
         turns.reverse()
-    return samples
-
-
-async def add_failovers(
-    samples: Samples, clusters: dict[str, AsyncCluster], hosts: LocalHosts, trials: int
-) -> None:
-    """Give each system one trial of each fault per round. etcd gets Raft's election timeout."""
-    timeout_ms, niceness = Setup(SHAPES["Raft"]).election_timeout_ms, await worker_niceness()
-    for _ in range(trials):
-        for fault in COMPARED_FAULTS:
-            for name, cluster in clusters.items():
-                report = await failover_report(cluster, fault=fault, count=1)
-                samples[name][fault] += report.failover_ms.samples
-            seconds = await measure_trial(fault, timeout_ms, niceness, hosts)
-            samples[ETCD][fault].append(1e3 * seconds)
-
-
-async def main(hosts: LocalHosts, rounds: int = ROUNDS, trials: int = TRIALS) -> None:
-    """Measure all systems. The faults come last, so that they do not disturb the loads."""
-    async with AsyncExitStack() as running:
-        clusters = {}
-        for name, shape in SHAPES.items():
-            sys.stderr.write(f"starting {name}\n")
-            clusters[name] = await running.enter_async_context(remote_cluster(hosts, shape))
-        async with AsyncExitStack() as stack:
-            loads = {name: await raycons_loads(stack, each) for name, each in clusters.items()}
-            loads |= {BARE: [await bare_calls(stack)], **await etcd_loads(stack, hosts)}
-            sys.stderr.write("measuring the loads\n")
-            samples = await alternate(loads, rounds)
-        sys.stderr.write("measuring the failovers\n")
-        await add_failovers(samples, clusters, hosts, trials)
     sys.stdout.write(f"{json.dumps(samples)}\n")
 
 
