@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 import sys
-import tempfile
-from pathlib import Path
+from unittest import mock
 
 import nbformat
 
+from tests.environment import new_home, suite_environment
 from tests.notebooks.execution import NOTEBOOKS, cleaned, execute
 
 
@@ -16,8 +18,12 @@ def main(numbers: list[str]) -> None:
     for path in NOTEBOOKS:
         if path.name.startswith(tuple(numbers) or ""):
             print(path.name, flush=True)  # noqa: T201
-            with tempfile.TemporaryDirectory(prefix="notebooks-") as home:
-                nbformat.write(cleaned(execute(path, Path(home))), path)
+            home = new_home()
+            try:
+                with mock.patch.dict(os.environ, suite_environment(home, os.environ), clear=True):
+                    nbformat.write(cleaned(execute(path, home)), path)
+            finally:
+                shutil.rmtree(home, ignore_errors=True)
 
 
 if __name__ == "__main__":
