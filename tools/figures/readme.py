@@ -19,21 +19,10 @@ def figure(manual: str, table: str, row: tuple[str, ...], column: str) -> str:
 
 def protocols(manual: str) -> Rows:
     """Throughput and failover of each protocol, and of etcd."""
-    rates = "writes/s, independent", "times etcd", "writes/s, batching"
-    heading, *rows = read_table(manual, "etcd")
-    ours, theirs = dict.fromkeys(row[heading.index("system")] for row in rows)
-    compared = {"Raft": ours, "etcd": theirs}  # in a table of their own
-
-    def failover(name: str, fault: str) -> str:
-        own = figure(manual, "protocols", (name,), f"{fault}, ms")
-        if own or name not in compared:
-            return own
-        return figure(manual, "etcd", (fault, compared[name]), "failover, ms")
-
-    yield "protocol", *rates, "kill, ms", "pause, ms"
+    columns = "writes/s, independent", "times etcd", "writes/s, batching", "kill, ms", "pause, ms"
+    yield "protocol", *columns
     for name, *_ in read_table(manual, "protocols")[1:]:
-        writes = (figure(manual, "protocols", (name,), column) for column in rates)
-        yield name, *writes, failover(name, "kill"), failover(name, "pause")
+        yield name, *(figure(manual, "protocols", (name,), column) for column in columns)
 
 
 TABLES: tuple[Callable[[str], Rows], ...] = (protocols,)
