@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import re
 from collections.abc import Mapping, Sequence
 from itertools import combinations, permutations, product
 from random import Random
@@ -25,6 +26,7 @@ SUMMARIES = (
     "total", "totals", "grand total", "sum", "all", "mean", "average", "avg", "median", "min",
     "max",
 )  # fmt: skip
+SUMMARY = re.compile(rf"({'|'.join(SUMMARIES)})([\W_]+(rtt|latency|ms))*\W*")  # "total (ms)"
 
 
 class Links(NamedTuple):
@@ -124,6 +126,10 @@ def _read_frame(frame: Any) -> tuple[list[Any], list[list[Any]]]:
     are_unique = len({*index}) + len({*columns}) == len(index) + len(columns)
     shared = {*map(_folded, index)} & {*map(_folded, columns)}
     share_names = any(isinstance(label, str) for label in shared)
+    in_place = {a for a, b in zip(map(_folded, index), columns, strict=False) if a == _folded(b)}
+    is_restyled = len(index) == len(columns) and {*index}.isdisjoint(columns)
+    if share_names and is_restyled and shared == in_place:  # "Ohio, New York" for "ohio, nyc"
+        columns = index
     if are_unique and (share_names or {*index} == {*columns}):
         return _align(
             {(a, b): rows[i][j] for i, a in enumerate(index) for j, b in enumerate(columns)}
@@ -163,10 +169,17 @@ def _with_row_spelling(cells: Cells) -> Cells:
     return {(a, renamed.get(b, b)): ms for (a, b), ms in cells.items()}
 
 
+def _is_nearest_to_itself(cells: Cells, label: Any) -> bool:
+    """Whether its cell on the diagonal is that of a member, rather than a grand total."""
+    own = real_number(cells.get((label, label)))
+    others = (real_number(ms) for pair, ms in cells.items() if pair.count(label) == 1)
+    return own is not None and all(own < ms for ms in others if ms)
+
+
 def _without_summaries(cells: Cells) -> Cells:
-    """Drop totals and averages. A member with such a name is at no distance from itself."""
-    labels = {label for pair in cells for label in pair if _folded(label) in SUMMARIES}
-    dropped = {label for label in labels if cells.get((label, label)) != 0}
+    """Drop totals and averages, but not a member with such a name."""
+    labels = {label for pair in cells for label in pair if SUMMARY.fullmatch(_folded(str(label)))}
+    dropped = {label for label in labels if not _is_nearest_to_itself(cells, label)}
     kept = {pair: ms for pair, ms in cells.items() if dropped.isdisjoint(pair)}
     return kept if min(map(len, _axes(kept))) > 1 else cells
 
@@ -190,9 +203,16 @@ def _check_no_total(cells: Cells, labels: Sequence[Any]) -> None:
     if len(labels) < 4 or not isinstance(labels[-1], str):  # fewer can add up by chance
         return
     *members, last = labels
+    distances = {real_number(cells.get(pair)) for a in members for pair in ((a, last), (last, a))}
+    is_equally_far = len(distances) == 1 and _is_blank(cells.get((last, last)))
+    if is_equally_far or _is_nearest_to_itself(cells, last):  # round numbers add up by chance
+        return
     for table in cells, {(b, a): ms for (a, b), ms in cells.items()}:
         rows = [[real_number(table.get((a, b))) or 0.0 for b in labels] for a in members]
-        if all(math.isclose(sum(parts), total) and total > max(parts) for *parts, total in rows):
+        if all(
+            math.isclose(sum(parts), total, rel_tol=0.01) and total > max(parts)
+            for *parts, total in rows
+        ):
             raise BadArgument(f"in rtt_ms, {last!r} is the sum of the others: remove it")
 
 

@@ -50,6 +50,10 @@ def measure(x: Experiment, seconds: float = 0.6) -> pd.DataFrame:
         {"m3": {"m1": 60, "m2": 80}, "m2": {"m1": 20}},
         MEASURED.rename(columns={"ohio": " Ohio"}),
         MEASURED[SITES[::-1]].rename(columns=str.upper),
+        MEASURED.set_axis(["Ohio", "Paris", "Tokyo (Japan)"], axis=1),
+        MEASURED.rename(index={"tokyo": "max"}, columns={"tokyo": "max"}),
+        MEASURED.assign(total_ms=MEASURED.sum(axis=1).round()),
+        MEASURED.assign(**{"Average RTT (ms)": MEASURED.mean(axis=1)}),
         MEASURED.iloc[:2, 1:],
         MEASURED.assign(Total=MEASURED.sum(axis=1)),
         MEASURED.assign(mean=MEASURED.mean(axis=1).round()).T,
@@ -64,6 +68,12 @@ def test_every_form_of_a_table_means_the_same(table: Any) -> None:
     assert one_way_delays(table, table_size(table)) == one_way_delays(MATRIX, 3)
 
 
+@pytest.mark.parametrize("diagonal", [0, 0.1, None])
+def test_a_distant_member_is_not_a_total(diagonal: float | None) -> None:
+    table = {a: {b: 30 if "e" in (a, b) else 10 for b in "abcde"} | {a: diagonal} for a in "abcde"}
+    assert one_way_delays(table, 5)[1, 5] == 0.015
+
+
 def test_a_table_sets_the_members_and_their_labels() -> None:
     x = Experiment(rtt_ms={"ohio": {"paris": 20}})
     assert x.placement().label.tolist() == ["ohio", "paris"]
@@ -76,7 +86,7 @@ def test_a_table_sets_the_members_and_their_labels() -> None:
         ({"rtt_ms": TABLE.rename(columns={"tokyo": "tokio"})}, "'tokyo'.*'tokio'"),
         ({"rtt_ms": MEASURED.rename(columns={"ohio": "oiho"})}, "'ohio'.*'oiho'"),
         ({"rtt_ms": MEASURED.iloc[:2, :2].rename(columns={"ohio": "oiho"})}, "'ohio'.*'oiho'"),
-        ({"rtt_ms": MEASURED.assign(Summe=MEASURED.sum(axis=1))}, "'Summe' is the sum"),
+        ({"rtt_ms": MEASURED.assign(Summe=MEASURED.sum(axis=1).round())}, "'Summe' is the sum"),
         ({"rtt_ms": from_csv(",a,b", "a,-,20", "b,2O,-")}, r"\['b'\]\['a'\]='2O'"),
         ({"rtt_ms": {"a": {"b": 1, "c": 2}}}, "between 'b' and 'c'"),
         ({"rtt_ms": [[20], [60, 80]]}, "zeros on its diagonal"),
