@@ -43,6 +43,7 @@ HOST_PROPERTIES = (
 )
 MAX_SYNC_RATIO = 1.3
 ERRATIC = ("max_ms", "backlog_growth_percent")  # figures that depend too much on chance
+COSTS = ("messages_per_commit",)  # figures without a unit, of which less is better
 
 
 class Change(NamedTuple):
@@ -68,22 +69,22 @@ class Change(NamedTuple):
 
 
 def changes(before: Sequence[Result], after: Sequence[Result]) -> list[Change]:
-    """The figures of the cases in both runs, if their unit shows whether more or less is better.
+    """The figures of the cases in both runs, if it is known whether more or less is better.
 
     Two searches are compared at a common rate.
     """
     found = []
     for earlier, result in map(at_common_rate, matching_results(before, after)):
         for name in {name: None for one in result.rounds for name in one.figures}:
-            unit = split_unit(name)[1]
+            more_is_better = False if name in COSTS else MORE_IS_BETTER.get(split_unit(name)[1])
             if (
-                unit in MORE_IS_BETTER
+                more_is_better is not None
                 and name not in ERRATIC
                 and not (name == THROUGHPUT and result.case.is_simulated)
                 and are_comparable(earlier, result, name)
             ):
                 values = earlier.values(name), result.values(name)
-                judgement = compare_rounds(*values, more_is_better=MORE_IS_BETTER[unit])
+                judgement = compare_rounds(*values, more_is_better=more_is_better)
                 found.append(Change(result.case, name, earlier, result, judgement))
     return found
 

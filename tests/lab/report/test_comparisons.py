@@ -46,6 +46,7 @@ def judgements(before: Path, after: Path) -> dict[str, str]:
 def test_a_run_that_is_faster_at_every_rate_is_not_worse(tmp_path: Path) -> None:
     before, after = (sweep(tmp_path / str(it.capacity), it, rate="auto") for it in (SLOW, FAST))
     assert judgements(before, after) == {
+        "messages per commit, at 2,000/s": "within the noise",
         "operations/s": "better",
         **{f"{name}, ms, at 2,000/s": "better" for name in ("p50", "p99", "p99.9")},
         **{

@@ -74,6 +74,15 @@ def test_tails_and_other_systems_do_not_fail_but_a_failover_does(tmp_path: Path)
     assert [change.metric for change in report.regressions()] == ["failover_ms"]
 
 
+def test_more_messages_are_a_change_but_no_regression(tmp_path: Path) -> None:
+    for name, messages in ("before", 4), ("after", 8):
+        figures = {"p50_ms": 1.0, "messages_per_commit": messages}
+        SuiteBuilder(tmp_path / name).case("throughput", "raycons, Raft", {}, figures)
+    report = load(tmp_path / "after").report(against=tmp_path / "before")
+    assert [it.metric for it in report.changes if it.verdict == "worse"] == ["messages_per_commit"]
+    assert not report.regressions()
+
+
 @pytest.mark.parametrize("fate", ["failed", "interrupted", "never began"])
 def test_a_case_that_is_no_longer_measured_fails(fate: str, tmp_path: Path) -> None:
     before, after = run(tmp_path / "before", 1), run(tmp_path / "after", 1)
