@@ -27,6 +27,7 @@ SUMMARIES = (
     "max",
 )  # fmt: skip
 SUMMARY = re.compile(rf"({'|'.join(SUMMARIES)})([\W_]+(rtt|latency|ms))*\W*")  # "total (ms)"
+AMBIGUOUS = ("all", "min", "max")  # these may also be the names of members
 
 
 class Links(NamedTuple):
@@ -176,10 +177,21 @@ def _is_nearest_to_itself(cells: Cells, label: Any) -> bool:
     return own is not None and all(own < ms for ms in others if ms)
 
 
+def _is_member(cells: Cells, label: Any, summaries: set[Any]) -> bool:
+    """Whether a label that reads like a summary has the cells of a member."""
+    if _folded(label) not in AMBIGUOUS or not _is_blank(cells.get((label, label))):
+        return _is_nearest_to_itself(cells, label)
+    # A summary is added to one side of a table that has each member on both.
+    filled = {(a, b) for (a, b), ms in cells.items() if a != b and not _is_blank(ms)}
+    one_way = {(a, b) for a, b in filled if (b, a) not in filled}
+    own = {pair for pair in filled if label in pair}
+    return not own <= one_way or any(summaries.isdisjoint(pair) for pair in one_way)
+
+
 def _without_summaries(cells: Cells) -> Cells:
     """Drop totals and averages, but not a member with such a name."""
     labels = {label for pair in cells for label in pair if SUMMARY.fullmatch(_folded(str(label)))}
-    dropped = {label for label in labels if not _is_nearest_to_itself(cells, label)}
+    dropped = {label for label in labels if not _is_member(cells, label, labels)}
     kept = {pair: ms for pair, ms in cells.items() if dropped.isdisjoint(pair)}
     return kept if min(map(len, _axes(kept))) > 1 else cells
 
@@ -191,9 +203,10 @@ def _check_spelling(cells: Cells) -> None:
     is_full = all(cells.get(pair) for pair in permutations(shared, 2)) and not any(
         _is_blank(cells.get(pair)) for pair in product(rows, columns)
     )
+    is_sliced = rows[1:] == columns[:-1] or rows[:-1] == columns[1:]  # as by `iloc[:-1, 1:]`
     for (i, a), (j, b) in product(enumerate(rows), enumerate(columns)):
         if a not in columns and b not in rows:
-            is_diagonal = is_full and (len(shared) > 1 or (bool(shared) and i == j))
+            is_diagonal = is_full and not is_sliced and (len(shared) > 1 or (shared and i == j))
             if is_diagonal or real_number(cells.get((a, b))) == 0:
                 raise BadArgument(f"rtt_ms has a row {a!r}, but calls its column {b!r}")
 

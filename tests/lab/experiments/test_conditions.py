@@ -55,6 +55,7 @@ def measure(x: Experiment, seconds: float = 0.6) -> pd.DataFrame:
         MEASURED.assign(total_ms=MEASURED.sum(axis=1).round()),
         MEASURED.assign(**{"Average RTT (ms)": MEASURED.mean(axis=1)}),
         MEASURED.iloc[:2, 1:],
+        MEASURED.assign(min=MEASURED.min(axis=1), max=MEASURED.max(axis=1)),
         MEASURED.assign(Total=MEASURED.sum(axis=1)),
         MEASURED.assign(mean=MEASURED.mean(axis=1).round()).T,
         MEASURED.stack().reset_index().pivot_table(0, "level_0", "level_1", margins=True),
@@ -72,6 +73,16 @@ def test_every_form_of_a_table_means_the_same(table: Any) -> None:
 def test_a_distant_member_is_not_a_total(diagonal: float | None) -> None:
     table = {a: {b: 30 if "e" in (a, b) else 10 for b in "abcde"} | {a: diagonal} for a in "abcde"}
     assert one_way_delays(table, 5)[1, 5] == 0.015
+
+
+@pytest.mark.parametrize("last", ["dan", "Max", "all"])
+def test_a_partial_table_keeps_every_member(last: str) -> None:
+    names = ["ann", "bob", "cat", last]
+    matrix = [[0, 20, 60, 5], [20, 0, 80, 30], [60, 80, 0, 70], [5, 30, 70, 0]]
+    full = pd.DataFrame(matrix, index=names, columns=names)
+    for table in full.iloc[:-1, 1:], full.where(full > 0), full.where(np.triu(matrix) > 0):
+        assert one_way_delays(table, 4) == one_way_delays(matrix, 4)
+    assert table_size(full.iloc[1:, :-1]) == 4
 
 
 def test_a_table_sets_the_members_and_their_labels() -> None:
