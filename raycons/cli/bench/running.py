@@ -85,8 +85,9 @@ def run_missing_rounds(plan: Plan, records: ResultStore) -> None:
         if rounds and plan.is_simulated:
             asyncio.run(simulate_rounds(rounds, records, stderr))
         elif rounds:
-            minutes = (plan.set_up_s + sum(durations_s(rounds))) / 60
-            note(f"{len(rounds)} rounds of {len(plan.cases)} cases: about {minutes:.0f} minutes")
+            minutes = round((plan.set_up_s + sum(durations_s(rounds))) / 60)
+            duration = f"{minutes} minutes" if minutes > 1 else "a minute"
+            note(f"{len(rounds)} rounds of {len(plan.cases)} cases: about {duration}")
             run(lambda: measure_rounds(rounds, records, stderr), None)
 
 

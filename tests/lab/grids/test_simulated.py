@@ -101,8 +101,13 @@ def test_the_report_says_simulated_and_shows_no_throughput(tmp_path: Path) -> No
     assert "Median latency against replicas" in report.page.read_text()
     fill_plan(tmp_path / "ray", plan_grid(SMALL))
     assert not results.report(against=tmp_path / "ray").changes
-    with pytest.raises(BadArgument, match="choose another directory"):
+    with pytest.raises(BadArgument, match="they ran on Ray"):
         simulated(tmp_path / "ray")
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+def test_an_even_size_is_measured_without_advice(tmp_path: Path) -> None:
+    simulated(tmp_path, replicas=2)
 
 
 @pytest.mark.parametrize(

@@ -205,6 +205,8 @@ def _changes(
     if held.method != METHOD:
         yield f"raycons {held.environment.raycons} measured them with a different method"
     if held.profile == GRID:
+        if any(result.case.is_simulated != plan.is_simulated for result in records.results()):
+            yield "they ran on Ray" if plan.is_simulated else "they were simulated"
         if min(before["machines"], after["machines"]) >= plan.max_nodes:
             after["machines"] = before["machines"]  # the others would stay unused
         yield from _differences(before, after)

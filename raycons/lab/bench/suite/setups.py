@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 import zlib
 from collections.abc import Hashable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -41,7 +42,9 @@ class Setup(msgspec.Struct, frozen=True):
     @property
     def settings(self) -> ClusterSettings:
         """The settings with all defaults. Raises BadArgument if they are invalid."""
-        return settings_of_start(**msgspec.structs.asdict(self.shape))[0]
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore", UserWarning)  # its advice is for permanent clusters
+            return settings_of_start(**msgspec.structs.asdict(self.shape))[0]
 
     @property
     def election_timeout_ms(self) -> int:
