@@ -21,6 +21,7 @@ from tools.figures.cells import command
 T = TypeVar("T")
 
 ROOT = Path(__file__).parents[2]
+MEASURED = ("raycons", "benchmarks")  # the folders that the figures depend on
 OLDEST_ETCD = (3, 5)  # older releases would be an unfair peer
 
 
@@ -28,9 +29,9 @@ class Benches:
     """The reports of this commit's package, with this interpreter and this version of etcd."""
 
     def __init__(self, etcd: str = "") -> None:
-        if _git("status", "--porcelain", "raycons"):
-            raise SystemExit("commit your changes in raycons/ first: the tables name their commit")
-        commit = _git("log", "-1", "--format=%h", "--", "raycons")
+        if _git("status", "--porcelain", *MEASURED):
+            raise SystemExit("commit your changes first: the tables name their commit")
+        commit = _git("log", "-1", "--format=%h", "--", *MEASURED)
         python = interpreter()
         self.origin = f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d}, commit {commit}, {python}"
         self._folder = ROOT / "build" / "figures" / _file_name(f"{commit} {python} {etcd}")
