@@ -202,3 +202,8 @@ class Campaign:
         """Discard the reports for slots that are now chosen."""
         for entry in chosen:
             self.reported.pop(entry.index, None)
+
+    def discard(self) -> None:
+        """Drop the reports, and with them the promises."""
+        self.reported.clear()
+        self.promised.clear()

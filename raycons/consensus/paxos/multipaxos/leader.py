@@ -83,6 +83,12 @@ class Leader(LeaderState):
         self.term_start = self.next_slot - 1
         self.track_peers(now)
 
+    def end(self) -> None:
+        """Also free the unproposed entries now: this object and its parts form a cycle."""
+        super().end()
+        self.assigned.clear()
+        self.campaign.discard()
+
     def track_peers(self, now: float) -> list[ReplicaId]:
         """Keep a `Progress` for each current peer; return the peers that have left."""
         state, known = self.state, self.progress

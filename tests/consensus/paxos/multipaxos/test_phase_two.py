@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 from msgspec import msgpack
 from msgspec.structs import replace
@@ -169,3 +171,16 @@ def test_a_proxy_never_gets_a_value_chosen_in_another_ballot(ballots: tuple[int,
     for ballot in ballots:
         relay(proxy, ballot, 1 if ballot == LOW else 2)
     assert settled(proxy, Accepted(HIGH, ((1, 2),), 0)) == [Settled(HIGH, ((2, 2),))]
+
+
+# --- stepping down --------------------------------------------------------------------------------
+
+
+def test_a_deposed_leader_frees_its_backlog_without_the_garbage_collector() -> None:
+    one, command = elect(started(), 2), bytes(100)
+    propose(one, *[b"fills the window"] * one.window)
+    references = sys.getrefcount(command)
+    propose(one, command)
+    assert sys.getrefcount(command) > references
+    one.receive(3, Heartbeat(ballot_of(99, 3), 0, 1, 1), NOW)
+    assert sys.getrefcount(command) == references
