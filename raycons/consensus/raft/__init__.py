@@ -44,8 +44,9 @@ A replica stores the term, the vote and the log. After a restart, the commit ind
 last entry that the stored state machine has applied.
 
 Each change of role is one method of `RaftReplica`. It creates a `Campaign` or a `Leader` when the
-role begins, and drops it when the role ends. Only a campaign that times out is kept for longer. The
-other features are parts of the leader or the follower, and each part assigns only its own fields:
+role begins, and drops it when the role ends. A campaign that times out is kept for longer, and
+`HeartbeatRounds` passes from one `Leader` to the next. The other features are parts of the leader
+or the follower, and each part assigns only its own fields:
 
     progress      `Progress`                             `next` and `match` of one follower
     reads         `RaftReads`                            when a read is safe

@@ -41,7 +41,8 @@ An acceptor stores its promise, its accepted proposals, and a lower bound of the
 
 Each change of role is one method of `MultiPaxosReplica`. It creates a `Leader` when that role
 begins, and drops it when the role ends. The `Campaign` of a ballot is handed on to its leader,
-which also needs the promises of later acceptors. The other features are parts that own their state:
+which also needs the promises of later acceptors. `HeartbeatRounds` and `ProxyRouting` pass from
+one `Leader` to the next. The other features are parts that own their state:
 
     election          `Election`          when to campaign; pre-votes
     learner           `Learner`           catching up
