@@ -480,9 +480,10 @@ def test_members_move_to_machines_that_join_later(tmp_path: Path) -> None:
             add_node(ray_cluster, name)
         def spread():
             status = whole(cluster)
-            return status and status.machines == 3 and status
+            # A joint configuration already has three machines, but still needs the first.
+            return status and status.tolerates_machines == 1 and status
         after = eventually(spread, 120, "each member has a machine of its own")
-        assert (after.tolerates, after.tolerates_machines) == (1, 1)
+        assert (after.tolerates, after.machines) == (1, 3)
         assert len({each.node for each in after.members}) == 3
         assert len({(home / name / "host-id").read_text() for name in ("head", "b", "c")}) == 3
         assert before.leader in after.voters
