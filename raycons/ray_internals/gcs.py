@@ -37,6 +37,20 @@ def has_autoscaler() -> bool:
     return bool(global_worker.gcs_client.internal_kv_get(b"AutoscalerMetricsAddress", None))
 
 
+@optional()
+def cache_autoscaler_version() -> None:
+    """Ask now what Ray's log thread would otherwise ask at the autoscaler's first event.
+
+    If the head has ended by then, the thread waits for it without a timeout, and `ray.shutdown`
+    waits for the thread.
+    """
+    from ray._private.worker import global_worker
+    from ray.autoscaler.v2.utils import is_autoscaler_v2
+
+    if global_worker.connected:  # not with Ray Client
+        is_autoscaler_v2()
+
+
 @required
 def implicit_resource(name: str) -> str:
     """A resource of which every node has one unit."""

@@ -5,6 +5,8 @@ In memory, each has a cluster of its own.
 
 from __future__ import annotations
 
+import os
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -19,6 +21,7 @@ pytestmark = (
 
 PROGRAM = """
 import sys
+from concurrent.futures import ThreadPoolExecutor, wait
 import ray, raycons
 
 def start():
@@ -28,6 +31,14 @@ def start():
 
 def connect():
     return raycons.connect("nb").uuid
+
+def head():
+    return ray._private.worker.global_worker.node.all_processes["gcs_server"][0].process.pid
+
+def prints_an_event():
+    emit = ray._private.worker.global_worker_stdstream_dispatcher.emit
+    printed = ThreadPoolExecutor().submit(emit, {"pid": "autoscaler", "is_err": False})
+    return bool(wait([printed], timeout=5).done) and printed.exception() is None
 
 for line in sys.stdin:
     print(eval(line), flush=True)
@@ -89,6 +100,19 @@ def test_two_notebooks_share_a_cluster(notebooks: list[Notebook], sandbox: Sandb
     assert second.run("start()") == "True"  # the cluster ended with the first one's Ray
     assert second.run("kv.put('a', b'2') > 0") == "True"
     assert third.run("connect()") == second.run("connect()")
+
+
+def test_rays_log_thread_does_not_wait_for_a_lost_head(notebooks: list[Notebook]) -> None:
+    """A program can only leave its Ray once that thread has ended."""
+    first, second, _ = notebooks
+    assert first.run("start()") == "True"
+    assert second.run("connect()")
+    head = int(first.run("head()"))
+    os.kill(head, signal.SIGSTOP)
+    try:
+        assert second.run("prints_an_event()") == "True"
+    finally:
+        os.kill(head, signal.SIGCONT)
 
 
 @pytest.mark.parametrize("notebooks", ["memory"], indirect=True)

@@ -35,7 +35,7 @@ from raycons.forks import without_ray
 from raycons.green_threads import refuse_green_threads
 from raycons.member.runtime.death_notices import is_own_death
 from raycons.member.runtime.lookup import ray_connection_id, started_ray_here
-from raycons.ray_internals import patches
+from raycons.ray_internals import gcs, patches
 from raycons.ray_internals.objects import actor_state
 from raycons.ray_internals.process import is_pickling_message, is_worker, reload_ray_settings
 from raycons.transport.files import raise_file_limit
@@ -303,6 +303,8 @@ def _join_at(address: str) -> None:
     global _joined
     try:
         _init_with_retries(address)
+        if not _output:  # a command has no log thread
+            gcs.cache_autoscaler_version()
     except Exception as error:  # Ray raises a plain Exception if one of its processes is late
         raise explain_refusal(error) from error
     _joined = ray_connection_id()
