@@ -63,16 +63,6 @@ def has_ended(pid: int) -> bool:
     return fields[0] in (b"Z", b"X") or bool(int(fields[6]) & _EXITING)
 
 
-def is_running(pid: int) -> bool:
-    """Whether a process has neither ended nor been stopped by a signal.
-
-    >>> is_running(os.getpid())
-    True
-    """
-    status = _ask(pid, psutil.Process.status, psutil.STATUS_ZOMBIE)
-    return status not in (psutil.STATUS_STOPPED, psutil.STATUS_ZOMBIE)
-
-
 def name(pid: int) -> str:
     """The name of the process's program."""
     return _ask(pid, psutil.Process.name, "")

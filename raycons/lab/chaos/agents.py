@@ -5,18 +5,22 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable
-from signal import Signals
+from signal import SIGKILL, SIGSTOP, Signals
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
+
+import psutil
 
 from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.cluster.runtime.shipping import worker_runtime_env
 from raycons.errors import ClusterError
+from raycons.member.clock import boottime
 from raycons.system import processes
 
 T = TypeVar("T")
 
 CALL_TIMEOUT_S = 60.0  # includes the start of the agent's process
+POLL_S = 0.002
 
 
 class NodeAgent:
@@ -48,6 +52,14 @@ class NodeAgent:
     async def signal(self, pid: int, number: Signals) -> None:
         """Send a signal to a member. Raises ProcessLookupError if it has exited."""
         await self.call(_signal_member, pid, number)
+
+    async def await_effect(self, pid: int, number: Signals, name: str = "the member") -> None:
+        """Wait until a signal has ended, stopped or resumed a member. Raises ClusterError."""
+        deadline = boottime() + CALL_TIMEOUT_S
+        while not await self.call(_has_effect, pid, number):
+            if boottime() > deadline:
+                raise ClusterError(f"{name} does not react to {number.name}")
+            await asyncio.sleep(POLL_S)
 
 
 class _Agent:
@@ -89,3 +101,15 @@ def _signal_member(pid: int, number: Signals) -> None:
     except ClusterError as error:
         raise ProcessLookupError(str(error)) from None
     os.kill(pid, number)
+
+
+def _has_effect(pid: int, number: Signals) -> bool:
+    if processes.start_time(pid) is None:
+        return True
+    if number == SIGKILL:
+        return False
+    try:
+        is_stopped: bool = psutil.Process(pid).status() == psutil.STATUS_STOPPED
+    except psutil.NoSuchProcess:
+        return True
+    return is_stopped == (number == SIGSTOP)

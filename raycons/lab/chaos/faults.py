@@ -16,7 +16,6 @@ from raycons.errors import ClusterError, Unavailable
 from raycons.lab.chaos.agents import NodeAgent, agent_on, check_title
 from raycons.lab.chaos.restarts import down_marker
 from raycons.member.runtime.naming import NAMESPACE, member_name
-from raycons.system.processes import is_running
 
 FaultKind = Literal["kill", "pause", "partition"]
 
@@ -25,7 +24,6 @@ StatusSource = Callable[[], Awaitable[ClusterStatus]]
 
 MAX_LAG_ENTRIES = 1000  # under load, a follower always lags by some entries
 POLL_INTERVAL_S = 0.1
-STOP_POLLS, STOP_POLL_S = 1000, 0.001  # how long a pause may take to begin
 
 
 class Fault(Protocol):
@@ -103,12 +101,9 @@ class Pause:
         self._agent, self._pid = agent_beside(replica), replica.pid
 
     async def inject(self) -> None:
-        """Pause the process. On a busy host, its threads go on until one takes the signal."""
+        """Pause the process. On a busy host, it can keep running briefly after the signal."""
         await self._agent.signal(self._pid, signal.SIGSTOP)
-        for _ in range(STOP_POLLS):
-            if not await self._agent.call(is_running, self._pid):
-                return
-            await asyncio.sleep(STOP_POLL_S)
+        await self._agent.await_effect(self._pid, signal.SIGSTOP)
 
     async def heal(self) -> None:
         """Let the process continue, unless it was killed."""

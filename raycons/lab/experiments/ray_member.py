@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from signal import SIGCONT, SIGKILL, SIGSTOP, Signals
 from typing import Any, cast
 
-import psutil
 import ray
 from msgspec.structs import replace
 from ray.actor import ActorHandle
@@ -29,11 +28,10 @@ from raycons.member.clock import boottime
 from raycons.member.monitoring.trace_recorder import member_label
 from raycons.member.runtime.naming import NAMESPACE
 from raycons.member.runtime.portable import remote_class
-from raycons.system import processes
 
 log = logging.getLogger(__name__)
 
-POLL_S = 0.002
+POLL_S = 0.02
 CAUSE_S = 10.0  # for Ray to report why an actor has died
 
 
@@ -76,7 +74,7 @@ class RayMember:
             try:
                 await actor.wait_forever.remote()
             except ray.exceptions.ActorUnavailableError:  # Ray does not know the cause yet
-                await asyncio.sleep(10 * POLL_S)
+                await asyncio.sleep(POLL_S)
             except ray.exceptions.RayError as error:
                 if is_ray_kill(error):
                     self._ray_kills.append((self._alive_s, boottime()))
@@ -141,7 +139,7 @@ class RayMember:
             except ValueError as error:  # Ray has not released the name of the last process yet
                 if boottime() > deadline:
                     raise ClusterError(f"{self.name} did not start: {error}") from error
-                await asyncio.sleep(10 * POLL_S)
+                await asyncio.sleep(POLL_S)
         info = await self.call("introduce")
         self._pid, self.is_down = info.pid, False
         assert self._agent is not None
@@ -174,10 +172,7 @@ class RayMember:
             return at_s
         with contextlib.suppress(ProcessLookupError):
             await self._agent.signal(pid, number)
-        while not await self._agent.call(_has_effect, pid, number):
-            if boottime() > at_s + CALL_TIMEOUT_S:
-                raise ClusterError(f"{self.name} does not react to {number.name}")
-            await asyncio.sleep(POLL_S)
+        await self._agent.await_effect(pid, number, self.name)
         self.is_paused = number == SIGSTOP and not self.is_down
         if number == SIGKILL:
             self.note_crash(at_s)
@@ -239,17 +234,6 @@ class RayMember:
 
 async def _await_exit(agent: WatchedAgent, pid: int) -> None:
     """Wait until `ray.kill` has taken effect, for which a paused process must resume."""
-    with contextlib.suppress(ProcessLookupError, ClusterError, TimeoutError):
+    with contextlib.suppress(ProcessLookupError, ClusterError):
         await agent.signal(pid, SIGCONT)
-        async with asyncio.timeout(CALL_TIMEOUT_S):
-            while not await agent.call(_has_effect, pid, SIGKILL):  # noqa: ASYNC110
-                await asyncio.sleep(POLL_S)
-
-
-def _has_effect(pid: int, number: Signals) -> bool:
-    if processes.start_time(pid) is None:
-        return True
-    if number == SIGKILL:
-        return False
-    is_stopped: bool = psutil.Process(pid).status() == psutil.STATUS_STOPPED
-    return is_stopped == (number == SIGSTOP)
+        await agent.await_effect(pid, SIGKILL)

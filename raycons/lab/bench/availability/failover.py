@@ -5,7 +5,7 @@ The serving member is the leader or, in a protocol without one, the member that 
 A trial takes three times:
 
     t0  just before the fault is injected
-    t1  when it is injected: the member was killed, has stopped, or has confirmed its cut
+    t1  when it is injected: the member was killed, has stopped, or has confirmed that it is cut off
     t2  at the first acknowledgement of a write that began at or after t1
 
     failover = t2 - t0
