@@ -53,10 +53,10 @@ def serving_voters(status: ClusterStatus) -> list[int]:
 
 
 def is_healthy(cluster: Cluster, voters: int = 3) -> Callable[[], bool]:
-    """A condition: a leader, and so many serving voters and no more listed."""
+    """A condition: a member serves clients, and so many serving voters and no more are listed."""
 
     def condition() -> bool:
         status = cluster.status()
-        return bool(status.leader) and len(serving_voters(status)) == voters == len(status.voters)
+        return bool(status.server) and len(serving_voters(status)) == voters == len(status.voters)
 
     return condition
