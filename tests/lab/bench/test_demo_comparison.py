@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+import itertools
+from collections.abc import AsyncIterator, Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ import pytest
 from benchmarks.equal_rows import SecondRow
 from raycons.errors import ClusterError
 from raycons.lab.bench.demo import comparison
+from raycons.lab.bench.demo.time_slices import PROBED_WARM_UP_S, SLICES
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.latencies import measurement
 from raycons.lab.bench.suite.loads.cases import LoadCase
@@ -30,13 +32,15 @@ RATES = {"raft": 10_000, "multipaxos": 7_000}
 
 
 class Host:
-    """Takes the place of a `LoadRunner`. Each measurement is 1 % slower than the one before."""
+    """Takes the place of a `LoadRunner`. Each measurement is 0.2 % slower than the one before."""
 
     def __init__(self) -> None:
         self.started: set[Setup] = set()
         self.measured: list[LoadCase] = []
         self.broken: Setup | None = None
         self.min_seconds = 0.0
+        self.noise: Callable[[], float] = lambda: 1.0
+        self.crashed: Callable[[LoadCase], bool] = lambda planned: False
 
     async def cluster_of(self, planned: LoadCase) -> None:
         self.started.add(planned.setup)
@@ -52,9 +56,11 @@ class Host:
         assert self.started == {*SETUPS}
         if planned.seconds < self.min_seconds:
             raise ClusterError("no operation completed")
+        if self.crashed(planned):
+            raise RuntimeError("its members crashed")
         self.measured.append(planned)
-        rate = RATES[planned.shape.protocol] * 0.99 ** len(self.measured)
-        return measurement(np.full(5, 0.001), operations_per_second=rate)
+        rate = RATES[planned.shape.protocol] * 0.998 ** len(self.measured) * self.noise()
+        return measurement(np.full(5, 0.001), operations_per_second=rate, failed=0)
 
 
 @pytest.fixture
@@ -62,7 +68,7 @@ def host(monkeypatch: pytest.MonkeyPatch) -> Host:
     host = Host()
     monkeypatch.setattr(comparison, "LoadRunner", lambda: contextlib.nullcontext(host))
     monkeypatch.setattr(comparison, "describe_environment", lambda: ENVIRONMENT)
-    for name, value in {"SETUPS": SETUPS, "ROUNDS": 5, "KILLS": 0, "PAUSES": 0}.items():
+    for name, value in {"SETUPS": SETUPS, "ROUNDS": 3, "KILLS": 0, "PAUSES": 0}.items():
         monkeypatch.setattr(comparison, name, value)
     return host
 
@@ -75,20 +81,51 @@ def compare(folder: Path) -> list[comparison.ProtocolResult]:
 def test_only_the_real_difference_is_claimed(host: Host, tmp_path: Path) -> None:
     first, second, _ = (row.operations_per_second for row in compare(tmp_path))
     assert second == pytest.approx(first, rel=0.03)
-    assert [planned.clients for planned in host.measured] == [1, 1, 1, 8, 8, 8, 64, 64, 64] * 5
     equal, slower = (effects[0] for _, effects in differences(read(tmp_path)))
     assert equal.startswith("Within the noise: throughput")
     assert slower.startswith("Exceeds the noise: throughput -")
 
 
-def test_only_probed_rounds_have_the_long_warm_up(host: Host, tmp_path: Path) -> None:
+def test_the_clusters_alternate_within_a_round(host: Host, tmp_path: Path) -> None:
     compare(tmp_path)
-    warm_ups_s = [planned.warm_up_s for planned in host.measured]
-    assert warm_ups_s == [comparison.PROBED_WARM_UP_S] * 9 + [comparison.WARM_UP_S] * 36
+    turns = [host.measured[start : start + 3] for start in range(0, len(host.measured), 3)]
+    assert all({load.setup for load in turn} == {*SETUPS} for turn in turns)
+    clients = [{load.clients for load in turn} for turn in turns]
+    assert clients == ([{1}] * SLICES + [{8}] * SLICES + [{64}] * SLICES) * 3
+    assert {load.seconds for load in host.measured} == {comparison.LOAD_S / SLICES}
+
+
+def test_a_round_pools_its_slices(host: Host, tmp_path: Path) -> None:
+    """The host is twice as fast in one slice of each round."""
+    speeds = itertools.cycle([1.0] * 3 * (SLICES - 1) + [2.0] * 3)
+    host.noise = lambda: next(speeds) / 0.998 ** len(host.measured)
+    raft, *_ = compare(tmp_path)
+    mean = RATES["raft"] * (SLICES + 1) / SLICES
+    assert raft.operations_per_second == pytest.approx(dict.fromkeys((1, 8, 64), mean), abs=0.1)
+    records = ResultStore(tmp_path)
+    for result in records.results():
+        if result.rounds:
+            assert [*records.sample_counts(result.case.name).values()] == [5 * SLICES] * 3
+
+
+def test_each_load_is_probed_once_and_the_largest_in_each_round(host: Host, tmp_path: Path) -> None:
+    compare(tmp_path)
+    probed = [load.clients for load in host.measured if load.warm_up_s == PROBED_WARM_UP_S]
+    assert probed == [1] * 3 + [8] * 3 + [64] * 3 * 3
+
+
+def test_a_cluster_that_fails_in_a_round_keeps_its_earlier_ones(host: Host, tmp_path: Path) -> None:
+    first_round = 9 * SLICES
+    host.crashed = lambda load: load.setup == SETUPS[2] and len(host.measured) > first_round + 5
+    *others, failed = compare(tmp_path)
+    assert "its members crashed" in failed.problems[0]
+    assert all(row.operations_per_second and not row.problems for row in others)
+    results = [one for one in ResultStore(tmp_path).results() if one.rounds]
+    assert [len(one.rounds) for one in results] == [3] * 6 + [1] * 3
 
 
 @pytest.mark.parametrize("stall_s", [0.3, 5.0])
-def test_a_round_without_a_write_is_repeated_for_longer(
+def test_a_slice_without_a_write_is_repeated_for_longer(
     host: Host, tmp_path: Path, stall_s: float
 ) -> None:
     host.min_seconds = stall_s

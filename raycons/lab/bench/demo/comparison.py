@@ -1,15 +1,14 @@
 """Compares Raft and MultiPaxos in a small suite, and checks a history across each one's failovers.
 
 The host's speed changes within seconds. So all clusters run at the same time, and take turns in
-many short rounds. The faults come last, so that they do not disturb the loads.
+many time slices. The faults come last, so that they do not disturb the loads.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from functools import partial
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import TypeVar
 
 import msgspec
@@ -19,6 +18,7 @@ from raycons.aio import AsyncCluster
 from raycons.config import Roles
 from raycons.errors import ClusterError
 from raycons.lab.bench.availability.faults import FaultKind
+from raycons.lab.bench.demo.time_slices import SLICES, SlicedLoads
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.harness.connections import open_connections
 from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
@@ -49,14 +49,9 @@ SETUPS = (
     Setup(Shape(protocol="multipaxos", roles=Roles(proxies=0))),
 )
 CLIENTS = (1, 8, 64)
-ROUNDS = 25
-LOAD_S = 0.08
-WARM_UP_S = 0.04
-# Probing the members for their CPU time and messages can take longer than a round. So only a few
-# rounds do that, and their warm-up outlasts the probe.
-PROBE_EVERY = 12
-PROBED_WARM_UP_S = 0.25
-RETRIES_S = (1.0, 8.0)  # a disk can stall for seconds, for example after an installation
+ROUNDS = 4
+LOAD_S = 0.56  # of a round, in all its slices
+WARM_UP_S = 0.04  # of each slice
 KILLS = 3
 PAUSES = 2
 PACE_S = 0.02  # between the operations of a recorded client, which should add little load
@@ -101,8 +96,10 @@ async def compare_protocols(
             progress(f"starting {_name(setup)}")
             with contextlib.suppress(ClusterError):  # each of its cases reports the error
                 await clusters.cluster_of(_load(setup, CLIENTS[0]))
-        progress(f"measuring throughput and latency in {ROUNDS} alternating rounds")
-        await _measure_loads(clusters, replace(plan, cases=tuple(loads)), records)
+        progress(f"measuring throughput and latency in {ROUNDS * SLICES} alternating time slices")
+        async with contextlib.AsyncExitStack() as connections:
+            measure = SlicedLoads(clusters, loads, connections).measure
+            await _alternate(replace(plan, cases=tuple(loads)), "clients", records, measure)
         progress(f"killing each leader {KILLS} times, and pausing it {PAUSES} times")
         checks = await _measure_faults(clusters, replace(plan, cases=tuple(faults)), records)
     records.begin(replace(suite, claims=tuple(checks[it] for it in SETUPS if it in checks)))
@@ -111,28 +108,6 @@ async def compare_protocols(
     return ComparisonReport(
         verdict=verdict, clients=CLIENTS, kills=KILLS, pauses=PAUSES, protocols=protocols
     )
-
-
-async def _measure_loads(clusters: LoadRunner, plan: Plan, records: ResultStore) -> None:
-    loads: dict[str, Callable[[], Awaitable[Measurement]]] = {}
-
-    async def measure(planned: PlannedCase, number: int) -> Measurement:
-        assert isinstance(planned, LoadCase)
-        name = planned.case.name
-        if name not in loads:
-            loads[name] = await connections.enter_async_context(clusters.connected(planned))
-        attempt = loads[name]
-        if number % PROBE_EVERY == 0:
-            probed = replace(planned, warm_up_s=PROBED_WARM_UP_S)
-            attempt = partial(clusters.measure, probed, number)
-        for seconds in RETRIES_S:  # on a busy host, a short round can end before any write does
-            with contextlib.suppress(ClusterError):
-                return await attempt()
-            attempt = partial(clusters.measure, replace(planned, seconds=seconds), number)
-        return await attempt()
-
-    async with contextlib.AsyncExitStack() as connections:
-        await _alternate(plan, "clients", records, measure)
 
 
 async def _measure_faults(
