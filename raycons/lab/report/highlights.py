@@ -84,7 +84,9 @@ def highlights(reading: LoadedSuite, before: LoadedSuite | None = None) -> Highl
         pictures += islice(curve_pictures(shown, "p50_ms", curves(earlier.of(loads))), 1)
     if not has_trends or any(one.pooled.get("trials", 0) >= MIN_TRIALS for one in faults):
         pictures += islice(distributions(faults, reading.samples, earlier.samples), 1)
-    rest = [] if reading.is_grid else [*_uncovered(reading, loads, faults)]
+    rest = (
+        [] if reading.is_grid else [*_uncovered(reading, loads, faults + _shared_faults(reading))]
+    )
     has_bounds = any(AT_LEAST in words for card in cards for one in card.figures for words in one)
     notes = [
         SIMULATION * reading.is_simulated,
@@ -153,6 +155,20 @@ def _faults(reading: LoadedSuite) -> list[Result]:
     return [*first.values()]
 
 
+def _shared_faults(reading: LoadedSuite) -> list[Result]:
+    """The first case of each protocol with each further fault that all of a comparison have."""
+    shown = _faults(reading)
+    if reading.is_grid or len(shown) < 2:
+        return []
+    first: dict[object, dict[str, Result]] = {}
+    for result in _measured(reading, "election"):
+        by_subject = first.setdefault(result.case.parameters.get("fault"), {})
+        by_subject.setdefault(result.case.subject, result)
+    subjects = {result.case.subject for result in shown}
+    further = [*first.values()][1:]
+    return [one for alike in further if alike.keys() == subjects for one in alike.values()]
+
+
 def _measured(reading: LoadedSuite, family: str) -> Iterator[Result]:
     for result in reading.results:
         if result.case.family == family and result.rounds:
@@ -177,14 +193,21 @@ def _distinction(case: Case, cases: Sequence[Case]) -> str:
 
 
 def _failover(case: Case, reading: LoadedSuite) -> Iterator[Headline]:
-    """The first fault that was measured on the cluster most like that of `case`."""
+    """The first fault of the cluster most like that of `case`, and those that all cards share."""
     faults = _measured(reading, "election") if reading.is_grid else _faults(reading)
     own = [one for one in faults if one.case.subject == case.subject and one.values("p50_ms")]
     if own:
         result = max(own, key=lambda it: len(it.case.parameters.items() & case.parameters.items()))
         fault = result.case.parameters.get("fault", "fault")
         alike = [one.case for one in own if one.case.parameters.get("fault", "fault") == fault]
-        words = f"median failover after a {'node failure' if fault == 'node' else fault}"
-        if label := _distinction(result.case, alike):
-            words += f" ({label})"
-        yield Headline(f"{format_number(result.value('p50_ms'))} ms", words)
+        yield _failover_headline(result, _distinction(result.case, alike))
+    for result in _shared_faults(reading):
+        if result.case.subject == case.subject and result.values("p50_ms"):
+            yield _failover_headline(result)
+
+
+def _failover_headline(result: Result, label: str = "") -> Headline:
+    fault = result.case.parameters.get("fault", "fault")
+    words = f"median failover after a {'node failure' if fault == 'node' else fault}"
+    figure = f"{format_number(result.value('p50_ms'))} ms"
+    return Headline(figure, f"{words} ({label})" if label else words)

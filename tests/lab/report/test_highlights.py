@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from raycons.lab.bench.demo import comparison
+from raycons.lab.bench.suite.plan import Plan
 from raycons.lab.bench.suite.records import Hardware
 from raycons.lab.grids.planning import plan_grid
 from raycons.lab.report.highlights import highlights
@@ -41,6 +43,15 @@ def test_a_report_opens_with_one_headline_and_two_pictures(tmp_path: Path) -> No
         assert "Graviton" in text and "rtt 0" not in text
         assert "Verdict" not in text
         assert "Disk: xfs (1 ms per sync)." in text  # not that of the measuring process
+
+
+def test_each_card_of_the_demo_has_both_faults(tmp_path: Path) -> None:
+    faults = (planned for setup in comparison.SETUPS for planned in comparison._faults(setup))
+    fill_plan(tmp_path, Plan(profile="demo", cases=tuple(faults), rounds=2))
+    section = highlights(read(tmp_path))
+    both = ["median failover after a kill", "median failover after a pause"]
+    assert [[words for _, words in card.figures] for card in section.cards] == [both] * 3
+    assert not section.others
 
 
 @pytest.mark.parametrize(
