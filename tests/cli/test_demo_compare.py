@@ -17,9 +17,9 @@ from tests.cli.sandbox import Sandbox
 SHORT = """
 import sys
 from raycons.cli import main
-from raycons.lab.bench.demo import comparison, time_slices
+from raycons.lab.bench.demo import comparison
 
-time_slices.SLICES, comparison.LOAD_S = 2, 0.16
+comparison.SLICES, comparison.LOAD_S = 2, 0.16
 comparison.CLIENTS, comparison.ROUNDS, comparison.KILLS, comparison.PAUSES = (1, 8), 3, 1, 1
 {change}
 sys.exit(main.run(["demo", "--compare", "--format", "json"]))

@@ -16,6 +16,7 @@ MAX_OTHER_LOAD_PERCENT = 25.0  # Ray and the kernel alone take about 10 % of two
 MAX_DISTURBED_SHARE = 0.2  # of the rounds; medians absorb a few
 SETTINGS = {
     "seconds": "{} s of load",
+    "slices": "split into {} alternating time slices",
     "warm_up_s": "a warm-up of {} s",
     "before_s": "{} s before the fault",
     "after_s": "{} s after it",
@@ -62,7 +63,7 @@ def round_settings(results: Sequence[Result]) -> list[str]:
             part = words.format(" or ".join(f"{value:,g}" for value in values))
             if name == "seconds" and any(map(is_search, results)):
                 part += " per rate"
-            parts.append("1 fault" if part == "1 faults" else part)
+            parts.append(part.removesuffix("s") if part in ("1 faults", "1 keys") else part)
     return [f"Each round: {', '.join(parts)}."] if parts else []
 
 

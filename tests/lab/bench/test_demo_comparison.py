@@ -12,11 +12,12 @@ from typing import Any
 
 import numpy as np
 import pytest
+from msgspec.structs import replace
 
 from benchmarks.equal_rows import SecondRow
 from raycons.errors import ClusterError
 from raycons.lab.bench.demo import comparison
-from raycons.lab.bench.demo.time_slices import PROBED_WARM_UP_S, SLICES
+from raycons.lab.bench.demo.time_slices import PROBED_WARM_UP_S
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.latencies import measurement
 from raycons.lab.bench.suite.loads.cases import LoadCase
@@ -24,10 +25,12 @@ from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.bench.suite.runner import Measurement
 from raycons.lab.bench.suite.setups import Setup
 from raycons.lab.report.differences import differences
+from raycons.lab.report.highlights import highlights
 from raycons.lab.report.loading import read
 from tests.lab.report.suites import ENVIRONMENT
 
 SETUPS = Setup(Shape()), SecondRow(Shape()), Setup(Shape(protocol="multipaxos"))
+SLICES = comparison.SLICES
 RATES = {"raft": 10_000, "multipaxos": 7_000}
 
 
@@ -40,6 +43,7 @@ class Host:
         self.broken: Setup | None = None
         self.min_seconds = 0.0
         self.noise: Callable[[], float] = lambda: 1.0
+        self.leader: Callable[[], int] = lambda: 1
         self.crashed: Callable[[LoadCase], bool] = lambda planned: False
 
     async def cluster_of(self, planned: LoadCase) -> None:
@@ -60,7 +64,8 @@ class Host:
             raise RuntimeError("its members crashed")
         self.measured.append(planned)
         rate = RATES[planned.shape.protocol] * 0.998 ** len(self.measured) * self.noise()
-        return measurement(np.full(5, 0.001), operations_per_second=rate, failed=0)
+        measured = measurement(np.full(5, 0.001), operations_per_second=rate, failed=0)
+        return replace(measured, leader=self.leader())
 
 
 @pytest.fixture
@@ -102,10 +107,18 @@ def test_a_round_pools_its_slices(host: Host, tmp_path: Path) -> None:
     raft, *_ = compare(tmp_path)
     mean = RATES["raft"] * (SLICES + 1) / SLICES
     assert raft.operations_per_second == pytest.approx(dict.fromkeys((1, 8, 64), mean), abs=0.1)
+    assert f"split into {SLICES} alternating time slices" in highlights(read(tmp_path)).note
     records = ResultStore(tmp_path)
     for result in records.results():
         if result.rounds:
             assert [*records.sample_counts(result.case.name).values()] == [5 * SLICES] * 3
+
+
+def test_a_new_leader_between_two_slices_is_recorded(host: Host, tmp_path: Path) -> None:
+    host.leader = lambda: 1 if len(host.measured) <= 3 else 2
+    compare(tmp_path)
+    first = next(ResultStore(tmp_path).results())
+    assert [one.leader_changed for one in first.rounds] == [True, False, False]
 
 
 def test_each_load_is_probed_once_and_the_largest_in_each_round(host: Host, tmp_path: Path) -> None:

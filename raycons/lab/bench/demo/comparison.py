@@ -18,7 +18,7 @@ from raycons.aio import AsyncCluster
 from raycons.config import Roles
 from raycons.errors import ClusterError
 from raycons.lab.bench.availability.faults import FaultKind
-from raycons.lab.bench.demo.time_slices import SLICES, SlicedLoads
+from raycons.lab.bench.demo.time_slices import SlicedLoads
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.harness.connections import open_connections
 from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
@@ -50,6 +50,7 @@ SETUPS = (
 )
 CLIENTS = (1, 8, 64)
 ROUNDS = 4
+SLICES = 7  # per round
 LOAD_S = 0.56  # of a round, in all its slices
 WARM_UP_S = 0.04  # of each slice
 KILLS = 3
@@ -140,7 +141,7 @@ async def _alternate(plan: Plan, parameter: str, records: ResultStore, measure: 
 
 def _load(setup: Setup, clients: int) -> LoadCase:
     load = with_duration(closed_loop_case("write", clients=clients), LOAD_S, WARM_UP_S)
-    return _on(setup, replace(load, processes=0, most_rounds=ROUNDS))
+    return _on(setup, replace(load, processes=0, slices=SLICES, most_rounds=ROUNDS))
 
 
 def _faults(setup: Setup) -> list[ElectionCase]:

@@ -23,7 +23,6 @@ from raycons.lab.bench.suite.loads.clusters import LoadRunner
 from raycons.lab.bench.suite.plan import PlannedCase
 from raycons.lab.bench.suite.runner import Measurement
 
-SLICES = 7  # per round
 PROBED_WARM_UP_S = 0.25  # outlasts a probe of the members, which can take longer than a slice
 RETRIES_S = (1.0, 8.0)  # a disk can stall for seconds, for example after an installation
 
@@ -62,7 +61,7 @@ class SlicedLoads:
         order = random.Random(number)
         # Each load needs one probe for its bottleneck. The report compares the largest's costs.
         needs_probe = number == 0 or clients == max(load.clients for load in self._loads)
-        for position in range(SLICES):
+        for position in range(loads[0].slices):
             for load in order.sample(loads, len(loads)):
                 name = load.case.name
                 slices = self._slices.setdefault((name, number), [])
@@ -74,7 +73,7 @@ class SlicedLoads:
                     self._errors[name] = error
 
     async def _slice(self, load: LoadCase, number: int, probed: bool) -> Measurement:
-        name, load = load.case.name, replace(load, seconds=load.seconds / SLICES)
+        name, load = load.case.name, replace(load, seconds=load.seconds / load.slices, slices=1)
         if name not in self._connected:
             connected = self._clusters.connected(load)
             self._connected[name] = await self._connections.enter_async_context(connected)
@@ -91,7 +90,7 @@ class SlicedLoads:
 
 def _pool(slices: Sequence[Measurement]) -> Measurement:
     """Combine the slices of a round. The costs and nodes are those of the first, if it has any."""
-    first = slices[0]
+    first, leaders = slices[0], {one.leader for one in slices} - {None}
     pooled = measurement(
         np.concatenate([one.samples for one in slices]),
         operations_per_second=fmean(one.figures["operations_per_second"] for one in slices),
@@ -101,5 +100,5 @@ def _pool(slices: Sequence[Measurement]) -> Measurement:
         first,
         figures={**first.figures, **pooled.figures},
         samples=pooled.samples,
-        leader_changed=any(one.leader_changed for one in slices),
+        leader_changed=len(leaders) > 1 or any(one.leader_changed for one in slices),
     )

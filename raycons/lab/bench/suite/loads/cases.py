@@ -46,6 +46,7 @@ class LoadCase(ClusterCase, frozen=True, kw_only=True):
     operations_per_second: float = 0  # of an open loop; 0: this is a closed loop
     seconds: float = 1.5  # of each round, after the warm-up
     warm_up_s: float = 0.5
+    slices: int = 1  # the demo splits a round into time slices, each with its own warm-up
     max_p99_ms: float | None = None  # of a search
 
     @property
@@ -67,6 +68,8 @@ class LoadCase(ClusterCase, frozen=True, kw_only=True):
     def settings(self) -> dict[str, int | float]:
         """The duration of a round, the number of keys, and the cluster's heartbeat."""
         load = {"seconds": self.seconds, "warm_up_s": self.warm_up_s, "keys": RECORDS}
+        if self.slices > 1:
+            load["slices"] = self.slices
         return {**load, **self.setup.heartbeat, **self.setup.code}
 
     @property

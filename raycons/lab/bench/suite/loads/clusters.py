@@ -111,20 +111,23 @@ class LoadRunner:
     async def connected(
         self, planned: LoadCase
     ) -> AsyncIterator[Callable[[], Awaitable[Measurement]]]:
-        """Keep a load's clients connected between rounds; yields a function that measures one.
+        """Keep a load's clients connected; yields a function that measures them once.
 
         This is for closed loops that take less time than connecting. The leader is not placed, and
-        the members are not probed for their costs, which would disturb such a short round.
+        the members are not probed for their costs, which would disturb such a short measurement.
         """
         target = await self._target(planned)
         await target.table(planned.value_bytes)
         cluster = target.cluster
 
+        def known_leader() -> int | None:
+            # With separate roles, a client knows only its replica.
+            return None if planned.shape.roles else cluster.client.leader or None
+
         async def measure() -> Measurement:
-            leader = cluster.client.leader or None
+            leader = known_leader()
             measured, _ = pool_closed_loops(await clients.closed_loop())
-            has_changed = (cluster.client.leader or None) != leader
-            return replace(measured, leader=leader, leader_changed=has_changed)
+            return replace(measured, leader=leader, leader_changed=known_leader() != leader)
 
         with ClientProcessPool(cluster, self.survey) as clients:
             async with clients.connected(_inside_ray(planned), seed=0):
