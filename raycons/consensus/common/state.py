@@ -117,7 +117,7 @@ class ReplicaState:
         )
 
     def leader_timeout_s(self) -> float:
-        """The silence after which the leader counts as lost."""
+        """The silence after which the leader counts as lost. Raft extends it in an idle group."""
         return self.settings.election_timeout_s
 
     def promise_lease(self, now: float) -> float:

@@ -219,7 +219,10 @@ class Leader(LeaderState):
                 self.continue_transfer()
 
     def advance_commit(self, now: float) -> None:
-        """Commit what a quorum has on disk, and take the next step of a change of members."""
+        """Commit what a quorum has on disk, and take the next step of a change of members.
+
+        If that change has removed this replica, it is no longer the leader afterward.
+        """
         state = self.state
         durable = {id: progress.match for id, progress in self.progress.items()}
         durable[state.id] = state.durable_index
