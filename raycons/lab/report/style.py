@@ -28,7 +28,7 @@ nav a { display: inline-block; padding: 4px 0 }
 .cards, .parts { display: grid; gap: 16px }
 .cards { grid-template-columns: repeat(auto-fit, minmax(240px, 1fr)) }
 .cards div { padding: 10px 14px }
-.cards p { color: var(--soft); font-size: .85rem; line-height: 1.35; margin: 4px 0 0;
+.cards p { color: var(--soft); font-size: .85rem; line-height: 1.35; margin: 2px 0 0;
   max-width: none }
 .cards b { color: var(--ink); font-size: 1rem }
 .cards div, figure, details, .problems {
