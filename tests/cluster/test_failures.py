@@ -140,6 +140,8 @@ def test_a_vacant_member_says_so(
     replica = cluster.status().replicas[0]
     assert str(cluster_factory.store(1)) in replica.reason
     assert cluster.status().leader == 0
+    # Ray reports a broken call late. Until then, a write is sent, so its outcome is unknown.
+    eventually(lambda: not cluster._cluster.client.reachable, what="the client lost the member")
     with pytest.raises(errors.NotApplied):
         kv.put("a", b"2", timeout=1)
     assert not cluster_factory.store(1).exists()
