@@ -51,7 +51,7 @@ class Expectations:
         """How many intervals lie between heartbeats, as the leader does it and followers know."""
         replica = self.run.world.replica(int(who))
         leader = replica.leadership
-        return str(replica.follower.pace if leader is None else leader.idleness.pace)
+        return str(replica.timer.pace if leader is None else leader.idleness.pace)
 
     def leader(self, who: str) -> str:
         """Whom a replica believes to lead."""

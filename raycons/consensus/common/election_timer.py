@@ -4,6 +4,8 @@ Replicas that lose their leader at the same moment would each vote for themselve
 another timeout. Two rules keep them apart. Followers are ranked by id, and the first one has the
 shortest timer. And a candidate that was granted a pre-vote gets a head start, during which the
 replica that granted it does not campaign.
+
+The leader of an idle Raft group sends heartbeats at a slower pace, which extends the timeout.
 """
 
 from __future__ import annotations
@@ -16,18 +18,24 @@ from raycons.config import RaftSettings
 FIRST_FOLLOWER_TIMEOUTS = (1.05, 1.15)
 
 
+def leader_timeout_s(settings: RaftSettings, pace: int) -> float:
+    """The silence after which a leader with this pace, or its quorum, counts as lost."""
+    return settings.election_timeout_s + (pace - 1) * settings.heartbeat_interval_s
+
+
 class ElectionTimer:
     """The time of a replica's next campaign."""
 
     __slots__ = (
-        "_quick_after", "_quick_retry_s", "_ranks_first", "deadline", "head_start_until", "random",
-        "settings", "yielded",
+        "_quick_after", "_quick_retry_s", "_ranks_first", "deadline", "head_start_until", "pace",
+        "random", "settings", "yielded",
     )  # fmt: skip
 
     def __init__(self, settings: RaftSettings, random: Random) -> None:
         self.settings = settings
         self.random = random
         self.deadline = 0.0
+        self.pace = 1  # the intervals between the leader's heartbeats; see `raft.idleness`
         self.head_start_until = 0.0  # until then, a candidate should have no rival
         self.yielded = False  # during its own pre-vote, it granted one to a rival that ranks higher
         self._ranks_first = False  # among the replicas that can succeed the leader
@@ -38,9 +46,14 @@ class ElectionTimer:
         """This many replicas should campaign before this one."""
         self._ranks_first = rank == 0
 
-    def reset(self, timeout_s: float, leader_heard_at: float, now: float) -> None:
+    def set_pace(self, pace: int) -> None:
+        """Expect a heartbeat every `pace` intervals; the deadline changes at the next reset."""
+        self.pace = pace
+
+    def reset(self, leader_heard_at: float, now: float) -> None:
         """Start a new timeout."""
         is_first = self._ranks_first and now == leader_heard_at
+        timeout_s = leader_timeout_s(self.settings, self.pace)
         self.deadline = now + timeout_s * self.draw_timeouts(is_first)
 
     def draw_timeouts(self, is_first: bool) -> float:

@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from raycons.buggify import buggify
 from raycons.config import RaftSettings
-from raycons.consensus.common.election_timer import ElectionTimer
+from raycons.consensus.common.election_timer import ElectionTimer, leader_timeout_s
 from raycons.consensus.common.outbox import Outbox
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import (
@@ -113,12 +113,8 @@ class ReplicaState:
         return (
             self.leader != 0
             and not self.leader_connection_lost
-            and now < self.leader_heard_at + self.leader_timeout_s()
+            and now < self.leader_heard_at + leader_timeout_s(self.settings, self.timer.pace)
         )
-
-    def leader_timeout_s(self) -> float:
-        """The silence after which the leader counts as lost. Raft extends it in an idle group."""
-        return self.settings.election_timeout_s
 
     def promise_lease(self, now: float) -> float:
         """With leases, support no candidate for a while; return for how long."""
@@ -148,7 +144,7 @@ class ReplicaState:
     @buggify("impatient-election")
     def reset_election_timer(self, now: float) -> None:
         """Wait a random time between one and two election timeouts (Raft paper, section 5.2)."""
-        self.timer.reset(self.leader_timeout_s(), self.leader_heard_at, now)
+        self.timer.reset(self.leader_heard_at, now)
 
     def campaign_rank(self) -> int:
         """How many replicas should campaign before this one if the leader fails."""

@@ -24,7 +24,6 @@ from __future__ import annotations
 from raycons.consensus.contract import Term
 from raycons.consensus.messages import TimeoutNow
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.consensus.raft.follower import Follower
 from raycons.consensus.raft.messages import PreVote, PreVoteReply, RequestVote, VoteReply
 from raycons.consensus.raft.state import RaftState
 
@@ -48,9 +47,8 @@ class Campaign:
 class Election:
     """A replica as a voter and as a candidate."""
 
-    def __init__(self, state: RaftState, follower: Follower) -> None:
+    def __init__(self, state: RaftState) -> None:
         self._state = state
-        self._follower = follower
         self.campaign: Campaign | None = None  # only as a pre-candidate or a candidate
         self._suspended: Campaign | None = None  # timed out; kept until a leader is known
         self._first_candidate: ReplicaId = 0  # the last one that got a head start
@@ -64,7 +62,7 @@ class Election:
         if self._preferred_candidate(now) not in (0, state.id):
             state.timer.wait_for_head_start()  # this replica has just granted another's pre-vote
             return
-        self._follower.expect_usual_pace()
+        state.timer.set_pace(1)  # the longer wait for an idle leader is over
         reason = "leader's connection dropped" if state.leader_connection_lost else "leader silent"
         state.reset_election_timer(now)
         if self.may_campaign(now):

@@ -35,7 +35,6 @@ class Follower:
         self._state = state
         self.reads = FollowerReads(state, random)
         self.snapshot = SnapshotReceiver(state)
-        self.pace = 1  # the intervals between the leader's heartbeats; see `idleness`
         # The next drain acknowledges this index, unless that term has ended; term 0: none.
         self._matched: Index = 0
         self._matched_in: Term = 0
@@ -111,24 +110,21 @@ class Follower:
                 state.outbox.emit(Send(state.leader, message, state.after_everything()))
             self._matched_in = 0
         if self.reads.unasked:
-            if self.pace > 1:  # the request wakes the leader of an idle group
-                self.pace = 1
+            if state.timer.pace > 1:  # the request wakes the leader of an idle group
+                state.timer.set_pace(1)
                 state.reset_election_timer(now)
             self.reads.ask_leader(now)
 
-    def expect_usual_pace(self) -> None:
-        """Stop extending the election timeout for an idle leader."""
-        self.pace = 1
-
     def forget_leader(self) -> None:
         """Drop what concerned the previous leader."""
-        self.pace = 1
+        self._state.timer.set_pace(1)
         self.reads.fail_all()
 
     def _follow(self, leader: ReplicaId, now: float, pace: int = 1) -> None:
-        self._state.follow(leader, now)
-        self.pace = pace
-        self._state.reset_election_timer(now)
+        state = self._state
+        state.follow(leader, now)
+        state.timer.set_pace(pace)
+        state.reset_election_timer(now)
 
     def _acknowledge(self, matched: Index) -> None:
         """The log matches the leader's up to here, so it needs no snapshot."""

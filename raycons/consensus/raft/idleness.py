@@ -22,13 +22,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from raycons.config import RaftSettings
+from raycons.consensus.common.election_timer import leader_timeout_s
 from raycons.consensus.contract import NEVER
 from raycons.consensus.raft.progress import Progress
-
-
-def leader_timeout_s(settings: RaftSettings, pace: int) -> float:
-    """The silence after which a leader with this pace, or its quorum, counts as lost."""
-    return settings.election_timeout_s + (pace - 1) * settings.heartbeat_interval_s
 
 
 class Idleness:

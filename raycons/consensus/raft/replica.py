@@ -30,7 +30,6 @@ from raycons.consensus.messages import (
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.raft.election import Election
 from raycons.consensus.raft.follower import Follower
-from raycons.consensus.raft.idleness import leader_timeout_s
 from raycons.consensus.raft.leader import Leader
 from raycons.consensus.raft.messages import (
     Append,
@@ -82,7 +81,7 @@ class RaftReplica(RaftState):
         """`version` is the newest format that this release handles."""
         super().__init__(id, start, settings, random, now, version)
         self.follower = Follower(self, random)
-        self.election = Election(self, self.follower)
+        self.election = Election(self)
         self.leadership: Leader | None = None  # only while this replica leads
         self.rounds = HeartbeatRounds(settings.thrift_s)  # passed on to each `Leader`
         self.reset_election_timer(now)
@@ -304,10 +303,6 @@ class RaftReplica(RaftState):
         if self.leadership is None:
             return self.log.last_time_us()
         return self.leadership.replicated_time_us(now)
-
-    def leader_timeout_s(self) -> float:
-        """The silence after which the leader counts as lost; longer in an idle group."""
-        return leader_timeout_s(self.settings, self.follower.pace)
 
     def streams_to(self, peer: ReplicaId) -> bool:
         """Whether `peer` still needs a snapshot."""
