@@ -45,22 +45,23 @@ class JointConsensus(Changes):
 
     def take_next_step(self, now: float) -> None:
         """The commit index rose: continue a change whose previous step has committed."""
-        leader, state = self.leader, self.leader.state
-        if state.commit < state.configuration_index or state.commit < leader.term_start:
+        if not self._last_step_has_committed():
             return
-        configuration = state.configuration
+        leader, configuration = self.leader, self.leader.state.configuration
         if configuration.joint:
             self.append(membership.leave_joint(configuration), now)
             return
         if self._removed:
             self._notify_removed()
-        if state.id not in configuration.voters:
-            best = max(leader.successors(), key=lambda id: leader.progress[id].match)
-            leader.step_down_for(best, now, "removed from the configuration")
-        elif configuration.joining:
+        if configuration.joining and not self.has_removed_leader():
             for peer in list(leader.progress):
                 if self.promote_if_caught_up(peer, now):
                     break
+
+    def has_removed_leader(self) -> bool:
+        """Whether the configuration in force has committed, and the leader is no voter in it."""
+        state = self.leader.state
+        return state.id not in state.configuration.voters and self._last_step_has_committed()
 
     def promote_if_caught_up(self, peer: ReplicaId, now: float) -> bool:
         """Make a joining member a voter if it has caught up; return whether it had."""
@@ -73,6 +74,11 @@ class JointConsensus(Changes):
             return False  # in a short log, a member that has received nothing is not far behind
         self.append(membership.promote(state.configuration, peer), now)
         return True
+
+    def _last_step_has_committed(self) -> bool:
+        """Whether the configuration in force and an entry of this term have both committed."""
+        leader, state = self.leader, self.leader.state
+        return state.commit >= state.configuration_index and state.commit >= leader.term_start
 
     def _notify_removed(self) -> None:
         """Send the removed members the configuration without them, once and without waiting."""

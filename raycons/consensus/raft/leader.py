@@ -212,17 +212,14 @@ class Leader(LeaderState):
             return
         if progress.match > state.commit:
             self.advance_commit(now)
-        if self.is_current:
+        if self.is_current:  # the commit may have made it step down
             if sender in state.configuration.joining:
                 self.changes.promote_if_caught_up(sender, now)
             if sender == self.transferee:
                 self.continue_transfer()
 
     def advance_commit(self, now: float) -> None:
-        """Commit what a quorum has on disk, and take the next step of a change of members.
-
-        If that change has removed this replica, it is no longer the leader afterward.
-        """
+        """Commit what a quorum has on disk, continue a change, and step down if removed by it."""
         state = self.state
         durable = {id: progress.match for id, progress in self.progress.items()}
         durable[state.id] = state.durable_index
@@ -235,6 +232,9 @@ class Leader(LeaderState):
             if entry.index >= self.term_start:  # earlier entries were never added to the sum
                 self.uncommitted_bytes -= len(entry.data) + ENTRY_OVERHEAD_BYTES
         self.changes.take_next_step(now)
+        if self.changes.has_removed_leader():
+            best = max(self.successors(), key=lambda id: self.progress[id].match)
+            self.step_down_for(best, now, "removed from the configuration")
 
     # --- reads ------------------------------------------------------------------------------------
 
