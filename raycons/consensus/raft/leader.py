@@ -54,7 +54,7 @@ class Leader(LeaderState):
         voter_logs: Mapping[ReplicaId, tuple[Index, Term]],
         now: float,
     ) -> None:
-        """Start with an entry of the new term, because only that can commit older entries."""
+        """`voter_logs` has the last entry of each replica that answered the campaign."""
         super().__init__(state, rounds, now)
         self.reads = RaftReads(self)
         self.changes = JointConsensus(self)
@@ -69,6 +69,9 @@ class Leader(LeaderState):
             if last is None or not state.log.holds(last):
                 last = state.log.last
             self.progress[peer] = Progress(last[0] + 1, now, Mode.REPLICATE)
+
+    def append_no_op(self, now: float) -> None:
+        """Start with an entry of the new term, because only that can commit older entries."""
         self.term_start = self.append(EntryKind.NOOP, b"", now).index
 
     def replicated_time_us(self, now: float) -> int:

@@ -144,6 +144,7 @@ class RaftReplica(RaftState):
         assert campaign is not None
         self.role, self.leader = "leader", self.id
         self.leadership = Leader(self, self.rounds, campaign.voter_logs, now)
+        self.leadership.append_no_op(now)
         self.announce("elected")
         self.election.end_campaign()
 

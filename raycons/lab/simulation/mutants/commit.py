@@ -30,9 +30,9 @@ def leader_counts_its_unsynced_log(patch: Patch) -> None:
 def no_op_skipped(patch: Patch) -> None:
     """A new leader assumes that it knows all committed entries."""
     patch.edit(
-        Leader.__init__,
+        Leader.append_no_op,
         'self.append(EntryKind.NOOP, b"", now).index',
-        "state.commit",
+        "self.state.commit",
     )
 
 

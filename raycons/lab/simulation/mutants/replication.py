@@ -60,9 +60,9 @@ def match_lowered_by_an_old_acknowledgement(patch: Patch) -> None:
 def match_kept_across_elections(patch: Patch) -> None:
     """A leader starts with the match indexes of its last term as leader."""
     patch.edit(
-        Leader.__init__,
+        Leader.append_no_op,
         "self.term_start = ",
-        "for peer, kept in getattr(state, 'kept', {}).items():\n"
+        "for peer, kept in getattr(self.state, 'kept', {}).items():\n"
         "        if peer in self.progress:\n"
         "            self.progress[peer].match = kept\n"
         "    self.term_start = ",
