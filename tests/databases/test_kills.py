@@ -21,7 +21,7 @@ import raycons
 from raycons.api.blocking import Cluster
 from raycons.autostart import NAMESPACE, ray_name
 from raycons.databases.commit import TwoPhaseCommit
-from raycons.databases.resolver import PROGRAM
+from raycons.databases.resolver import PROGRAM, START_S
 from raycons.errors import CommitUnfinished
 from raycons.lab.bench.databases.postgres import PostgresServer
 from tests.databases.bank import ACCOUNTS, START, Bank
@@ -190,4 +190,5 @@ def test_the_resolver_returns_with_its_cluster(
     right.start()
     assert len(bank.prepared()) == 1
     with raycons.start(cluster.name, path=root):
+        eventually(lambda: not bank.prepared(), within_s=START_S, what="the resolver returns")
         assert settled(bank)[0] == {"one"}
