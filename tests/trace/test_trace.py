@@ -158,6 +158,13 @@ def test_a_timeout_below_the_heartbeat_interval_warns() -> None:
         simulate(raft=RaftSettings(election_timeout_s=0.025))
 
 
+@pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
+def test_members_elect_a_leader_without_periodic_heartbeats(protocol: str) -> None:
+    with pytest.warns(UserWarning, match="more than heartbeat_interval_s"):
+        trace = simulate(protocol=protocol, raft=RaftSettings(heartbeat_interval_s=float("inf")))
+    assert trace.elections
+
+
 # --- which message is which -----------------------------------------------------------------------
 
 

@@ -20,7 +20,8 @@ FIRST_FOLLOWER_TIMEOUTS = (1.05, 1.15)
 
 def leader_timeout_s(settings: RaftSettings, pace: int) -> float:
     """The silence after which a leader with this pace, or its quorum, counts as lost."""
-    return settings.election_timeout_s + (pace - 1) * settings.heartbeat_interval_s
+    extra_s = (pace - 1) * settings.heartbeat_interval_s if pace > 1 else 0.0
+    return settings.election_timeout_s + extra_s
 
 
 class ElectionTimer:
