@@ -43,6 +43,13 @@ class JointConsensus(Changes):
         leader.reads.ask_all_followers(now)  # those asked so far may no longer form a quorum
         return id
 
+    def has_steps_left(self) -> bool:
+        """Whether the leader must still finish a change, notify removed members, or leave."""
+        state = self.leader.state
+        configuration = state.configuration
+        is_leaving = state.id not in configuration.voters
+        return bool(configuration.joint or configuration.joining or self._removed or is_leaving)
+
     def take_next_step(self, now: float) -> None:
         """The commit index rose: continue a change whose previous step has committed."""
         if not self._last_step_has_committed():
