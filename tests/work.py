@@ -6,6 +6,7 @@ few percent between versions of Python.
 
 from __future__ import annotations
 
+import gc
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -25,10 +26,16 @@ class Calls:
 
 @contextmanager
 def counted_calls() -> Iterator[Calls]:
-    """Count the calls of this thread until the context ends."""
-    calls, before = Calls(), sys.getprofile()
+    """Count the calls of this thread until the context ends.
+
+    The garbage collector waits, because it would run the callbacks and finalizers of other tests.
+    """
+    calls, before, was_collecting = Calls(), sys.getprofile(), gc.isenabled()
+    gc.disable()
     sys.setprofile(calls)
     try:
         yield calls
     finally:
         sys.setprofile(before)
+        if was_collecting:
+            gc.enable()
