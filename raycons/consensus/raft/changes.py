@@ -43,32 +43,24 @@ class JointConsensus(Changes):
         leader.reads.ask_all_followers(now)  # those asked so far may no longer form a quorum
         return id
 
-    def has_steps_left(self) -> bool:
-        """Whether the leader must still finish a change, notify removed members, or leave."""
-        state = self.leader.state
+    def take_next_step(self, now: float) -> bool:
+        """Continue a change whose last step has committed; return whether it removed the leader."""
+        leader, state = self.leader, self.leader.state
+        if state.commit < state.configuration_index or state.commit < leader.term_start:
+            return False
         configuration = state.configuration
-        is_leaving = state.id not in configuration.voters
-        return bool(configuration.joint or configuration.joining or self._removed or is_leaving)
-
-    def take_next_step(self, now: float) -> None:
-        """The commit index rose: continue a change whose previous step has committed."""
-        if not self._last_step_has_committed():
-            return
-        leader, configuration = self.leader, self.leader.state.configuration
         if configuration.joint:
             self.append(membership.leave_joint(configuration), now)
-            return
+            return False
         if self._removed:
             self._notify_removed()
-        if configuration.joining and not self.has_removed_leader():
+        if state.id not in configuration.voters:
+            return True
+        if configuration.joining:
             for peer in list(leader.progress):
                 if self.promote_if_caught_up(peer, now):
                     break
-
-    def has_removed_leader(self) -> bool:
-        """Whether the configuration in force has committed, and the leader is no voter in it."""
-        state = self.leader.state
-        return state.id not in state.configuration.voters and self._last_step_has_committed()
+        return False
 
     def promote_if_caught_up(self, peer: ReplicaId, now: float) -> bool:
         """Make a joining member a voter if it has caught up; return whether it had."""
@@ -81,11 +73,6 @@ class JointConsensus(Changes):
             return False  # in a short log, a member that has received nothing is not far behind
         self.append(membership.promote(state.configuration, peer), now)
         return True
-
-    def _last_step_has_committed(self) -> bool:
-        """Whether the configuration in force and an entry of this term have both committed."""
-        leader, state = self.leader, self.leader.state
-        return state.commit >= state.configuration_index and state.commit >= leader.term_start
 
     def _notify_removed(self) -> None:
         """Send the removed members the configuration without them, once and without waiting."""

@@ -234,10 +234,8 @@ class Leader(LeaderState):
         for entry in state.commit_to(index):
             if entry.index >= self.term_start:  # earlier entries were never added to the sum
                 self.uncommitted_bytes -= len(entry.data) + ENTRY_OVERHEAD_BYTES
-        if not self.changes.has_steps_left():
-            return
-        self.changes.take_next_step(now)
-        if self.changes.has_removed_leader():
+        is_removed = self.changes.take_next_step(now)
+        if is_removed:
             best = max(self.successors(), key=lambda id: self.progress[id].match)
             self.step_down_for(best, now, "removed from the configuration")
 

@@ -88,7 +88,7 @@ def second_change_while_one_is_pending(patch: Patch) -> None:
 def change_before_the_no_op(patch: Patch) -> None:
     """A new leader changes members before an entry of its own term has committed."""
     patch.edit(Leader.settled, "state.commit >= self.term_start", "True")
-    patch.edit(JointConsensus._last_step_has_committed, "state.commit >= leader.term_start", "True")
+    patch.edit(JointConsensus.take_next_step, " or state.commit < leader.term_start", "")
 
 
 @mutant("Raft paper, section 6", scenarios.membership_churn)
@@ -111,5 +111,7 @@ def change_based_on_a_stale_configuration(patch: Patch) -> None:
 def removed_leader_stays(patch: Patch) -> None:
     """A removed leader keeps leading."""
     patch.edit(
-        JointConsensus.has_removed_leader, "state.id not in state.configuration.voters", "False"
+        JointConsensus.take_next_step,
+        "if state.id not in configuration.voters:",
+        "if False:",
     )
