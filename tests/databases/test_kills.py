@@ -33,9 +33,9 @@ REQUESTS = 5  # two votes, the decision, two commits
 TELLERS = 3
 
 
-def settled(bank: Bank) -> list[set[str]]:
+def settled(bank: Bank, within_s: float = 10) -> list[set[str]]:
     """The transfers that each server has, after checking that nothing is left of any other."""
-    eventually(lambda: not bank.prepared(), within_s=10, what="the resolver finishes")
+    eventually(lambda: not bank.prepared(), within_s=within_s, what="the resolver finishes")
     for side in (0, 1):
         with psycopg.connect(bank.servers[side].dsn) as connection:  # no lock is left
             connection.execute("SET lock_timeout = 100")
@@ -190,5 +190,4 @@ def test_the_resolver_returns_with_its_cluster(
     right.start()
     assert len(bank.prepared()) == 1
     with raycons.start(cluster.name, path=root):
-        eventually(lambda: not bank.prepared(), within_s=START_S, what="the resolver returns")
-        assert settled(bank)[0] == {"one"}
+        assert settled(bank, within_s=START_S)[0] == {"one"}  # Ray starts a new resolver first
