@@ -9,6 +9,7 @@ import pytest
 from raycons.consensus.paxos.caspaxos.acceptor import LISTED_AT_ONCE, LISTED_BYTES, Register
 from raycons.consensus.paxos.caspaxos.messages import (
     SMALL_BYTES,
+    Accepted,
     Listing,
     Prepare,
     Query,
@@ -88,6 +89,19 @@ def test_a_withdrawn_request_takes_no_room_in_the_window() -> None:
     one.withdraw([(withdrawn, withdrawn)])
     answer(one, sent(one)[0], 0.0)
     assert [it.key for it in sent(one)] == [b"third"]
+
+
+def test_a_change_that_needs_a_missing_acceptor_leaves_the_window_with_a_quorum() -> None:
+    one = proposer()
+    one.submit(b"tombstone", b"", 0.0, everywhere=True, deadline=60.0)
+    one.expect(b"tombstone", WINDOW_BYTES)
+    submit_large(one, b"next")
+    answer(one, sent(one)[0], 0.0)
+    [proposal] = sent(one)
+    one.receive(1, Accepted(proposal.key, proposal.ballot), 0.0)
+    assert sent(one) == []
+    one.receive(2, Accepted(proposal.key, proposal.ballot), 0.0)
+    assert ([it.key for it in sent(one)], one.waiting) == ([b"next"], 2)
 
 
 def test_only_the_first_conflict_reorders_the_waiting_keys() -> None:

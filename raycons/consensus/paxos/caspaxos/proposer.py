@@ -272,11 +272,18 @@ class Proposer(Rounds):
         return effects
 
     def _is_busy(self, key: Key) -> bool:
-        """Whether requests for `key` wait for the acceptors' answers."""
+        """Whether requests for `key` wait for the answers of a quorum.
+
+        A change that needs all acceptors leaves the window like any other. Otherwise, one missing
+        acceptor would block all large registers until each such change is given up.
+        """
         slot = self._slots.get(key)
         if slot is None:
             return False
-        return slot.round is not None or any(each.waiting for each in slot.readings.values())
+        assert self._quorums is not None
+        if slot.round is not None and not self._quorums.chooses(slot.round.accepted):
+            return True
+        return any(each.waiting for each in slot.readings.values())
 
     def _begin_deferred(self, key: Key, now: float) -> bool:
         effects = len(self._effects)
