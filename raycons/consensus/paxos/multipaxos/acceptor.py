@@ -5,6 +5,7 @@ With separate roles, every member answers heartbeats here, whether or not it acc
 
 from __future__ import annotations
 
+from raycons.consensus.configuration import Duty
 from raycons.consensus.contract import NEVER, Proposal, Send
 from raycons.consensus.paxos.multipaxos.ballots import DECIDED, Ballot, ballot_text, owner_of
 from raycons.consensus.paxos.multipaxos.isolation import Isolation
@@ -22,6 +23,7 @@ from raycons.consensus.paxos.multipaxos.state import OPEN_WINDOWS, UNKNOWN_WINDO
 from raycons.consensus.quorum import Index, ReplicaId
 
 PROPOSAL_OVERHEAD_BYTES = 80  # the approximate size of a proposal without its data
+OVERDUE_SHARE = 0.25  # of the time from when a heartbeat is due until the election timeout
 
 
 class Acceptor:
@@ -36,10 +38,12 @@ class Acceptor:
         # the ballot of the last known leader, and up to where it reported all slots as chosen
         self._watermark: tuple[Ballot, Index] = (0, 0)
         self._candidate_heard_at = -NEVER
+        self._heartbeat_overdue_at = -NEVER  # only with separate roles
 
     def forget_leader(self) -> None:
         """Drop what concerned the previous leader or candidate."""
-        self.unacknowledged, self._candidate_heard_at = {}, -NEVER
+        self.unacknowledged = {}
+        self._candidate_heard_at = self._heartbeat_overdue_at = -NEVER
 
     # --- phase 1 ----------------------------------------------------------------------------------
 
@@ -106,10 +110,13 @@ class Acceptor:
     def receive_accept(self, sender: ReplicaId, message: Accept, now: float) -> None:
         """Accept every entry above the known chosen prefix, each in its slot."""
         state, leader = self._state, owner_of(message.ballot)
-        if sender == leader:
+        # A proxy's message does not prove that the leader is alive. A standby proposer hears only
+        # heartbeats, so a separate acceptor goes by them too, or it would still hear a silent
+        # leader when the standby asks. But a heartbeat may be lost, or queued behind large Accepts.
+        if sender == leader and now >= self._heartbeat_overdue_at:
             state.follow(sender, now)
             state.reset_election_timer(now)
-        elif state.leader != leader:  # a proxy's message does not prove that the leader is alive
+        elif state.leader != leader:
             state.become_follower(leader, now, f"replica {leader} leads")
         ballot, open_ = message.ballot, state.log.open
         highest = state.commit + OPEN_WINDOWS * (state.window or UNKNOWN_WINDOW)
@@ -157,6 +164,10 @@ class Acceptor:
         state = self._state
         state.follow(sender, now)
         state.reset_election_timer(now)
+        if state.duty is Duty.ACCEPTOR:
+            interval_s = state.settings.heartbeat_interval_s
+            slack_s = state.settings.election_timeout_s - interval_s
+            self._heartbeat_overdue_at = now + interval_s + OVERDUE_SHARE * slack_s
         state.note_lossy_leader(message.lossy_leader)
         state.note_kept(message.kept, message.known)
         self._learn_watermark(message.decided, message.ballot)

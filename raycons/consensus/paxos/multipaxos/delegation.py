@@ -10,9 +10,10 @@ drops, another proxy gets the same values in the same ballot. A proxy that answe
 too few acceptors, so a late one gets no slots for a while. Neither does one that is clearly slower
 than another, or whose values do not reach the replicas.
 
-If the group has no proxies, or none is left, the leader does their work. It contacts the acceptors
-as with shared roles, and sends the chosen values to the replicas and the other proposers. Like a
-proxy, it defers the members that no client waits for.
+If the group has no proxies, or none answers, the leader does their work. So does a new leader,
+until a proxy has answered its first heartbeat. It contacts the acceptors as with shared roles, and
+sends the chosen values to the replicas and the other proposers. Like a proxy, it defers the members
+that no client waits for.
 """
 
 from __future__ import annotations
@@ -154,11 +155,15 @@ class Delegation:
     def choose_proxies(self, now: float) -> None:
         """Choose the proxies that answer, and are neither late nor slow."""
         state = self._state
-        since, known = now - state.settings.election_timeout_s, self._leader.progress
+        since = now - state.settings.election_timeout_s
+        # `heard_at` starts at the election, also for a proxy that died with the previous leader.
         answering = [
             id
             for id in sorted(state.configuration.proxies)
-            if id in known and known[id].heard_at > since and self._late.get(id, -NEVER) <= now
+            if (progress := self._leader.progress.get(id)) is not None
+            and progress.acked_round
+            and progress.heard_at > since
+            and self._late.get(id, -NEVER) <= now
         ]
         self.proxies = self._times.fast(answering, now)
         if self.proxies:

@@ -389,7 +389,10 @@ class Leader(LeaderState):
             reason = f"slots end at {message.last}, but {acknowledged} was acknowledged"
             state.outbox.send(sender, Retire(state.term, reason))
             return
+        is_first = not progress.acked_round
         self.record_echo(progress, message, now)
+        if is_first and sender in state.configuration.proxies:
+            self.delegation.choose_proxies(now)
         if not self._advance_after(sender, now) or progress.checked_round == self.rounds.at_beat:
             return
         progress.checked_round = self.rounds.at_beat  # the rest happens once a heartbeat

@@ -166,7 +166,6 @@ class MultiPaxosReplica(PaxosState):
             self, campaign, self.rounds, self.routing, self.isolation, snapshots, now
         )
         leader.send_heartbeats(now)
-        leader.delegation.choose_proxies(now)
         leader.changes.fill_window()  # continues a change that an earlier leader began
 
     def new_campaign(self, released: Ballot, now: float) -> Campaign:

@@ -44,6 +44,19 @@ def test_a_proxys_accept_names_the_leader_but_does_not_prove_that_it_is_alive() 
     assert not one.hears_leader(NOW)
 
 
+@pytest.mark.parametrize(("dead", "used"), [((3,), {4}), ((4,), {3}), ((3, 4), set())])
+def test_a_new_leader_uses_only_the_proxies_that_have_answered_it(
+    dead: tuple[int, ...], used: set[int]
+) -> None:
+    group = Apart(founders())
+    group.cut_off(*dead)
+    group.elect(1)
+    group.propose(1, b"a")
+    group.run()
+    assert group[1].commit == 1
+    assert {each.proxy for each in group[1].leadership.delegation.handed} == used
+
+
 @pytest.fixture
 def group() -> Apart:
     group = Apart(founders())

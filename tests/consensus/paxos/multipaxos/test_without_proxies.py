@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from raycons.config import Roles
-from raycons.consensus.paxos.multipaxos.messages import Accept, Accepted, CatchUp, Chosen
+from raycons.consensus.paxos.multipaxos.messages import Accept, Accepted, CatchUp, Chosen, Heartbeat
 
 from .group import SETTINGS
 from .test_apart import PROXIES, Apart, commands, founders, listen
@@ -140,3 +140,32 @@ def test_no_deadline_remains_when_proxies_return() -> None:
     group.beat(1)
     assert group[1].next_deadline() > group.now
     assert commands(group, 8) == [b"a", b"b"]
+
+
+def ask_when_due(group: Apart) -> None:
+    group.now = group[2].timer.deadline
+    group[2].tick(group.now)
+    group.run()
+
+
+@pytest.mark.parametrize("lease_s", [0.0, SETTINGS.election_timeout_s])
+def test_the_standbys_first_pre_vote_succeeds_after_a_write_between_heartbeats(
+    lease_s: float,
+) -> None:
+    group = Apart(replace(founders(Roles(proxies=0)), lease_s=lease_s))
+    group[1].settings = replace(SETTINGS, heartbeat_interval_s=0.3)
+    group.elect(1)
+    group.now += 0.29
+    write(group, b"a")
+    group.cut_off(1)
+    ask_when_due(group)
+    assert group[2].role == "leader"
+    assert not group[1].leadership.reads.lease_holds(group.now)
+
+
+def test_accepts_protect_a_leader_whose_heartbeats_do_not_arrive(group: Apart) -> None:
+    group.lost = lambda source, to, message: type(message) is Heartbeat
+    group.now += SETTINGS.election_timeout_s / 2
+    write(group, b"a")
+    ask_when_due(group)
+    assert (group[1].role, group[2].role) == ("leader", "follower")
