@@ -16,7 +16,7 @@ Rules of this interface:
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 import msgspec
@@ -325,6 +325,10 @@ class Replica(Protocol):
 
         The driver keeps connections to all of them, and must not stop any of them yet.
         """
+
+    @property
+    def needed_peers(self) -> Collection[ReplicaId]:
+        """The peers to which the driver keeps its connections, even if `listed` lacks them."""
 
     @property
     def pending(self) -> bool:

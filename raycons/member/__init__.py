@@ -15,6 +15,7 @@ shell          runs an engine on an event loop
 clock          its clock
 load           how busy its event loop is
 admission      which peers may connect
+links          which peers it stays connected to
 disk_space     whether the group's disks have room
 protocol       the messages between clients and members
 codec          their encoding

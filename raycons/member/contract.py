@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any, Protocol
 
 from raycons.consensus.configuration import Configuration
@@ -63,6 +64,10 @@ class GroupEngine(Protocol):
     @property
     def configuration(self) -> Configuration:
         """The current configuration."""
+
+    @property
+    def needed_peers(self) -> Collection[ReplicaId]:
+        """The peers whose links must stay open, even if `configuration` no longer has them."""
 
     @property
     def state(self) -> State | None:

@@ -27,7 +27,7 @@ not in the durable state, so a restart replays only the latest ones.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from random import Random
 from typing import Any
@@ -434,8 +434,8 @@ class Engine:
 
     def _role_changed(self, effect: RoleChanged, now: float) -> None:
         if effect.role != "leader":
-            while self._requests.commands and self._applier.waiting:
-                self._applier.apply(now)  # answer committed commands before failing the rest
+            while (self._requests.commands or self._requests.changes) and self._applier.waiting:
+                self._applier.apply(now)  # answer committed requests before failing the rest
         if self._roles.is_leader:
             self._service.led_until = now
         fields = msgspec.structs.asdict(effect)
@@ -568,6 +568,11 @@ class Engine:
     def configuration(self) -> Configuration:
         """See GroupEngine: the latest one, with the members that vote until it is in force."""
         return self.replica.listed
+
+    @property
+    def needed_peers(self) -> Collection[ReplicaId]:
+        """See GroupEngine."""
+        return self.replica.needed_peers
 
     def status(self, now: float) -> dict[str, Any]:
         """See GroupEngine; a leader includes its followers."""

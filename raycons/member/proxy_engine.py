@@ -5,6 +5,7 @@ It has the interface of the other engines, so the same shell and the same simula
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any
 
 import msgspec
@@ -108,6 +109,11 @@ class ProxyEngine:
     def configuration(self) -> Configuration:
         """See GroupEngine: the newest one received from a leader."""
         return self.proxy.era.configuration
+
+    @property
+    def needed_peers(self) -> Collection[ReplicaId]:
+        """See GroupEngine: a replaced leader still proposes the first slot without it."""
+        return (owner_of(self.proxy.ballot),)
 
     def end_of_turn(self, now: float) -> None:
         """See GroupEngine."""

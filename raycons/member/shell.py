@@ -29,6 +29,7 @@ from raycons.member.admission import rejection_reason
 from raycons.member.clock import boottime
 from raycons.member.contract import GroupEngine
 from raycons.member.disk_space import GroupDiskSpace
+from raycons.member.links import PeerLinks
 from raycons.member.load import LoadMeter
 from raycons.member.monitoring.metrics import MetricCounters, MetricsExporter
 from raycons.member.monitoring.report import brief_s
@@ -123,7 +124,7 @@ class EngineRunner:
         self._armed_far = True  # whether the timer's deadline was distant when it was set
         self._turn_scheduled = False
         self._turn_owed = False  # whether an event may have left work for `end_of_turn`
-        self._known_configuration: object = None
+        self._links = PeerLinks(greeting.id)
         self._stopped = False
         self._heartbeat_s = raft.heartbeat_interval_s
         self._brief_s = brief_s(raft)
@@ -412,7 +413,7 @@ class EngineRunner:
             )
         ):
             self._arm(deadline)
-        if self.engine.configuration is not self._known_configuration:
+        if self._links.are_outdated(self.engine):
             self._refresh_addresses()
         self._syncer.yield_to_disk(now)
 
@@ -509,24 +510,14 @@ class EngineRunner:
 
     def _refresh_addresses(self) -> None:
         """Tell the transport which connections to keep."""
-        configuration = self.engine.configuration
-        self._known_configuration = configuration
-        addresses = self._peers.addresses
-        addresses.pop(self._greeting.id, None)
-        if configuration.ids:
-            # A replica that joins has no configuration yet, and keeps connections to all known
-            # peers.
-            addresses = {id: at for id, at in addresses.items() if id in configuration.ids}
-        if self._transport is not None:
-            if not self._transport.address.port:
+        links, known, transport = self._links, self._peers.addresses, self._transport
+        links.update(self.engine, known)
+        if transport is not None:
+            if not transport.address.port:
                 # With transport="actor", members find each other by name, so only the ids matter.
-                addresses = dict.fromkeys(configuration.ids or addresses, Address("", 0))
-                addresses.pop(self._greeting.id, None)
-            self._transport.update_addresses(addresses)
-            addresses[self._greeting.id] = self._transport.address
-            self.engine.update_addresses(
-                tuple((id, at.host, at.port) for id, at in sorted(addresses.items()))
-            )
+                known = dict.fromkeys(links.ids, Address("", 0))
+            transport.update_addresses({id: at for id, at in known.items() if id in links.ids})
+            self.engine.update_addresses(links.for_clients(known, transport.address))
 
     # --- what others ask --------------------------------------------------------------------------
 

@@ -61,6 +61,12 @@ class Expectations:
         """The replica that a leader is handing over to."""
         return str(self.run.world.replica(int(who)).transferee or "nobody")
 
+    def needed(self, who: str) -> str:
+        """The peers outside its configuration to which a replica must stay connected."""
+        replica = self.run.world.replica(int(who))
+        ids = set(replica.needed_peers) - replica.listed.ids - {0}
+        return " ".join(map(str, sorted(ids))) or "nobody"
+
     def trial(self, who: str) -> str:
         """`none`, `failed`, or `begun by 1`: the handover of a leader that lost messages."""
         id = self.run.world.replica(int(who)).lossy_leader

@@ -126,7 +126,7 @@ class LeaderState:
             return Refusal("change-in-progress", state.id)
         successors = self.successors()
         if to == 0 and successors:
-            to = max(successors, key=lambda id: (self.held(progress[id]), progress[id].heard_at))
+            to = self.best_successor()
         if to == state.id:
             return None
         if to not in successors:
@@ -139,6 +139,11 @@ class LeaderState:
         self.transfer_deadline = now + max(state.settings.transfer_timeout_s, needed_s)
         self.continue_transfer()
         return None
+
+    def best_successor(self) -> ReplicaId:
+        """The most caught-up successor; among equals, the one that answered last."""
+        known = self.progress
+        return max(self.successors(), key=lambda id: (self.held(known[id]), known[id].heard_at))
 
     def check_transfer(self, now: float) -> None:
         """Once a heartbeat: ask the successor again, or give up after the deadline."""

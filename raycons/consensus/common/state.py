@@ -127,6 +127,11 @@ class ReplicaState:
         """Whether a lease forbids this replica to vote for others, and to campaign."""
         return now < self.promised_until
 
+    @property
+    def needed_peers(self) -> Collection[ReplicaId]:
+        """See the contract: a leader that removes itself leads until it has handed over."""
+        return (self.leader,)
+
     def not_leader(self) -> Refusal:
         """The refusal of a request that only a leader can serve."""
         return Refusal("not-leader", self.leader)

@@ -5,6 +5,10 @@ survives the leader that started it. The leader leaves a joint configuration onc
 has committed, and promotes a joining member once the member has caught up. No change starts before
 an entry of the leader's own term has committed. This rule prevents the bug in single-server changes
 that was found in 2015 (raft-dev).
+
+A leader that removes itself leads until the configuration without it has committed, and then hands
+over (dissertation, section 4.2.2). It appends no command after that entry. So the quorum that
+commits the entry has the whole log, and any member of it can win the election at once.
 """
 
 from __future__ import annotations
@@ -32,14 +36,16 @@ class JointConsensus(Changes):
 
     def __init__(self, leader: Leader) -> None:
         super().__init__(leader)
-        self._removed: dict[ReplicaId, Progress] = {}  # removed, but not notified yet
+        self.removed: dict[ReplicaId, Progress] = {}  # removed, but not notified yet
+        self.removes_leader = leader.state.id not in leader.state.configuration.ids
 
     def append(self, configuration: Configuration, now: float) -> EntryId:
         """Append a configuration, which takes effect at once."""
         leader = self.leader
         id = leader.append(EntryKind.CONFIGURATION, msgspec.msgpack.encode(configuration), now)
         leader.state.use_configuration(id.index, configuration)
-        self._removed = leader.track_peers(now)
+        self.removed = leader.track_peers(now)
+        self.removes_leader = leader.state.id not in configuration.ids
         leader.reads.ask_all_followers(now)  # those asked so far may no longer form a quorum
         return id
 
@@ -52,7 +58,7 @@ class JointConsensus(Changes):
         if configuration.joint:
             self.append(membership.leave_joint(configuration), now)
             return False
-        if self._removed:
+        if self.removed:
             self._notify_removed()
         if state.id not in configuration.voters:
             return True
@@ -77,11 +83,11 @@ class JointConsensus(Changes):
     def _notify_removed(self) -> None:
         """Send the removed members the configuration without them, once and without waiting."""
         state = self.leader.state
-        for peer, progress in self._removed.items():
+        for peer, progress in self.removed.items():
             previous = progress.match
             term = state.log.term(previous)
             if term is not None and previous < state.commit:
                 max_bytes = state.settings.max_append_bytes
                 entries = tuple(state.log.slice(previous + 1, state.commit, max_bytes))
                 state.outbox.send(peer, Append(state.term, (previous, term), entries, state.commit))
-        self._removed = {}
+        self.removed = {}

@@ -88,6 +88,8 @@ class Leader(LeaderState):
         state = self.state
         if refusal := self.refuse_command(len(data)):
             return refusal
+        if self.changes.removes_leader:
+            return Refusal("transferring", 0)
         index = state.log.last_index + 1
         if not self.congestion.admits(index, state.commit, self.uncommitted_bytes, now):
             return Refusal("congested", state.id)
@@ -236,8 +238,7 @@ class Leader(LeaderState):
                 self.uncommitted_bytes -= len(entry.data) + ENTRY_OVERHEAD_BYTES
         is_removed = self.changes.take_next_step(now)
         if is_removed:
-            best = max(self.successors(), key=lambda id: self.progress[id].match)
-            self.step_down_for(best, now, "removed from the configuration")
+            self.step_down_for(self.best_successor(), now, "removed from the configuration")
 
     # --- reads ------------------------------------------------------------------------------------
 

@@ -10,7 +10,7 @@ incarnation that its store reports when it connects.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from random import Random
 from typing import Any
 
@@ -273,6 +273,11 @@ class RaftReplica(RaftState):
     def listed(self) -> Configuration:
         """The configuration in force; a joint one includes the members that leave."""
         return self.configurations[-1][1]
+
+    @property
+    def needed_peers(self) -> Collection[ReplicaId]:
+        """A leader has yet to notify the members that it removes."""
+        return super().needed_peers if self.leadership is None else self.leadership.changes.removed
 
     @property
     def incoming(self) -> int:

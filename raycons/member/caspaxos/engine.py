@@ -491,6 +491,11 @@ class RegisterEngine:
         """See GroupEngine: the newest one known to be chosen."""
         return self.config_manager.configuration
 
+    @property
+    def needed_peers(self) -> set[ReplicaId]:
+        """See GroupEngine: the news for a removed member waits for the disk."""
+        return {to for _, answers in self._held for to, _ in answers}
+
     def _advance_round(self, round: int) -> None:
         self.proposer.rise_above(round)
         known = self._storage.proposer

@@ -113,7 +113,7 @@ class PendingRequests:
         self._last_prepared = 0
         self._prepared_bytes = 0
         self._confirmed: list[tuple[Index, ReadContext]] = []  # a heap
-        self._changes: list[PendingChange] = []
+        self.changes: list[PendingChange] = []
         self._transfers: list[tuple[ClientId, int]] = []
 
     def refuse(
@@ -237,7 +237,7 @@ class PendingRequests:
 
     def add_change(self, change: PendingChange) -> None:
         """Add a change, which waits for the configuration that completes it."""
-        self._changes.append(change)
+        self.changes.append(change)
 
     def add_transfer(self, client: ClientId, request: int) -> None:
         """Add a transfer, which waits for another leader."""
@@ -246,13 +246,13 @@ class PendingRequests:
     def configuration_applied(self, index: Index, configuration: Configuration) -> None:
         """Answer the changes that a committed configuration completes."""
         still: list[PendingChange] = []
-        for change in self._changes:
+        for change in self.changes:
             if index >= change.entry.index and change.finished(configuration):
                 done = MembershipChanged(change.request, index, change.value)
                 self._ports.respond(change.client, done)
             else:
                 still.append(change)
-        self._changes = still
+        self.changes = still
 
     def transfers_ended(self, leader: ReplicaId) -> None:
         """Answer all transfers: they succeeded with the new `leader`; 0: they failed."""
@@ -275,6 +275,6 @@ class PendingRequests:
         for waiting in self.commands.values():
             self._refuse_command(waiting, RefusalCode.LEADERSHIP_LOST, leader)
         self.commands.clear()
-        for change in self._changes:
+        for change in self.changes:
             self.refuse(change.client, change.request, RefusalCode.LEADERSHIP_LOST, leader)
-        self._changes = []
+        self.changes = []

@@ -79,8 +79,7 @@ class Reconfiguration(Changes):
         leader.schedule_heartbeats(now)  # so that the era can open soon
         is_removed = len(state.eras) == 1 and state.id not in state.configuration.proposers
         if is_removed and leader.is_current:
-            best = max(leader.successors(), key=lambda id: leader.held(leader.progress[id]))
-            leader.step_down_for(best, now, "removed from the configuration")
+            leader.step_down_for(leader.best_successor(), now, "removed from the configuration")
 
     def promote_if_caught_up(self, peer: ReplicaId, now: float) -> None:
         """Give a joining member its role once it has caught up."""

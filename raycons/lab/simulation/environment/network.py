@@ -144,6 +144,12 @@ class Network:
             self._notify_of_crash((high, low), incarnations[0])
             self._notify_of_crash((low, high), incarnations[1])
 
+    def close(self, one: EndpointId, other: EndpointId) -> None:
+        """`one` closes its connection. Only `other` is notified, and tries to connect again."""
+        incarnations = self._up.pop(_pair(one, other), None)
+        if incarnations is not None:
+            self._notify_of_crash((one, other), incarnations[0] if other < one else incarnations[1])
+
     def is_connected(self, one: EndpointId, other: EndpointId) -> bool:
         """Whether a connection is up (it may be blocked)."""
         return _pair(one, other) in self._up

@@ -1,7 +1,8 @@
 """A simulated member's process: the shipped engine, with a virtual disk, clock and network.
 
 It does exactly what the member's shell does in production: it passes events to the engine, ends
-turns, keeps the timer, exchanges greetings with peers, and tells clients the members' addresses.
+turns, keeps the timer, exchanges greetings with peers, closes the links to removed ones, and tells
+clients the members' addresses.
 """
 
 from __future__ import annotations
@@ -23,10 +24,11 @@ from raycons.lab.simulation.world import World
 from raycons.machines.contract import Machine, State
 from raycons.member.admission import rejection_reason
 from raycons.member.engine import Engine, bootstrap
+from raycons.member.links import PeerLinks
 from raycons.member.serving.pacing import CLIENT_BYTES
 from raycons.member.storage.peers import PeerTable
 from raycons.store.incarnations import Incarnation, record_opening
-from raycons.transport.contract import SUPPORTED_VERSIONS, ClientId, Greeting
+from raycons.transport.contract import SUPPORTED_VERSIONS, Address, ClientId, Greeting
 
 GROUP = 1
 CLUSTER = "simulated"
@@ -45,8 +47,8 @@ class MemberProcess:
 
     # As in `ReplicaState`, a small `__dict__` makes calls faster. A tracer needs the `__dict__`.
     __slots__ = (
-        "__dict__", "_asked_sync", "_book", "_clients", "_counted", "_due_at", "_endpoints",
-        "_greeting", "_inbox", "_known_configuration", "_make_machine", "_met", "_network",
+        "__dict__", "_asked_sync", "_book", "_clients", "_closed", "_counted", "_due_at",
+        "_endpoints", "_greeting", "_inbox", "_links", "_make_machine", "_met", "_network",
         "_next_client", "_peers", "_random", "_scenario", "_timer_at", "_timer_for", "_turn_owed",
         "_turn_scheduled", "_world", "address", "clock", "destroyed", "disk", "duty", "engine",
         "id", "incarnation", "nonce", "paused", "running", "sent", "stays_down",
@@ -93,6 +95,7 @@ class MemberProcess:
         self._endpoints: dict[ClientId, EndpointId] = {}
         self._next_client: ClientId = 1
         self._peers: dict[ReplicaId, EndpointId] = {}  # the connected ones
+        self._closed: set[EndpointId] = set()  # peers whose connection this process has closed
         # Recorded incarnations of peers, and how many batches must be durable to include each.
         self._met: dict[ReplicaId, tuple[int, int]] = {}
         self.nonce = self._random.getrandbits(48)
@@ -128,6 +131,7 @@ class MemberProcess:
         opening = record_opening(self.disk, partial(self._random.getrandbits, 63))
         self._greeting = self._make_greeting(opening)
         self._book = PeerTable(self.disk)
+        self._links = PeerLinks(self.id)
         self.engine = self._open_engine(
             self._world.random(f"engine {self.address} {self.incarnation}")
         )
@@ -286,6 +290,7 @@ class MemberProcess:
             self._handle_or_defer(self._greet, client)
         else:
             self._peers[greeting.id] = peer
+            self._closed.discard(peer)
             self._handle_or_defer(self._record_peer, greeting)
 
     def disconnected(self, peer: EndpointId) -> None:
@@ -319,14 +324,15 @@ class MemberProcess:
             self._refresh_addresses()
 
     def _refresh_addresses(self) -> None:
-        """Have the engine tell clients the addresses of the members."""
+        """Close the links that have ended, and have the engine tell clients the addresses."""
         assert self.engine is not None
-        self._known_configuration = configuration = self.engine.configuration
-        addresses = {**self._book.addresses, self.id: ("", self.address)}
-        ids = configuration.ids or addresses.keys()
-        self.engine.update_addresses(
-            tuple((id, *at) for id, at in sorted(addresses.items()) if id in ids)
-        )
+        links, known, before = self._links, self._book.addresses, self._links.ids
+        links.update(self.engine, known)
+        for id in sorted((before - links.ids).intersection(self._peers)):
+            peer = self._peers.pop(id)
+            self._closed.add(peer)
+            self._network.close(self.address, peer)
+        self.engine.update_addresses(links.for_clients(known, Address("", self.address)))
 
     def has_recorded_incarnation(self, peer: ReplicaId, incarnation: int) -> bool:
         """Whether its disk durably records this incarnation of the peer, or a later one."""
@@ -350,7 +356,8 @@ class MemberProcess:
         """See Endpoint."""
         self._world.log_event("deliver", source, "->", self.address, message)
         if source > 0:
-            self._handle_or_defer(self._receive, replica_at(source), message)
+            if source not in self._closed:
+                self._handle_or_defer(self._receive, replica_at(source), message)
         else:
             client = self._clients.get(source)
             if client is not None:
@@ -414,7 +421,7 @@ class MemberProcess:
         engine = self.engine
         assert engine is not None
         engine.end_of_turn(now)
-        if engine.configuration is not self._known_configuration:
+        if self._links.are_outdated(engine):
             self._refresh_addresses()
         self._due_at = engine.next_deadline()
         self._set_timer(self._due_at)

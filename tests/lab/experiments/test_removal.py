@@ -1,0 +1,49 @@
+"""Removing a member in virtual time, with the links that the real transports keep."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from raycons.lab import Experiment
+from raycons.lab.experiments.membership import MembershipChange
+from raycons.member.engine import Engine
+
+TIMEOUT_MS, RTT_MS = 1500, 20
+
+
+def longest_write_ms(protocol: str, seed: int) -> float:
+    timing: dict[str, Any] = {"rtt_ms": RTT_MS, "election_timeout_ms": TIMEOUT_MS}
+    with Experiment(protocol, replicas=4, clients=4, **timing, seed=seed) as x:
+        x.run(0.3)
+        x.remove(x.leader)
+        x.run(0.2)
+    assert x.check()
+    return float(x.operations().latency_ms.max())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
+def test_a_removed_leader_hands_over_within_a_few_round_trips(protocol: str) -> None:
+    assert max(longest_write_ms(protocol, seed) for seed in range(12)) < 6 * RTT_MS
+
+
+def test_the_handover_needs_the_links_of_the_removed_leader(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(Engine, "needed_peers", ())
+    assert longest_write_ms("raft", seed=0) > TIMEOUT_MS
+
+
+@pytest.mark.parametrize("protocol", ["raft", "multipaxos", "caspaxos"])
+@pytest.mark.parametrize("leads", [True, False])
+def test_a_removed_member_that_keeps_running_loses_its_links(protocol: str, leads: bool) -> None:
+    with Experiment(protocol, rtt_ms=RTT_MS) as x:
+        backend: Any = x._backend
+        gone = int(str(x.leader if leads else x.followers[0])[1:])
+        MembershipChange(backend, "remove", 5.0).remove(gone)
+        x.run(0.6)  # long enough to connect again
+        assert not any(backend.network.is_connected(gone, id) for id in backend.members)
+        assert gone not in backend.members[gone].engine.configuration.ids
+    assert x.check()
