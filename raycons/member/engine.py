@@ -184,7 +184,7 @@ class Engine:
             self.status,
             member,
         )
-        self._linger = Linger(self._service.in_flight, duty)
+        self._linger = Linger(self._service.in_flight, self._service.window, duty)
         self._watches = self._service.watches
         self._bounded = self._service.bounded
         self._read_pacer = self._service.read_pacer

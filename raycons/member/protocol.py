@@ -47,6 +47,7 @@ COPIED = 4  # in place of a level: a client's copy of the whole state begins (`b
 LOGGED = 5  # in place of a level: the answer has entries of the log (`ReadLog`)
 PROBED = 6  # in place of a level: the answer is a `ProbeReply`
 NO_LOG = 0  # in place of a format of commands, for CASPaxos
+MAX_SPACING_S = 0.05  # see `spaced_until`; an unanswered message may be lost rather than far away
 
 
 class Submit(_Message, frozen=True):
@@ -148,6 +149,8 @@ class LeaderHint(_Message, frozen=True):
     version: int = 1  # the newest format of commands that the group accepts, or NO_LOG
     # With term 0: the sender has just lost this member, and can serve in its place.
     lost: PeerId = 0
+    # With this many frames in flight, a client should space them (`spaced_until`); 0: no limit.
+    max_frames: int = 0
 
 
 # --- management -----------------------------------------------------------------------------------
@@ -366,6 +369,17 @@ CODES: dict[type[msgspec.Struct], int] = {
     HeldLeases: 75,
     ArchiveNews: 76,
 }
+
+
+def spaced_until(oldest_at: float, newest_at: float, limit: int) -> float:
+    """When to send again, so that about `limit` messages are in flight, evenly spaced.
+
+    The arguments are the times of the oldest and the newest one that have no answer yet.
+
+    >>> spaced_until(1.0, 1.5, limit=20), spaced_until(1.0, 9.0, limit=20)
+    (1.525, 9.05)
+    """
+    return newest_at + min((newest_at - oldest_at) / limit, MAX_SPACING_S)
 
 
 def addresses(leader: LeaderHint) -> dict[PeerId, Address]:

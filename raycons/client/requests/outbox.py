@@ -27,6 +27,7 @@ from raycons.client.requests.follower_reads import (
 from raycons.client.requests.pending import PendingOperations
 from raycons.client.requests.routing import NO_MEMBER, Router
 from raycons.client.requests.session_keeper import SessionKeeper
+from raycons.client.requests.spacing import FrameSpacing
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv.formats import ALL_OPERATIONS
 from raycons.member.protocol import ReadLevel
@@ -76,6 +77,7 @@ class Outbox:
         self._for_leader: dict[Call, None] = {}
         self._for_others: dict[Call, None] = {}  # for any member, or for a particular one
         self._outputs: list[Output] = []
+        self.spacing = FrameSpacing()
 
     # --- queueing ---------------------------------------------------------------------------------
 
@@ -105,6 +107,7 @@ class Outbox:
             self._for_others.pop(call, None)
         if type(call) is CommandBatch:
             call.session.finish(call)
+            self.spacing.sent_at.pop(call, None)
 
     def waiting_frames(self) -> list[CommandBatch]:
         """The frames that wait for an attempt."""
@@ -118,6 +121,7 @@ class Outbox:
             taken += call.operations
         self._for_leader.clear()
         self._for_others.clear()
+        self.spacing.sent_at.clear()
         return taken
 
     # --- sending ----------------------------------------------------------------------------------
@@ -131,6 +135,8 @@ class Outbox:
         if needs_version and self._routing.version is None:
             self._routing.note_waiting(now)  # the connected members have not said what they accept
         if now >= self._routing.held_until and self._has_work(now):
+            if self.spacing.limit and now < self._spaced_until():
+                return
             leader = self._routing.choose_leader(now)
             if leader != NO_MEMBER:
                 self._send_to_leader(leader, now)
@@ -168,11 +174,18 @@ class Outbox:
         due = math.inf
         if self._has_work(now):
             # Calls that still wait after a turn wait for a back-off to end, or for a connection.
-            due = max(self._routing.may_send_at(), now)
+            due = max(self._routing.may_send_at(), self._spaced_until(), now)
         for call in self._for_others:
             if self._destination(call, now) != NO_MEMBER:
                 due = min(due, call.not_before)
         return due
+
+    def _spaced_until(self) -> float:
+        """Until when new writes wait, and the reads that must not overtake them."""
+        pending_ops = self._pending_ops
+        if self._for_leader or not (pending_ops.writes.members or pending_ops.coordination.members):
+            return -math.inf
+        return self.spacing.next_frame_at()
 
     def _may_write(self, now: float) -> bool:
         """Whether to form frames from the queued writes, of which there are some.
@@ -319,6 +332,8 @@ class Outbox:
                 pending_ops.make_linearizable(operations)
 
     def _transmit(self, call: Call, member: PeerId, now: float, wait_s: float) -> None:
+        if self.spacing.limit and type(call) is CommandBatch:
+            self.spacing.sent_at.setdefault(call, now)
         if call.member is None and call.expects_fast_reply():
             self._routing.sent(member, now)
         self._outputs.append(Transmit(member, self._attempts.begin(call, member, now, wait_s)))

@@ -4,6 +4,7 @@ service          handles their requests
 command_pacing   when a command that touches large values enters the log
 gathering        which commands share an entry
 linger           when a busy leader waits for more of them
+window_share     when MultiPaxos has too few slots for them
 requests         those that wait for an answer
 applier          applies committed entries
 bounded_reads    reads that any member answers

@@ -8,6 +8,8 @@ members then commit for one half, while the other half reads its answers and sen
 
 With separate roles, each replica waits instead, and for all of its clients: an entry passes through
 three times as many members, and the other replicas' entries keep them busy meanwhile.
+
+Commands also wait, whatever the load, if their member has used up its slots (`window_share`).
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from raycons.consensus.configuration import Duty
 from raycons.consensus.contract import NEVER
 from raycons.member.serving.gathering import MAX_COMMANDS, SMALL_BYTES, Arrival, sharing_session
 from raycons.member.serving.requests import ClientRequest
+from raycons.member.serving.window_share import WindowShare
 
 # Waiting lowers the load that started it, so it ends at a much lower one.
 HIGH_LOAD = 0.85
@@ -36,9 +39,13 @@ class Linger:
     """The wait for a fuller entry."""
 
     def __init__(
-        self, in_flight: Callable[[], Iterable[Sequence[ClientRequest]]], duty: Duty
+        self,
+        in_flight: Callable[[], Iterable[Sequence[ClientRequest]]],
+        window: WindowShare,
+        duty: Duty,
     ) -> None:
         self._in_flight = in_flight
+        self._window = window
         self._target = 0.0  # how many commands to wait for
         self._busy = False
         self.until = NEVER  # the end of the current wait
@@ -60,13 +67,15 @@ class Linger:
 
     def holds(self, gathered: Sequence[Arrival], now: float) -> bool:
         """Whether these commands should wait, which begins the wait."""
-        if now >= self.until or not self.wants_more(len(gathered)):
+        count = len(gathered)
+        until = now + self._wait_s if self.wants_more(count) else self._window.next_entry_at
+        if now >= until or now >= self.until or count >= MAX_COMMANDS:
             return False
         if any(len(message.payload) > SMALL_BYTES for _, message in gathered):
             return False
         if sharing_session(gathered[-1][1].payload) is None:  # decoding all would cost too much
             return False
-        self.until = min(self.until, now + self._wait_s)
+        self.until = min(self.until, until)
         return True
 
     def release(self, gathered: Sequence[Arrival]) -> None:

@@ -44,6 +44,7 @@ from raycons.member.serving.gathering import Arrival, entry_data
 from raycons.member.serving.probes import MANY_CLIENTS
 from raycons.member.serving.requests import ClientRequest, PendingCommand, RecentAnswers
 from raycons.member.serving.service import ClientService
+from raycons.member.serving.window_share import max_frames
 from raycons.transport.contract import ClientId
 
 NO_MEMBER: ClientId = 0  # in place of a client, for commands that the state machine itself has due
@@ -79,8 +80,9 @@ class ReplicaService(ClientService):
         configuration = self._replica.configuration
         servers = configuration.playing(Duty.REPLICA)
         addresses = tuple(each for each in self._addresses if each[0] in servers)
-        serves = self._replica.id in servers
-        return LeaderHint(0, self._replica.id if serves else 0, addresses, configuration.version)
+        server = self._replica.id if self._replica.id in servers else 0
+        frames = max_frames(configuration)
+        return LeaderHint(0, server, addresses, configuration.version, max_frames=frames)
 
     def _serves_long_polls(self) -> bool:
         """See ClientService: the leader accepts no clients."""
@@ -109,6 +111,10 @@ class ReplicaService(ClientService):
         for forwarded in reversed(self._forwarded.values()):
             yield forwarded.origins
         yield from super().in_flight()
+
+    def count_in_flight(self) -> int:
+        """See ClientService."""
+        return len(self._forwarded) + super().count_in_flight()
 
     def _change_members(self, client: ClientId, message: ChangeMembership, now: float) -> None:
         self._forward([(client, message.request)], message, now, CHANGE_S)

@@ -6,7 +6,7 @@ answer later. If a request needs the leader, other members refuse it and name th
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 import msgspec
@@ -59,6 +59,7 @@ from raycons.member.serving.requests import (
     PendingRequests,
 )
 from raycons.member.serving.streams import StateStreams
+from raycons.member.serving.window_share import WindowShare, max_frames
 from raycons.member.storage.state import WriteBehindState
 from raycons.transport.contract import ClientId
 
@@ -102,6 +103,7 @@ class ClientService:
         self.probes = ProbeSampler()
         self.led_until = -NEVER  # if it was the leader before
         self.gathered: list[Arrival] = []  # the commands for `propose_gathered`
+        self.window = WindowShare()
         self._clients: set[ClientId] = set()
         self._addresses: Addresses = ()
         self._told_version = replica.configuration.version  # the newest version sent to clients
@@ -158,7 +160,9 @@ class ClientService:
         self.bounded.leader_changed()
 
     def _leader(self, term: Term, leader: ReplicaId) -> LeaderHint:
-        return LeaderHint(term, leader, self._addresses, self._replica.configuration.version)
+        configuration = self._replica.configuration
+        frames = max_frames(configuration)
+        return LeaderHint(term, leader, self._addresses, configuration.version, max_frames=frames)
 
     # --- requests ---------------------------------------------------------------------------------
 
@@ -266,16 +270,22 @@ class ClientService:
         """The requests of each proposed entry that has no answer yet, the newest first."""
         return (waiting.origins for waiting in reversed(self._requests.commands.values()))
 
+    def count_in_flight(self) -> int:
+        """The length of `in_flight`."""
+        return len(self._requests.commands)
+
     def propose_gathered(self, now: float) -> None:
         """Propose the commands that have arrived since the last call."""
         gathered, self.gathered = self.gathered, []
-        version = self._replica.configuration.version
+        configuration = self._replica.configuration
+        version = configuration.version
+        entries: Iterable[Sequence[Arrival]] = zip(gathered)
         if len(gathered) > 1 and self.shares_entries(version):
-            for arrivals in in_entries(gathered):
-                self._propose(arrivals, version, now)
-        else:
-            for arrival in gathered:
-                self._propose((arrival,), version, now)
+            entries = in_entries(gathered)
+        for arrivals in entries:
+            self._propose(arrivals, version, now)
+            if configuration.window and self.shares_entries(version):
+                self.window.proposed(self.count_in_flight(), configuration, now)
 
     def shares_entries(self, version: int) -> bool:
         """Whether several commands may share an entry of this format."""
