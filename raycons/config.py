@@ -42,7 +42,7 @@ class Roles(msgspec.Struct, frozen=True, kw_only=True):
 
     proposers: int = 2  # one is the leader, the others are standbys
     proxies: int = 2  # send proposals to the acceptors for the leader; with 0, it sends them itself
-    acceptors: int = 3  # a majority must run
+    acceptors: int = 3  # a quorum must run; with the default, `quorums=` sets their number
     replicas: int = 3  # have the state, and answer clients
 
 

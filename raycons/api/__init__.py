@@ -9,6 +9,7 @@ monitoring          its status and statistics
 members             its changes of members and leader
 base                what these parts share
 arguments           checks the arguments of `start`
+quorums             one of them: its form as text, and the number of members that it implies
 lifecycle           starts and stops a cluster with the parts of all features
 supervisor          the supervisor's actor, and the services that features run in it
 metrics             one of them: publishes the lengths of queues and the progress of batches

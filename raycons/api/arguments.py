@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from raycons.api.quorums import fit_members
 from raycons.client.settings import ClientSettings
 from raycons.cluster.eligibility import Hosts, selector_of
 from raycons.cluster.naming import check_name
@@ -72,29 +73,19 @@ def settings_of_start(
         "raft": raft,
         "member": member,
     }
-    if quorums is not None and replicas is None:
-        arguments["replicas"] = _quorum_members(quorums)
+    if quorums is not None:
+        arguments["replicas"], arguments["roles"] = fit_members(quorums, replicas, roles)
     asked = {name: value for name, value in arguments.items() if value is not None}
     if hosts is not None:
         asked["hosts"] = selector_of(hosts)
     settings = check_settings(ClusterSettings(**{"raft": _default_timing(transport)} | asked))
-    if quorums is not None and quorums.acceptors != frozenset(range(1, settings.replicas + 1)):
+    if quorums is not None and quorums.acceptors != frozenset(range(1, settings.voters + 1)):
+        name = "replicas" if roles is None else "roles.acceptors"
         raise BadArgument(
             f"quorums={type(quorums).__name__} has members {sorted(quorums.acceptors)}, but "
-            f"replicas={settings.replicas} are numbered 1 to {settings.replicas}: use the same "
-            "numbers"
+            f"{name}={settings.voters} are numbered 1 to {settings.voters}: use the same numbers"
         )
     return settings, frozenset(asked)
-
-
-def _quorum_members(quorums: QuorumSystem) -> int | None:
-    """The number of replicas that the quorum system covers; None if it is the default number.
-
-    `replicas` then counts as not given, so that an existing cluster keeps its own number.
-    """
-    size = len(quorums.acceptors)
-    numbered = quorums.acceptors == frozenset(range(1, size + 1))
-    return size if numbered and size != ClusterSettings().replicas else None
 
 
 def _default_timing(transport: object) -> RaftSettings:

@@ -230,9 +230,9 @@ def start(
             a majority has it in memory, so it is lost if that majority or the Ray cluster fails.
         protocol: "raft", "multipaxos", or "caspaxos" (single keys only, without a leader). Part of
             the data format.
-        quorums: which sets of replicas, numbered 1 to n, form a quorum. Defaults to a majority.
-            "multipaxos" and "caspaxos" also accept Flexible, Grid and Weighted. Part of the data
-            format.
+        quorums: which sets of replicas form a quorum, or with `roles`, which sets of acceptors. It
+            numbers them 1 to n. Defaults to a majority. "multipaxos" and "caspaxos" also accept
+            Flexible, Grid and Weighted. Part of the data format.
         roles: for "multipaxos", the number of dedicated actors per role. By default, every member
             plays all roles. Fixed for the lifetime of the cluster.
         transport: "tcp" uses sockets between the members. "actor" uses Ray actor calls, which are

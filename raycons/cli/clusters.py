@@ -16,16 +16,17 @@ from rich.console import Group
 from rich.live import Live
 from rich.table import Table
 
+from raycons.api.quorums import parse_quorums
 from raycons.cli import local_ray, open_transactions
 from raycons.cli.archive_status import show_archive
 from raycons.cli.etcd import gateway_options
 from raycons.cli.integrity import show_integrity
 from raycons.cli.output import Format, Text, emit, format_option, note, stdout
-from raycons.cli.quorums import FORMS, parse_quorums
 from raycons.cli.session import (
     configure_ray,
     connected_read_only,
     name_option,
+    quorums_option,
     roles_option,
     running_option,
     timeout_option,
@@ -88,9 +89,7 @@ class StopResult(msgspec.Struct, frozen=True):
 @click.option("--replicas", type=int, help="The number of members that hold the data.  [new: 3]")
 @click.option("--storage", type=click.Choice(["disk", "memory"]), help="[new: disk]")
 @click.option("--protocol", type=click.Choice(PROTOCOLS), help="[new: raft]")
-@click.option(
-    "--quorums", help=f"The quorums, with multipaxos and caspaxos: {FORMS}.  [new: majority]"
-)
+@quorums_option
 @roles_option
 @click.option("--transport", type=click.Choice(["tcp", "actor"]), help="[new: tcp]")
 @click.option(
@@ -197,7 +196,7 @@ def up(
         "replicas": replicas,
         "storage": storage,
         "protocol": protocol,
-        "quorums": parse_quorums(quorums, replicas) if quorums else None,
+        "quorums": parse_quorums(quorums, replicas, roles) if quorums else None,
         "roles": roles,
         "transport": transport,
         "reads": reads,

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from raycons.api.quorums import FORMS, SYNTAX
 from raycons.config import Roles
 from raycons.errors import ClusterNotFound, Unavailable
 
@@ -70,6 +71,20 @@ roles_option = click.option(
     metavar="P,A,R[,X]",
     callback=_parse_roles,
     help="With multipaxos: separate proposers, acceptors, replicas and proxy leaders.",
+)
+
+
+def _check_quorums(context: click.Context, option: click.Parameter, text: str | None) -> str | None:
+    """Check only the syntax, because the meaning depends on the number of members."""
+    if text and not SYNTAX.fullmatch(text):
+        raise click.BadParameter(f"{text!r}: expected one of: {FORMS}")
+    return text or None
+
+
+quorums_option = click.option(
+    "--quorums",
+    callback=_check_quorums,
+    help=f"With multipaxos and caspaxos: {FORMS}. The default is majority.",
 )
 
 

@@ -37,7 +37,7 @@ class ClusterSettings(msgspec.Struct, frozen=True, kw_only=True):
     replicas: int = 3
     storage: Storage = "disk"
     protocol: Protocol = "raft"
-    quorums: Shape = Majorities()
+    quorums: Shape = Majorities()  # of the replicas, or the separate acceptors, numbered from 1
     # how many actors play each role of MultiPaxos; None: each member plays all
     roles: Roles | None = None
     transport: TransportKind = "tcp"
@@ -60,6 +60,11 @@ class ClusterSettings(msgspec.Struct, frozen=True, kw_only=True):
     def size(self) -> int:
         """The number of members, if none is missing."""
         return len(duties(self.roles, self.replicas))
+
+    @property
+    def voters(self) -> int:
+        """The number of members that form the quorums."""
+        return self.replicas if self.roles is None else self.roles.acceptors
 
     @property
     def lease_s(self) -> float:
@@ -187,11 +192,6 @@ def _check_roles(settings: ClusterSettings) -> Roles | None:
             f"roles={roles} with protocol={settings.protocol!r}: only the roles of MultiPaxos can "
             'be separate; add protocol="multipaxos", or leave roles out'
         )
-    if settings.quorums != Majorities():
-        raise BadArgument(
-            f"quorums={settings.quorums} with roles=: separate acceptors support only majorities; "
-            "omit one of the two"
-        )
     if settings.replicas not in (ClusterSettings().replicas, roles.replicas):
         raise BadArgument(
             f"replicas={settings.replicas} and {roles}: roles already sets the number of "
@@ -202,7 +202,7 @@ def _check_roles(settings: ClusterSettings) -> Roles | None:
             raise BadArgument(
                 f"roles.{name}={getattr(roles, name)}: expected at most {MAX_REPLICAS}"
             )
-    if roles.acceptors % 2 == 0:
+    if roles.acceptors % 2 == 0 and settings.quorums == Majorities():
         warnings.warn(
             f"roles.acceptors={roles.acceptors}: an even number tolerates no more failures than "
             f"{roles.acceptors - 1} would, and every write needs one more acceptance",

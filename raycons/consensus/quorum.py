@@ -133,16 +133,18 @@ class _Value:
 class Flexible(_Value):
     """Any `prepare` acceptors form a phase 1 quorum, and any `accept` acceptors a phase 2 quorum.
 
-    >>> system = Flexible(range(1, 6), prepare=4, accept=2)
+    `acceptors` is their ids, or their number if the ids count from 1.
+
+    >>> system = Flexible(5, prepare=4, accept=2)
     >>> system.prepares({1, 2, 3}), system.chooses({4, 5})
     (False, True)
-    >>> Flexible(range(1, 6), prepare=3, accept=2)  # doctest: +NORMALIZE_WHITESPACE
+    >>> Flexible(5, prepare=3, accept=2)  # doctest: +NORMALIZE_WHITESPACE
     Traceback (most recent call last):
     raycons.errors.BadArgument: prepare=3 and accept=2 of 5 acceptors: {1, 2, 3} and {4, 5} do not
     intersect, so two values could be chosen; their sum must exceed 5
     """
 
-    def __init__(self, acceptors: Iterable[AcceptorId], *, prepare: int, accept: int) -> None:
+    def __init__(self, acceptors: int | Iterable[AcceptorId], *, prepare: int, accept: int) -> None:
         """Raises BadArgument if the quorums are impossible, or not guaranteed to intersect."""
         self.acceptors = _known(acceptors)
         prepare, accept = _whole("prepare", prepare), _whole("accept", accept)
@@ -175,7 +177,7 @@ class Majority(Flexible):
     True
     """
 
-    def __init__(self, acceptors: Iterable[AcceptorId]) -> None:
+    def __init__(self, acceptors: int | Iterable[AcceptorId]) -> None:
         """Raises BadArgument if there are no acceptors."""
         known = _known(acceptors)
         super().__init__(known, prepare=majority(len(known)), accept=majority(len(known)))
@@ -259,6 +261,21 @@ class Joint(_Value):
         return all(half.chooses(accepted) for half in self.halves)
 
 
+def chosen_index(system: QuorumSystem, durable: Mapping[AcceptorId, Index]) -> Index:
+    """The highest index that a quorum of phase 2 has on disk; 0 if there is none.
+
+    >>> grid = Grid([[1, 2], [3, 4]])
+    >>> chosen_index(grid, {1: 12, 2: 11, 3: 5, 4: 9}), chosen_index(grid, {1: 12, 2: 11})
+    (9, 0)
+    """
+    holders: set[AcceptorId] = set()
+    for id in sorted(durable, key=durable.__getitem__, reverse=True):
+        holders.add(id)
+        if system.chooses(holders):
+            return durable[id]
+    return 0
+
+
 def disjoint(system: QuorumSystem) -> tuple[set[AcceptorId], set[AcceptorId]] | None:
     """A quorum of phase 1 and one of phase 2 that do not intersect; None if all of them intersect.
 
@@ -277,7 +294,9 @@ def disjoint(system: QuorumSystem) -> tuple[set[AcceptorId], set[AcceptorId]] | 
     return None
 
 
-def _known(acceptors: Iterable[AcceptorId]) -> frozenset[AcceptorId]:
+def _known(acceptors: int | Iterable[AcceptorId]) -> frozenset[AcceptorId]:
+    if not isinstance(acceptors, Iterable):
+        acceptors = range(1, _whole("the number of acceptors", acceptors) + 1)
     known = frozenset(_whole("an acceptor", id) for id in acceptors)
     if not known:
         raise BadArgument("a quorum system needs at least one acceptor")

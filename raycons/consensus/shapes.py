@@ -141,6 +141,22 @@ class Weights(msgspec.Struct, frozen=True, array_like=True, tag="weights"):
 Shape = Majorities | Sizes | Rows | Weights
 
 
+def renumbered(shape: Shape, voters: Collection[ReplicaId]) -> Shape:
+    """The same quorums for these voters, which take the places in the order of their ids.
+
+    Settings number the voters from 1. With separate roles, the acceptors have higher ids.
+
+    >>> str(renumbered(Rows(((1, 3), (2, 4))), {5, 6, 7, 8}))
+    'grid 5 7 / 6 8'
+    """
+    if isinstance(shape, Majorities | Sizes):
+        return shape
+    new = dict(zip(sorted(shape.system(voters).acceptors), sorted(voters), strict=True))
+    if isinstance(shape, Rows):
+        return Rows(tuple(tuple(new[id] for id in row) for row in shape.rows))
+    return Weights(tuple((new[id], weight) for id, weight in shape.weights if weight))
+
+
 def shape_of(system: QuorumSystem) -> Shape:
     """The shape of a quorum system, for the log.
 

@@ -74,10 +74,6 @@ async def _start_of_aio(name: str, arguments: dict[str, Any]) -> None:
         ({"protocol": "multipaxos", "roles": Roles(proxies=-1)}, "number of 0 or more"),
         ({"protocol": "multipaxos", "roles": Roles(acceptors=17)}, "roles.acceptors=17"),
         ({"protocol": "multipaxos", "roles": Roles(), "replicas": 5}, "omit replicas"),
-        (
-            {"protocol": "multipaxos", "roles": Roles(), "quorums": Sizes(prepare=2, accept=2)},
-            "support only majorities",
-        ),
         ({"member": 7}, "MemberSettings(...)"),
         ({"member": MemberSettings(max_value_bytes=0)}, "member.max_value_bytes=0"),
         ({"member": MemberSettings(max_value_bytes="1")}, "member.max_value_bytes='1'"),  # type: ignore[arg-type]

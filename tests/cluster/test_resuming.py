@@ -11,7 +11,7 @@ import pytest
 
 import raycons
 from raycons.api.arguments import settings_of_start
-from raycons.cli.quorums import parse_quorums
+from raycons.api.quorums import parse_quorums
 from raycons.cluster import hosts
 from raycons.cluster.hosts import HostReport
 from raycons.cluster.markers import ClusterMarker, write_marker

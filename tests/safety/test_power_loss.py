@@ -17,7 +17,7 @@ from raycons.cluster.settings import BOUND_TO_DATA, ClusterSettings, differences
 from raycons.cluster.supervision.lost_settings import origins_here, settings_from_origin
 from raycons.config import Roles
 from raycons.consensus.configuration import Configuration, Peer, Role, duties
-from raycons.consensus.shapes import Rows, Shape, Sizes
+from raycons.consensus.shapes import Rows, Shape, Sizes, renumbered
 from raycons.kv.handle import AsyncKv
 from raycons.member.opening import bootstrap
 from raycons.member.origin import StoreOrigin, read_origin
@@ -121,6 +121,9 @@ ROLES = Roles(proposers=2, proxies=1, acceptors=3, replicas=2)
         ClusterSettings(replicas=5, reads="lease"),
         ClusterSettings(replicas=4, protocol="multipaxos", quorums=Sizes(3, 2)),
         ClusterSettings(protocol="multipaxos", roles=ROLES),
+        ClusterSettings(
+            protocol="multipaxos", roles=Roles(acceptors=4), quorums=Rows(((1, 3), (2, 4)))
+        ),
         ClusterSettings(replicas=4, protocol="caspaxos", quorums=Rows(((1, 2), (3, 4)))),
     ],
     ids=lambda settings: f"{settings.protocol}-{settings.replicas}",
@@ -138,7 +141,7 @@ def test_settings_are_rebuilt_from_the_records_of_a_store(settings: ClusterSetti
         len(peers) + 1,
         lease_s=settings.lease_s,
         window=settings.window,
-        shape=settings.quorums,
+        shape=renumbered(settings.quorums, [peer.id for peer in peers if peer.duty.accepts]),
     )
     bootstrap(store, GROUP, 1, 7, configuration, settings.protocol, peers[0].duty)
     origin = read_origin(store)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, TypeVar, cast
 
 import click
 
-from raycons.cli.session import roles_option
+from raycons.cli.session import quorums_option, roles_option
 from raycons.config import PROTOCOLS
 from raycons.lab.bench.options import STORAGES, TRANSPORTS
 
@@ -43,6 +43,7 @@ _cluster_options = _options(
     click.option("--replicas", default=3, show_default=True),
     click.option("--storage", type=click.Choice(STORAGES), default="disk", show_default=True),
     click.option("--protocol", type=click.Choice(PROTOCOLS), default="raft", show_default=True),
+    quorums_option,
     roles_option,
     click.option("--transport", type=click.Choice(TRANSPORTS), default="tcp", show_default=True),
 )
@@ -52,10 +53,10 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Options that select the cluster; the command gets them as `place`."""
 
     @functools.wraps(command)
-    def with_place(*, name: str | None, **options: Any) -> Any:
+    def with_place(*, name: str | None, quorums: str | None, **options: Any) -> Any:
         from raycons.lab.bench.harness.arena import Shape
 
-        shape = Shape(**{field: options.pop(field) for field in _SHAPE})
+        shape = Shape(**{field: options.pop(field) for field in _SHAPE}).with_quorums(quorums)
         return command(place=BenchTarget(name, shape), **options)
 
     return _cluster_options(with_place)

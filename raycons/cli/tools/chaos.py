@@ -15,7 +15,7 @@ from rich.table import Table
 
 from raycons.charts.saving import check_file_name, save_picture
 from raycons.cli.output import Format, Text, check_directory, emit, format_option, stderr
-from raycons.cli.session import configure_ray, roles_option
+from raycons.cli.session import configure_ray, quorums_option, roles_option
 from raycons.cli.tools import chaos_losses
 from raycons.cli.tools.isolation import chosen_address, has_chosen_ray, isolated_command, ray_option
 from raycons.cli.tools.proofs import proof_table
@@ -87,6 +87,7 @@ if TYPE_CHECKING:
 )
 @click.option("--storage", type=click.Choice(STORAGES), default="disk", show_default=True)
 @click.option("--protocol", type=click.Choice(PROTOCOLS), default="raft", show_default=True)
+@quorums_option
 @roles_option
 @click.option("--transport", type=click.Choice(TRANSPORTS), default="tcp", show_default=True)
 @click.option(
@@ -118,6 +119,7 @@ def chaos(
     hosts: int | None,
     storage: Any,
     protocol: Any,
+    quorums: str | None,
     roles: Any,
     transport: Any,
     failing: int,
@@ -136,7 +138,13 @@ def chaos(
     """
     others = {"name": name, "nodes": nodes, "hosts": hosts, "picture": picture, "etcd": etcd}
     others |= {"ray-failures": failing, "ray": chosen_address()}
-    settings = {"replicas": replicas, "protocol": protocol, "transport": transport, "roles": roles}
+    configure_ray()
+    from raycons.lab.bench.harness.arena import Shape
+
+    shape = Shape(replicas, storage, protocol, transport, fault_injection=True, roles=roles)
+    shape = shape.with_quorums(quorums)
+    chosen = ("replicas", "protocol", "transport", "quorums", "roles")
+    settings = {field: getattr(shape, field) for field in chosen}
     if losses or minio or chaos_losses.FAULT in (kinds or "").split(","):
         chaos_losses.check_options(kinds, protocol, others)
         settings["storage"] = storage
@@ -165,17 +173,14 @@ def chaos(
     _check_hosts(hosts, chosen_ray=chosen_ray, with_nodes=nodes is not None)
     if etcd:
         _check_etcd(protocol)
-    configure_ray()
     import uvloop
 
-    from raycons.lab.bench.harness.arena import Shape
     from raycons.lab.chaos.kinds import check_names
     from raycons.lab.chaos.rpc_failures import rpc_failure_environment
 
     plan = _plan(minutes, kinds, seed, failing, etcd=etcd)
     check_names(plan.kinds)
     os.environ.update(rpc_failure_environment(failing))
-    shape = Shape(replicas, storage, protocol, transport, fault_injection=True, roles=roles)
     with _ray(chosen_ray, nodes, hosts) as ground, _progress(plan) as progress:
         report = uvloop.run(_run(name, shape, plan, ground, progress))
     if picture is not None:

@@ -15,6 +15,7 @@ from raycons.cluster.status import has_quorum
 from raycons.cluster.supervision.initial_state import InitialState, load_backup
 from raycons.cluster.supervision.placement import spread_replicas
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role, duties
+from raycons.consensus.shapes import renumbered
 from raycons.errors import ClusterError, MembersMissing
 from raycons.machines.contract import VERSION
 from raycons.member.spec import MemberInfo, MemberState
@@ -160,7 +161,7 @@ def initial_configuration(made: Sequence[MemberInfo], settings: ClusterSettings)
         version=VERSION,  # all founders have this release
         lease_s=settings.lease_s,
         window=settings.window,
-        shape=settings.quorums,
+        shape=renumbered(settings.quorums, [each.id for each in made if each.duty.accepts]),
     )
 
 

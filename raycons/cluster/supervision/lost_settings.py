@@ -17,6 +17,7 @@ from raycons.cluster.hosts import HostReport, on_every_node
 from raycons.cluster.settings import ClusterSettings
 from raycons.config import Roles
 from raycons.consensus.configuration import Configuration, Duty
+from raycons.consensus.shapes import renumbered
 from raycons.errors import MembersMissing, StoreError
 from raycons.member.origin import StoreOrigin, read_origin
 from raycons.store import directory
@@ -141,7 +142,8 @@ def settings_from_origin(origin: StoreOrigin, asked: ClusterSettings) -> Cluster
         # Replacements have other ids, which a user cannot name in a new start.
         replaced = configuration.ids != frozenset(range(1, configuration.next_id))
         if not (replaced and type(asked.quorums) is type(configuration.shape)):
-            known["quorums"] = configuration.shape
+            numbers = range(1, len(configuration.voters) + 1)
+            known["quorums"] = renumbered(configuration.shape, numbers)
     return msgspec.structs.replace(asked, **known)
 
 

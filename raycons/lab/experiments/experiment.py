@@ -152,6 +152,7 @@ class Experiment(ObservedCluster):
         arguments = {"protocol": spec.name, "backend": backend, "hosts": hosts, **cluster, **load}
         arguments |= {"connections": len(workload.locations), "read_share": workload.read_share}
         arguments |= {"replicas": None if roles else len(spec.duties), "rtt_ms": _round_trips(spec)}
+        arguments["roles"] = spec.settings.roles  # `quorums` may have set the number of acceptors
         started: Backend
         if backend == "simulated":
             started = (SimulatedNodes if spec.node else SimulatedBackend)(spec, workload, seed)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
 from raycons.config import PROTOCOLS, MemberSettings, Roles
+from raycons.consensus.shapes import shape_of
 from raycons.errors import BadArgument
 from raycons.formatting import brief
 from raycons.lab.bench.harness.workload import MAX_OPERATIONS_PER_SECOND
@@ -130,6 +131,12 @@ def _roles(value: Any) -> Roles:
     return Roles(**dict(zip(names, map(integer(0), value), strict=False)))
 
 
+def _quorums(value: Any) -> Any:
+    if not isinstance(value, str):  # text may depend on the number of members
+        shape_of(value)
+    return value
+
+
 def _share(value: Any) -> float:
     share = real_number(value)
     if share is None or not 0 <= share <= 1:
@@ -175,6 +182,7 @@ def _bound(value: Any) -> float:
 AXES = {
     "protocol": Axis("raft", _protocol),
     "roles": Axis(None, _roles, depth=1, optional=True),
+    "quorums": Axis(None, _quorums, optional=True),
     "replicas": Axis(None, integer(1), optional=True),
     "clients": Axis(DEFAULT_CLIENTS, integer(1)),
     "connections": Axis(1, integer(1), optional=True),

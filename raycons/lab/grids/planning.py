@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from raycons.cluster.settings import check_seconds
 from raycons.config import PROTOCOLS, WITH_A_LOG
+from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import BadArgument
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.harness.hosts import check_hosts
@@ -177,7 +178,7 @@ def _setup(combination: Combination) -> Setup:
         protocol=variant.protocol if variant else protocol,
         fault_injection=True,
         **{name: combination[name] for name in ("roles", "storage", "transport")},
-    )
+    ).with_quorums(combination["quorums"])
     raft = Setup(shape).settings.raft
     if combination["election_timeout_ms"] is not None:
         timeout_s = combination["election_timeout_ms"] / 1e3
@@ -265,12 +266,21 @@ def _check_fault(setup: Setup, fault: str) -> None:
         reason = "a failover needs a second proposer"
     elif roles is None and fault != "transfer" and setup.shape.replicas < 3:
         reason = "a cluster needs at least 3 replicas to survive the loss of one"
+    elif roles is None and fault != "transfer" and not _survives_any_loss(setup.shape.quorums):
+        reason = "the quorums must survive the loss of any one member"
     elif fault == "kill" and setup.shape.storage == "memory" and setup.rtt_ms:
         reason = "a killed member in memory is replaced by a new one, which rtt_ms does not cover"
     elif fault == "kill" and setup.shape.storage == "memory" and setup.leader:
         reason = "a killed member in memory is replaced by a new one, so it cannot lead again"
     if reason:
         raise BadArgument(f"fault={fault!r} cannot be measured: {reason}")
+
+
+def _survives_any_loss(quorums: QuorumSystem | None) -> bool:
+    if quorums is None:
+        return True
+    others = (quorums.acceptors - {lost} for lost in quorums.acceptors)
+    return all(quorums.prepares(rest) and quorums.chooses(rest) for rest in others)
 
 
 def _check_simulated(values: Mapping[str, Sequence[Any]]) -> None:

@@ -18,6 +18,7 @@ from rich.console import Console
 
 from raycons.cluster.runtime.connecting import check_not_in_worker, join_or_start_ray
 from raycons.config import Roles
+from raycons.consensus.quorum import QuorumSystem
 from raycons.lab.bench.harness.arena import join_ray_and_await_nodes
 from raycons.lab.bench.harness.hosts import HostReservation
 from raycons.lab.bench.harness.placement import reserve_hosts
@@ -38,6 +39,7 @@ def sweep(
     protocol: str | type | Iterable[str | type] = "raft",
     *,
     roles: Roles | str | Iterable[Any] | None = None,
+    quorums: QuorumSystem | str | Iterable[QuorumSystem | str | None] | None = None,
     replicas: int | Iterable[int] | None = None,
     clients: int | Iterable[int] = 64,
     connections: int | Iterable[int | None] | None = 1,
@@ -69,7 +71,10 @@ def sweep(
         protocol: "raft", "multipaxos", "caspaxos", or a subclass of `Raft` or `MultiPaxos`.
         roles: separate roles of MultiPaxos: `Roles`, or proposers, acceptors and replicas, such
             as "2,3,3".
-        replicas: the number of members; by default 3, or as many as a table in `rtt_ms` has.
+        quorums: for MultiPaxos and CASPaxos, a quorum system such as `raycons.Flexible`, or text
+            such as "prepare=4,accept=2" or "grid=2x3". None is a majority.
+        replicas: the number of members; by default 3, or as many as `quorums` or a table in
+            `rtt_ms` has.
         clients: concurrent clients, each with one operation in flight.
         connections: how many connections the clients share, at most one each. A connection
             batches its clients' requests. None gives each client its own, as in an `Experiment`.

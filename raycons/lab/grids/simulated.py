@@ -99,6 +99,7 @@ class _MeasuredExperiment(Experiment):
             setup.variant or shape.protocol,
             replicas=None if shape.roles else shape.replicas,
             roles=shape.roles,
+            quorums=shape.quorums,
             rtt_ms=setup.rtt_ms,
             raft=shape.raft if shape.protocol in WITH_A_LOG else None,
             clients=load.clients,

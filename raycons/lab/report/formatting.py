@@ -54,6 +54,7 @@ TITLE_NAMES = {
 # parameters that are shown without their names, because the values are clear
 UNLABELLED = (
     "backend", "operation", "transport", "storage", "fault", "distribution", "load", "roles",
+    "quorums",
 )  # fmt: skip
 SINGULARS = {"processes": "process", "proxies": "proxy"}
 # parameters that are not shown, because the subject and the operation imply them

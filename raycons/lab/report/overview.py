@@ -86,7 +86,7 @@ def coordinates(rows: Sequence[Row]) -> list[dict[str, str]]:
             "separate_roles": format_parameters(roles) or "none",
         }
         places.append({title_text(name): _with_unit(name, value) for name, value in given.items()})
-    absent = {name: "none" for place in places for name in place}
+    absent = {it: "majority" if it == "quorums" else "none" for place in places for it in place}
     return [absent | place for place in places]
 
 

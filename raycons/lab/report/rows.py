@@ -74,6 +74,8 @@ def round_rows(results: Sequence[Result]) -> list[Row]:
             rows.append({**labels, "round": len(result.rounds), "problem": result.problem})
     first = (name for result in results for name in case_columns(result.case))
     empty: Row = dict.fromkeys([*first, *(name for row in rows for name in row), "problem"])
+    if "quorums" in empty:
+        empty["quorums"] = "majority"
     return [empty | row for row in rows]
 
 

@@ -17,6 +17,7 @@ from raycons.consensus.configuration import Configuration, Duty, Peer, Role, dut
 from raycons.consensus.contract import EntryKind
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import Index, ReplicaId
+from raycons.consensus.shapes import renumbered
 from raycons.lab.simulation.checks.contract import invariants_for
 from raycons.lab.simulation.checks.history import SESSIONS
 from raycons.lab.simulation.checks.key_expiry import KeyExpiryChecker
@@ -110,12 +111,14 @@ class LogRun(PhasedRun):
         founders = duties(self.scenario.roles, size)
         for id, duty in enumerate(founders, 1):
             self._build(id, duty)
+        ids = [member.id for member in self.members.values() if _is_voter(member, voters)]
+        shape = draw_shape(self.world.random("quorums"), self.scenario.quorums, len(ids))
         first = Configuration(
             tuple(
                 Peer(
                     member.id,
                     member.nonce,
-                    Role.VOTER if _is_voter(member, voters) else Role.LEARNER,
+                    Role.VOTER if member.id in ids else Role.LEARNER,
                     host=f"host-{member.id}",
                     duty=member.duty,
                 )
@@ -125,7 +128,7 @@ class LogRun(PhasedRun):
             version=VERSION,
             lease_s=self.scenario.lease_s,
             window=self.scenario.window,
-            shape=draw_shape(self.world.random("quorums"), self.scenario.quorums, voters),
+            shape=renumbered(shape, ids),
         )
         for member in self.members.values():
             member.create(first)

@@ -266,7 +266,7 @@ def draw(random: Random, protocol: str = "raft") -> Scenario:
         quorums = random.choice(KINDS)
         scenario = replace(scenario, protocol=protocol, window=window, bends=bends, quorums=quorums)
         if random.random() < SHARE_OF_SEPARATE_ROLES:
-            scenario = with_separate_roles(scenario, _draw_roles(random))
+            scenario = _with_drawn_roles(scenario, random)
     return scenario
 
 
@@ -274,25 +274,27 @@ def draw_separate_roles(random: Random) -> Scenario:
     """Draw MultiPaxos with separate roles, mostly with a short window before changes apply."""
     scenario = draw(random, "multipaxos")
     if scenario.roles is None:
-        scenario = with_separate_roles(scenario, _draw_roles(random))
+        scenario = _with_drawn_roles(scenario, random)
     return replace(scenario, window=random.choice([1, 2, scenario.window]))
 
 
-def _draw_roles(random: Random) -> Roles:
-    return Roles(
+def _with_drawn_roles(scenario: Scenario, random: Random) -> Scenario:
+    acceptors = [4, 4, 6, 6] if scenario.quorums == "grid" else [1, 3, 3, 5]
+    roles = Roles(
         proposers=random.choice([1, 2, 2, 3]),
         proxies=random.choice([1, 2, 0, 3]),
-        acceptors=random.choice([1, 3, 3, 5]),
+        acceptors=random.choice(acceptors),
         replicas=random.choice([1, 2, 3, 3]),
     )
+    return with_separate_roles(scenario, roles, scenario.quorums)
 
 
-def with_separate_roles(scenario: Scenario, roles: Roles) -> Scenario:
+def with_separate_roles(scenario: Scenario, roles: Roles, quorums: Kind = "majority") -> Scenario:
     """The same scenario, for a group with separate roles."""
     rates = {
         kind: rate for kind, rate in scenario.rates.items() if kind not in COLOCATED_ONLY_FAULTS
     }
-    return replace(scenario, roles=roles, rates=rates, quorums="majority")
+    return replace(scenario, roles=roles, rates=rates, quorums=quorums)
 
 
 def _draw(random: Random) -> Scenario:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -87,3 +88,18 @@ def test_programs_still_find_followers_among_the_events(x: Experiment) -> None:
 def test_a_saved_experiment_keeps_its_roles(x: Experiment, tmp_path: Path) -> None:
     x.save(file := tmp_path / "run.raycons")
     assert_same(load(file), x)
+
+
+def leader_messages_per_write(**cluster: Any) -> float:
+    with Experiment("multipaxos", **cluster) as x:
+        x.run(0.1)
+    own = x.messages().query("sender == @x.leader or receiver == @x.leader")
+    count = own[~own.type.str.startswith("Heartbeat")]["count"].sum()
+    return float(count / x.operations().ok.sum())
+
+
+@pytest.mark.slow
+def test_proxies_keep_the_leaders_messages_from_growing_with_the_acceptors() -> None:
+    few, many = (leader_messages_per_write(roles=raycons.Roles(acceptors=n)) for n in (3, 9))
+    assert many < 1.25 * few
+    assert many < 0.6 * leader_messages_per_write(replicas=9)

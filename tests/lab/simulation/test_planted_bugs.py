@@ -61,6 +61,7 @@ QUICK = [
     "promise-forgotten",
     "accepted-below-the-promise",
     "quorums-that-do-not-meet",
+    "majority-prepares-despite-small-writes",
     "slot-acknowledged-before-fsync",
     "reconfiguration-at-once",
     "void-change-stored",

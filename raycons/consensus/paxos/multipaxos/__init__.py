@@ -108,8 +108,8 @@ In both forms, acceptors have no state machine, and replicas have no vote. That 
   The leader serves no read while that is possible, not even by lease (`knows_past`).
 - An acceptor has no state that could replace its log. It discards a slot only when a majority of
   the replicas has applied it and has the result on disk. So its log grows while they are down.
-- A proposer has only its ballots on disk. It keeps a slot in memory until a majority of the
-  acceptors knows that the slot is chosen.
+- A proposer has only its ballots on disk. It keeps a slot in memory until a quorum of phase 2
+  knows that the slot is chosen.
 - Members discard slots because of what acceptors and replicas report, so these reports must hold
   after a power failure. Each write of theirs records up to which slot everything is chosen, and
   they report no more than that.

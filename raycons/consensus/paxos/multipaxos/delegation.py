@@ -31,7 +31,7 @@ from raycons.consensus.paxos.multipaxos.eras import Era
 from raycons.consensus.paxos.multipaxos.messages import Chosen, Relay
 from raycons.consensus.paxos.multipaxos.proxy import Backlog
 from raycons.consensus.paxos.multipaxos.proxy_times import VALID_TIMEOUTS, ProxyTimes
-from raycons.consensus.quorum import Index, ReplicaId, committed_index
+from raycons.consensus.quorum import Index, ReplicaId, chosen_index, committed_index
 
 if TYPE_CHECKING:
     from raycons.consensus.paxos.multipaxos.leader import Leader
@@ -113,7 +113,7 @@ class Delegation:
     def beat(self, now: float) -> None:
         """Once a heartbeat: find what members may discard, and reassign unsettled slots."""
         self._note_kept()
-        self._leader.deferral.include_all()  # the next drain discards what most acceptors have
+        self._leader.deferral.include_all()  # the next drain discards what a quorum has
         self.routing.next_turn()
         self._hand_on_again(now)
 
@@ -256,15 +256,16 @@ class Delegation:
     # --- truncating logs --------------------------------------------------------------------------
 
     def _note_kept(self) -> None:
-        """Find the slot up to which a majority of the replicas has everything.
+        """Find the slots up to which most replicas, and a quorum of acceptors, have everything.
 
-        The slot does not rise during a membership change, because a successor may have less than
-        the replica that it replaces.
+        They do not rise during a membership change, because a successor may have less than the
+        member that it replaces.
         """
         state = self._state
         if not self._leader.settled():
             return
         replicas = state.configuration.playing(Duty.REPLICA)
         known = {id: progress.known for id, progress in self._leader.progress.items()}
-        voters = state.configuration.voters
-        state.note_kept(committed_index([replicas], known), committed_index([voters], known))
+        state.note_kept(
+            committed_index([replicas], known), chosen_index(state.configuration.quorums, known)
+        )

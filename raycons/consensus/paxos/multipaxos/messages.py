@@ -106,7 +106,7 @@ class Heartbeat(Message, frozen=True):
     # With separate roles:
     # a majority of the replicas has everything up to here, so others may discard it
     kept: Index = 0
-    # a majority of the acceptors has everything up to here, so proposers may discard it
+    # a quorum of the acceptors has everything up to here, so proposers may discard it
     known: Index = 0
     # With any roles:
     lossy_leader: ReplicaId = 0  # only this one may hand over because of loss; see `degradation`

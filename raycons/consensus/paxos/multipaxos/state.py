@@ -104,7 +104,7 @@ class PaxosState(ReplicaState):
         # With separate roles, the leader reports these two:
         # a majority of the replicas has everything up to here, so acceptors may discard it
         self.kept: Index = 0
-        # a majority of the acceptors knows what is chosen up to here, so proposers may discard it
+        # a quorum of the acceptors knows what is chosen up to here, so proposers may discard it
         self.known: Index = 0
 
         # Pending writes become one PersistAccepted at the next drain.

@@ -17,6 +17,7 @@ from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.api.arguments import parse_etcd_argument, settings_of_start
 from raycons.api.lifecycle import start_cluster
+from raycons.api.quorums import fit_members, parse_quorums
 from raycons.cluster.eligibility import Hosts
 from raycons.cluster.lifecycle import with_raycons
 from raycons.cluster.member_actors import MAKE_S
@@ -24,6 +25,7 @@ from raycons.cluster.runtime.connecting import join_or_start_ray, start_local_ra
 from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.cluster.settings import ClusterSettings, Protocol, Storage, TransportKind
 from raycons.config import RaftSettings, Roles
+from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import ClusterError, ClusterNotFound
 from raycons.lab.bench.harness.disks import warn_of_slow_disks
 from raycons.lab.bench.harness.hosts import HostReservation, despite_dying_nodes, naming_hosts
@@ -53,6 +55,21 @@ class Shape(msgspec.Struct, frozen=True):
     fault_injection: bool = False
     roles: Roles | None = None  # separate roles of MultiPaxos
     raft: RaftSettings | None = None
+    quorums: QuorumSystem | None = None
+
+    def with_quorums(self, quorums: QuorumSystem | str | None) -> Shape:
+        """The same with these quorums, which replace a default number of replicas or acceptors.
+
+        Raises BadArgument for an invalid text.
+        """
+        if quorums is None:
+            return self
+        asked = None if self.replicas == Shape().replicas else self.replicas
+        system = parse_quorums(quorums, asked, self.roles) if isinstance(quorums, str) else quorums
+        replicas, roles = fit_members(system, asked, self.roles)
+        return msgspec.structs.replace(
+            self, quorums=system, replicas=replicas or self.replicas, roles=roles
+        )
 
 
 def timing(least_ms: int) -> RaftSettings:

@@ -14,6 +14,7 @@ from raycons.api.arguments import settings_of_start
 from raycons.batches.code.fingerprint import fingerprint
 from raycons.cluster.settings import ClusterSettings
 from raycons.config import WITH_A_LOG, Roles
+from raycons.consensus.shapes import Majorities, shape_of
 from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.suite.plan import PlannedCase
 from raycons.lab.variants.rules import Rules
@@ -103,6 +104,7 @@ class Setup(msgspec.Struct, frozen=True):
             "transport": shape.transport,
             "storage": shape.storage,
             **self._roles,
+            **self._quorums,
         }
 
     @property
@@ -112,7 +114,7 @@ class Setup(msgspec.Struct, frozen=True):
         if self.shape.roles is not None:
             voters, kind = self.shape.roles.acceptors, "acceptors"
         place = "synced to the disks" if self.shape.storage == "disk" else "in the memory"
-        quorum = "a quorum" if self.variant else voters // 2 + 1
+        quorum = "a quorum" if self.variant or self._quorums else voters // 2 + 1
         return f"{place} of {quorum} of {voters} {kind}"
 
     @property
@@ -125,6 +127,11 @@ class Setup(msgspec.Struct, frozen=True):
         ]
         parts += [f"{number}-{role}" for role, number in self._roles.items()]
         return "".join(f"-{part}" for part in parts)
+
+    @property
+    def _quorums(self) -> dict[str, str]:
+        shape = shape_of(self.shape.quorums) if self.shape.quorums else Majorities()
+        return {} if shape == Majorities() else {"quorums": str(shape)}
 
     @property
     def _roles(self) -> dict[str, int]:

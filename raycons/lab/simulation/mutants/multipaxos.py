@@ -15,6 +15,7 @@ from raycons.consensus.paxos.multipaxos.reads import PaxosReads
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.paxos.multipaxos.slots import Slots
 from raycons.consensus.paxos.multipaxos.state import PaxosState
+from raycons.consensus.quorum import Flexible, Grid
 from raycons.consensus.shapes import Sizes
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
@@ -202,6 +203,21 @@ def proxy_settles_one_short(patch: Patch) -> None:
         "proposed.era.chooses({*proposed.accepted, "
         "*sorted(proposed.era.configuration.voters - proposed.accepted)[:1]})",
     )
+
+
+@mutant(
+    "Flexible Paxos, 2016: quorums of the two phases must intersect",
+    scenarios.separate_roles_with_flexible_quorums,
+)
+def majority_prepares_despite_small_writes(patch: Patch) -> None:
+    """A majority of separate acceptors completes phase 1, though phase 2 needs fewer."""
+    patch.edit(Flexible.prepares, ">= self.prepare", ">= majority(len(self.acceptors))")
+
+
+@mutant(f"{COMPARTMENTS}, section 3.2: acceptor grids", scenarios.separate_roles_with_a_grid)
+def column_prepares(patch: Patch) -> None:
+    """Both phases use the columns of a grid, which do not intersect each other."""
+    patch.edit(Grid.prepares, "in self.rows", "in self.columns")
 
 
 @mutant("replicas learn of chosen values before the leader does", scenarios.separate_roles)

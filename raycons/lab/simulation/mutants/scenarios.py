@@ -405,6 +405,16 @@ def separate_roles(drawn: Scenario) -> Scenario:
     return with_separate_roles(busy, Roles(proposers=2, proxies=2, acceptors=3, replicas=3))
 
 
+def separate_roles_with_flexible_quorums(drawn: Scenario) -> Scenario:
+    """Separate roles without proxies, and quorums of different sizes for the two phases."""
+    return with_separate_roles(separate_roles(drawn), Roles(acceptors=5, proxies=0), "flexible")
+
+
+def separate_roles_with_a_grid(drawn: Scenario) -> Scenario:
+    """Separate roles, whose acceptors form a grid."""
+    return with_separate_roles(separate_roles(drawn), Roles(acceptors=6), "grid")
+
+
 def separate_roles_with_small_logs(drawn: Scenario) -> Scenario:
     """Separate roles, with short logs and replicas that are down for a while."""
     member = replace(

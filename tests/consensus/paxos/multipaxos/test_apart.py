@@ -25,6 +25,7 @@ from raycons.consensus.paxos.multipaxos.messages import (
     Settled,
 )
 from raycons.consensus.paxos.multipaxos.proxy import ProxyLeader
+from raycons.consensus.shapes import Sizes
 
 from .group import SETTINGS, Group, Node
 
@@ -547,3 +548,16 @@ def test_reads_wait_for_the_promises_of_the_next_acceptors() -> None:
     group.cut_off(1)
     group.beat(2)
     assert group.nodes[8].ready == {7: 3}
+
+
+@pytest.mark.parametrize("proxies", [0, 2])
+def test_a_proposer_forgets_what_a_small_quorum_of_phase_two_knows(proxies: int) -> None:
+    configuration = founders(Roles(acceptors=5, proxies=proxies))
+    group = Apart(replace(configuration, shape=Sizes(prepare=4, accept=2)))
+    group.elect(1)
+    away = sorted(configuration.voters)[2:]
+    group.lost = lambda source, to, message: to in away
+    group.propose(1, b"a")
+    for _ in range(6):
+        group.beat(1)
+    assert group[1].applied == group[1].commit == 1

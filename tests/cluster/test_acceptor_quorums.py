@@ -1,0 +1,43 @@
+"""A grid of separate acceptors on a real Ray."""
+
+from __future__ import annotations
+
+import os
+import signal
+
+import pytest
+
+import raycons
+from tests.cluster.cluster_factory import ClusterFactory
+from tests.disks import lose_store
+from tests.recording import Recordings
+from tests.waiting import eventually
+
+ROLES = raycons.Roles(proposers=1, proxies=0, replicas=1)
+GRID = raycons.Grid([[1, 2], [3, 4]])
+
+
+@pytest.mark.timeout(240)
+def test_a_grid_replaces_an_acceptor_in_its_place_and_resumes(
+    cluster_factory: ClusterFactory, recordings: Recordings
+) -> None:
+    settings = {"protocol": "multipaxos", "roles": ROLES, "quorums": GRID, "repair_grace": 1.0}
+    cluster = cluster_factory.start(**settings)
+    kv = recordings.wrap(cluster.kv())
+    kv.put("a", b"1")
+    status = cluster.status()
+    assert status.quorums == "grid 2 3 / 4 5"
+
+    lose_store(cluster_factory.store(3))
+    os.kill(next(one.pid for one in status.replicas if one.id == 3), signal.SIGKILL)
+    kv.put("b", b"2")
+    eventually(
+        lambda: cluster.status().quorums == "grid 2 7 / 4 5",
+        within_s=60,
+        what="a new acceptor has taken the place",
+    )
+
+    cluster.close()
+    raycons.stop(cluster_factory.name)
+    again = cluster_factory.start(**settings)
+    assert [again.kv().get(key) for key in "ab"] == [b"1", b"2"]
