@@ -249,3 +249,24 @@ def test_a_lost_answer_does_not_drive_the_client_from_a_serving_member() -> None
     driver.answer(2, question)
     # Now 3 and 1 are.
     assert [member for member, _ in driver.tick(after=1.1 * patience)] == [2, 2]
+
+
+def test_a_write_that_searched_at_a_silent_replica_moves_once_another_replica_answers() -> None:
+    driver = opened()
+    for member in (1, 2, 3):
+        driver.lead(member, term=0)  # replicas of a log
+    driver.lose(1)
+    for key in "ab":
+        driver.put(key)
+        driver.turn()
+    give_up_at = driver.now + ClientSettings().attempt_timeout_s
+    searches: dict[int, Submit] = {}
+    while len(searches) < 2:
+        driver.now = driver.core.next_deadline()
+        assert driver.now < give_up_at
+        driver.core.tick(driver.now)
+        searches |= {to: it for to, it in driver.turn() if type(it) is Submit}
+    driver.answer(3, searches[3])
+    assert [(to, it.payload) for to, it in driver.turn() if type(it) is Submit] == [
+        (3, searches[2].payload)
+    ]

@@ -140,10 +140,14 @@ class ReplyHandler:
         changed = self._routing.update_leader(member, news)
         if self._routing.addresses != known:
             self._outbox.update_addresses(self._routing.addresses)
-        if not changed or self._routing.leader == NO_MEMBER:
-            return
-        # Send the calls that wait for other members to the new leader now, not after a timeout: the
-        # old leader may be paused or disconnected. The session prevents a second execution.
+        if changed and self._routing.leader != NO_MEMBER:
+            self._move_calls()
+
+    def _move_calls(self) -> None:
+        """Send the calls that wait at other members to the new leader now, not after a timeout.
+
+        Those members may be paused or disconnected. The session prevents a second execution.
+        """
         for call in self._attempts.all():
             elsewhere = self._routing.leader not in call.requests.values()
             if call.member is None and elsewhere and call.is_idempotent():
@@ -231,7 +235,10 @@ class ReplyHandler:
             left = self._routing.leader
             self._routing.served(member)
             if self._routing.leader != left:
-                self.move_long_polls()
+                if self._routing.has_log:
+                    self._move_calls()  # the search may have sent one to the member that it left
+                else:
+                    self.move_long_polls()  # a second proposer of the same keys would duel
             elif self._routing.unlisted and member == left and isinstance(call, _QUORUM_CALLS):
                 self._routing.forget_unlisted()
                 self._outbox.update_addresses(self._routing.addresses)
