@@ -187,6 +187,7 @@ class RegisterEngine:
         self._syncs = SyncTimer(registers.give_up_s)
         self._answers: list[tuple[ReplicaId, Message | AgeRaised]] = []  # wait for the next write
         self._held: deque[tuple[int, list[tuple[ReplicaId, Message | AgeRaised]]]] = deque()
+        self._behind: set[ReplicaId] = set()  # members that ignored a request of a newer epoch
         self._out: dict[ReplicaId, list[Message]] = defaultdict(list)
         self._own: deque[Message | AgeRaised] = deque()  # messages to this member itself
         self.messages_ignored = 0  # known messages that this sender should not send
@@ -423,13 +424,17 @@ class RegisterEngine:
             case Elsewhere(epoch):
                 if epoch < self.config_manager.epoch:
                     self.config_manager.send_configuration(sender)
+                    self._behind.add(sender)
             case Inform(epoch, configuration, round):
                 if epoch >= self.config_manager.epoch:
                     self._advance_round(round)
                     self.config_manager.adopt(KnownConfiguration(epoch, configuration), now)
                     self._answer(sender, Informed(epoch))
-            case Informed():
+            case Informed(epoch):
                 self.config_manager.handle_epoch_ack(sender, message)
+                if sender in self._behind and epoch == self.config_manager.epoch:
+                    self._behind.remove(sender)
+                    self.proposer.ask_again(sender)
             case Listed():
                 self.config_manager.handle_page(sender, message, now)
             case Inherited():

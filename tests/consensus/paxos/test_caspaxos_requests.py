@@ -55,6 +55,17 @@ def test_requests_wait_until_the_configuration_lists_the_proposer() -> None:
     assert (one.quorums, one.pending) == (quorums, True)
 
 
+def test_an_acceptor_that_enters_the_epoch_late_is_asked_again_without_a_timeout() -> None:
+    one = proposer()
+    one.submit(KEY, b"a", 0.0)
+    one.read(b"other", b"b", 0.0)
+    first = [each for each in one.drain(0.0) if each.to == 2]
+    assert [type(each.message) for each in first] == [Prepare, Query]
+    for member in (2, 99):
+        one.ask_again(member)
+    assert one.drain(0.0) == first
+
+
 def test_a_request_that_may_have_been_accepted_cannot_be_withdrawn() -> None:
     one, proposed, queued = proposer(), b"b", b"c"
     choose(one, b"a")

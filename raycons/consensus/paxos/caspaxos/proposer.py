@@ -220,6 +220,18 @@ class Proposer(Rounds):
                     self._hand_back(key, waiting)
                 slot.queue, slot.readers = [], []
 
+    def ask_again(self, acceptor: AcceptorId) -> None:
+        """Repeat the requests in progress, which this acceptor ignored in an earlier epoch."""
+        if acceptor not in self._acceptors:
+            return
+        for key, slot in self._slots.items():
+            if slot.round is not None:
+                slot.round.sent_at = NEVER
+                self._effects.append(Send(acceptor, slot.round.request))
+            for number, reading in slot.readings.items():
+                query = Query(key, number, self.epoch, reading.if_small)
+                self._effects.append(Send(acceptor, query))
+
     def outgrow(self, keys: Iterable[Key], state: ProposerState) -> None:
         """Restart the rounds in progress for `keys`, with the age of `state` and above its round.
 
