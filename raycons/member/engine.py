@@ -290,9 +290,7 @@ class Engine:
             self._propose_due(now)
         if self._watches.in_use:
             for command in self._watches.due_revocations(now):
-                if replica.role == "leader":
-                    if isinstance(self._propose_own(command, now), Refusal):
-                        self._watches.revocation_refused(command, now)
+                self._revoke(command, now)
         if self._bounded.in_use or now >= self._bounded.check_at:
             self._bounded.tick(now)
         if self._requests.transferring and replica.role == "leader" and not replica.transferee:
@@ -513,6 +511,15 @@ class Engine:
         if self._linger.until < NEVER:
             self._propose_gathered(now)
         return self.replica.propose(command, MACHINE, self.configuration.version, now)
+
+    def _revoke(self, command: bytes, now: float) -> None:
+        """End the lease of a dead client, after its last commands."""
+        if isinstance(self._service, ReplicaService):
+            if self._service.gathered:
+                self._propose_gathered(now)
+            self._service.submit_revocation(command, now)
+        elif self.replica.role == "leader" and isinstance(self._propose_own(command, now), Refusal):
+            self._watches.revocation_refused(command, now)
 
     def _propose_due(self, now: float) -> None:
         """Propose the command that the state machine has due, one at a time."""

@@ -7,7 +7,8 @@ others. Answers are computed only as fast as the clients read them (see `pacing`
 
 A question can also show that its client is alive. If the client's connection ends, the state
 machine returns a command, which the leader proposes unless the client repeats the question within a
-grace period.
+grace period. With separate roles, the client may have repeated it at another replica. So a replica
+forwards the command only if it has seen the client's process end.
 """
 
 from __future__ import annotations
@@ -52,6 +53,7 @@ class PendingPolls:
         self._machine = machine
         self._ports = ports
         self.hold_s = LONG_POLL_S
+        self.sees_all_questions = True  # False: a client that has left may ask another member
         self._asked: dict[Ticket, _WaitingPoll] = {}
         self._of_client: dict[ClientId, set[Ticket]] = {}
         self._ends: deque[tuple[float, Ticket]] = deque()
@@ -135,7 +137,7 @@ class PendingPolls:
         for ticket, read in (*lost, *new):
             self._woken.discard(ticket)
             death = self._machine.poller_disconnected(ticket)
-            if death is not None:
+            if death is not None and (died or self.sees_all_questions):
                 grace_us, command = death
                 self._lost[read.payload] = (0 if died else grace_us, command)
 

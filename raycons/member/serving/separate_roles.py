@@ -58,6 +58,7 @@ class ForwardedRequest(NamedTuple):
     origins: Sequence[ClientRequest]  # several for a shared entry
     until: float
     transfer: bool  # a transfer of leadership, which is done when there is another leader
+    revocation: bytes  # the command, if it ends the lease of a dead client
 
 
 class ReplicaService(ClientService):
@@ -66,6 +67,7 @@ class ReplicaService(ClientService):
     def __init__(self, *arguments: Any, random: Random) -> None:
         super().__init__(*arguments)
         self._forwarded: dict[int, ForwardedRequest] = {}
+        self.watches.sees_all_questions = False
         self._recent = self._requests.recent_answers = RecentAnswers()
         # Random, so that after a restart no late answer matches a new request.
         self._next_request = random.getrandbits(48)
@@ -127,12 +129,18 @@ class ReplicaService(ClientService):
             self._forward([(NO_MEMBER, 0)], Submit(0, MACHINE, data), now, COMMAND_S)
             self._due_request = self._next_request
 
+    def submit_revocation(self, data: bytes, now: float) -> None:
+        """Forward the command that ends the lease of a dead client."""
+        if self._replica.leader:
+            self._forward([(NO_MEMBER, 0)], Submit(0, MACHINE, data), now, COMMAND_S, data)
+
     def _forward(
         self,
         origins: Sequence[ClientRequest],
         message: Submit | ChangeMembership,
         now: float,
         patience_s: float,
+        revocation: bytes = b"",
     ) -> None:
         self._expire_forwarded(now)
         if not self._replica.leader:
@@ -140,7 +148,8 @@ class ReplicaService(ClientService):
             return
         self._next_request += 1
         transfer = type(message) is ChangeMembership and type(message.action) is TransferLeadership
-        self._forwarded[self._next_request] = ForwardedRequest(origins, now + patience_s, transfer)
+        forwarded = ForwardedRequest(origins, now + patience_s, transfer, revocation)
+        self._forwarded[self._next_request] = forwarded
         self._ports.send(self._replica.leader, replace(message, request=self._next_request))
 
     def _expire_forwarded(self, now: float) -> None:
@@ -159,6 +168,10 @@ class ReplicaService(ClientService):
         if forwarded is None:
             return True
         (client, request), *others = forwarded.origins
+        if forwarded.revocation:
+            if type(message) is Refused:
+                self.watches.revocation_refused(forwarded.revocation, now)
+            return True
         if client == NO_MEMBER:
             if type(message) is IndexAssigned:
                 self.due_placed = message.index

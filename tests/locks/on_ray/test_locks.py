@@ -181,6 +181,17 @@ def test_a_counter_counts_each_addition_once(cluster: Cluster) -> None:
 
 
 def test_a_lock_is_free_at_once_when_its_actor_is_killed(cluster: Cluster) -> None:
+    kill_a_holder(cluster)
+
+
+def test_a_killed_holder_frees_its_lock_with_separate_roles_too(
+    cluster_factory: ClusterFactory,
+) -> None:
+    roles = raycons.Roles(proposers=1, proxies=0, acceptors=1, replicas=1)
+    kill_a_holder(cluster_factory.start(storage="memory", protocol="multipaxos", roles=roles))
+
+
+def kill_a_holder(cluster: Cluster) -> None:
     @ray.remote(num_cpus=0)
     class Holder:
         def hold(self, name: str) -> int:
