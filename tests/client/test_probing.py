@@ -70,12 +70,12 @@ def test_a_client_moves_only_after_its_writes_have_ended() -> None:
     assert [member for member, _ in driver.turn()] == [3]
 
 
-def with_replicas() -> Driver:
+def with_replicas(seed: int = 1, home: str | None = None) -> Driver:
     """A client of separate roles, which uses replica 2."""
-    driver = Driver()
+    driver = Driver(seed=seed, home=home)
     driver.connect(1, 2, 3)
     for member in (2, 1, 3):
-        driver.lead(member, term=0)
+        driver.lead(member, term=0, hosts=True)
     driver.put("opens the session")
     for _ in range(2):
         driver.answer(*driver.turn()[0])
@@ -102,6 +102,42 @@ def test_clients_spread_over_equally_fast_replicas() -> None:
         driver.core._prober._random.seed(seed)
         chosen.add([write(driver, {1: 0.01, 3: 0.01, 2: 0.05}) for _ in range(20)][-1])
     assert chosen == {1, 3}
+
+
+EQUAL = {1: 0.05, 2: 0.05, 3: 0.05}
+
+
+def after_a_restart(driver: Driver, times_s: dict[int, float], restarted: int = 1) -> int:
+    """The member that the client uses eight seconds after another one has restarted."""
+    write(driver, times_s)
+    driver.lose(restarted)
+    driver.connect(restarted)
+    return [write(driver, times_s) for _ in range(80)][-1]
+
+
+def test_clients_spread_again_after_a_replica_has_returned() -> None:
+    assert {after_a_restart(with_replicas(seed), EQUAL) for seed in range(12)} == {1, 2, 3}
+
+
+def test_clients_stay_where_they_are_while_no_replica_fails() -> None:
+    drivers = map(with_replicas, range(6))
+    assert {write(driver, EQUAL) for driver in drivers for _ in range(80)} == {2}
+
+
+def test_no_client_moves_to_a_slower_replica_to_spread() -> None:
+    slower = {2: 0.05, 1: 0.06, 3: 0.06}
+    assert {after_a_restart(with_replicas(seed), slower) for seed in range(6)} == {2}
+
+
+def test_a_client_returns_to_the_replica_on_its_host() -> None:
+    assert {after_a_restart(with_replicas(seed, "host-3"), EQUAL) for seed in range(6)} == {3}
+
+
+def test_the_clients_of_caspaxos_stay_together() -> None:
+    for seed in range(6):
+        driver = opened()
+        driver.core._prober._random.seed(seed)
+        assert after_a_restart(driver, EQUAL) == 2
 
 
 def test_idle_clients_and_those_of_a_leader_send_no_probes() -> None:

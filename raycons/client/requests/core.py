@@ -119,7 +119,8 @@ class ClientCore:
         self._replies = ReplyHandler(
             pending_ops, attempts, outbox, routing, registration, read_router, settings
         )
-        self._prober = Prober(routing, attempts, outbox, random, self._replies.move_long_polls)
+        on_move = self._replies.move_long_polls
+        self._prober = Prober(routing, attempts, outbox, random, on_move, home)
         self._searching = DiscoverySchedule(random, settings, now)
         self.seen = read_router.seen
         self._settings = settings
@@ -258,6 +259,7 @@ class ClientCore:
         self._now = now
         self.absence = ""
         self.routing.connect(member)
+        self._prober.connected()
         if self._holds:
             self._outbox.report(member, HeldLeases(self._settings.machine, self._holds))
 

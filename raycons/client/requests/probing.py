@@ -12,6 +12,11 @@ In CASPaxos, it first lets its calls end, or two proposers would compete for the
 that write the same keys through one member share its rounds, and would duel if each moved to its
 own nearest member. So their probes name the faster members, and they move only if all agree.
 
+**Equally near replicas.** Clients leave a replica that fails, so after a rolling restart all would
+use the same one. Each client therefore ranks the replicas: those on its own host first, and
+otherwise at random. After it has changed its replica, or one has returned, it also moves to a
+replica of a higher rank that is just as fast.
+
 **Slow or down.** A CASPaxos client also probes when an answer is late. If its member reaches a
 quorum that has a slow disk, the client keeps waiting. If only other members reply, it leaves soon,
 even if a slow spell has made its timeouts long.
@@ -20,6 +25,7 @@ even if a slow spell has made its timeouts long.
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Callable
 from random import Random
 
@@ -37,6 +43,9 @@ MIN_SURVEY_S = 0.25  # how long a survey collects replies
 SURVEYS_TO_WIN = 3
 CLEAR_GAIN = 1.25  # the ratio of two times
 MIN_GAIN_S = 0.002
+# A time counts as equal within either margin. Both are below a gain, or clients would oscillate.
+EQUAL_RATIO = 1.1
+EQUAL_S = 0.001
 MIN_SHARED_GAIN_S = 0.02  # more, because the member with a hot key is also the busiest
 AVOIDANCE_S = 3.0  # before a member that the client has left can win a survey
 MAX_CHECK_INTERVAL_S = 0.5  # between probes while an answer is late
@@ -54,12 +63,17 @@ class Prober:
         outbox: Outbox,
         random: Random,
         on_move: Callable[[], None],
+        home: str | None,
     ) -> None:
+        """`home`: this host, as in the members' addresses; None: unknown."""
         self._routing = routing
         self._attempts = attempts
         self._outbox = outbox
         self._random = random
         self._on_move = on_move
+        self._home = home
+        self._lots: dict[PeerId, float] = defaultdict(random.random)  # break ties between replicas
+        self._may_be_displaced = False  # whether a replica of a higher rank may be available
         self._member = NO_MEMBER  # in use at the last turn
         self._avoided_until: dict[PeerId, float] = {}
         # The latest probe. Its request id is negative, unlike those of calls.
@@ -92,6 +106,7 @@ class Prober:
         if routing.leader != self._member:
             if routing.latency.smoothed_s:  # otherwise, the cluster may just have been starting
                 self._avoided_until[self._member] = now + AVOIDANCE_S
+                self._may_be_displaced = True
             self._member, self._wins, self._is_survey = routing.leader, 0, False
             self._survey_at = now + MIN_SURVEY_S
             self._faster = ()
@@ -102,6 +117,11 @@ class Prober:
         self._usual_s = min(self._usual_s, routing.latency.smoothed_s)
         if now >= self.next_deadline() or self._is_survey_due(now):
             self._probe(now)
+
+    def connected(self) -> None:
+        """A connection has opened. If the client was working without it, that member returns."""
+        if self._routing.latency.smoothed_s:
+            self._may_be_displaced = True
 
     def received(self, member: PeerId, message: StatusReply, now: float) -> None:
         """`member` replied to a probe."""
@@ -130,6 +150,10 @@ class Prober:
             self._outbox.report(member, probe)
 
     def _is_survey_due(self, now: float) -> bool:
+        if self._may_be_displaced and now >= self._survey_at:
+            self._may_be_displaced = bool(self._higher_ranks())
+            if self._may_be_displaced:
+                return True
         latency_s = self._routing.latency.smoothed_s
         if 0 < latency_s < MIN_GAIN_S:
             return False
@@ -143,6 +167,8 @@ class Prober:
         self._is_survey = False
         agreed = self._replies[self._member][1].agreed
         measured = self._faster_members(MIN_GAIN_S if agreed is None else MIN_SHARED_GAIN_S)
+        if self._may_be_displaced and not measured:
+            measured = self._equally_fast(self._higher_ranks())
         faster = [id for id in measured if now >= self._avoided_until.get(id, now)]
         reported, self._faster = self._faster, tuple(faster)
         if agreed is not None:
@@ -166,6 +192,25 @@ class Prober:
         if self._routing.has_log:
             self._random.shuffle(faster)
         return sorted(faster, key=lambda id: _is_gain(times_s[id], best_s, min_gain_s))
+
+    def _higher_ranks(self) -> list[PeerId]:
+        """The connected replicas that rank above the one in use; the best first."""
+        routing = self._routing
+        if not routing.has_log:
+            return []  # the clients of CASPaxos do better together
+
+        def rank(id: PeerId) -> tuple[bool, float]:
+            at = routing.addresses.get(id)
+            return at is None or at.host != self._home, self._lots[id]
+
+        ranked = sorted(routing.connected, key=rank)
+        return ranked[: ranked.index(self._member)]
+
+    def _equally_fast(self, members: list[PeerId]) -> list[PeerId]:
+        """Those of `members` that were about as fast as the one in use."""
+        present_s = self._replies[self._member][0]
+        limit_s = max(EQUAL_RATIO * present_s, present_s + EQUAL_S)
+        return [id for id in members if id in self._replies and self._replies[id][0] <= limit_s]
 
     def _move(self, now: float) -> None:
         """Move to the winner. Without a log, hold back new calls until the others have ended."""

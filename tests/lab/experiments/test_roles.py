@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from pathlib import Path
 from typing import Any
 
@@ -103,3 +104,20 @@ def test_proxies_keep_the_leaders_messages_from_growing_with_the_acceptors() -> 
     few, many = (leader_messages_per_write(roles=raycons.Roles(acceptors=n)) for n in (3, 9))
     assert many < 1.25 * few
     assert many < 0.6 * leader_messages_per_write(replicas=9)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rtt_ms", [0, 40])  # clients that are near do not probe otherwise
+def test_clients_spread_again_after_a_rolling_restart(rtt_ms: float) -> None:
+    roles = raycons.Roles(proposers=1, proxies=0, acceptors=1)
+    with Experiment("multipaxos", roles=roles, clients=24, rate=200, rtt_ms=rtt_ms) as x:
+        for replica in x.replicas:
+            x.kill(replica)
+            x.run(0.3)
+            x.restart(replica)
+            x.run(0.5)
+        x.run(8)
+        backend: Any = x._backend
+        in_use = Counter(f"m{client.leader}" for client in backend._connections)
+    assert min(in_use[replica] for replica in x.replicas) >= 2
+    assert x.check()
