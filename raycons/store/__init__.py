@@ -4,12 +4,13 @@ contract       the interface, and what survives a crash
 memory         the store in memory
 rocks          the store on disk: RocksDB behind a write-ahead log
 wal            that log
+wal_mark       how far it was synced, so that a lost end is noticed
 tuning         the settings of RocksDB
 garbage        frees the space of deleted data
 free_space     measures the free space, and keeps a reserve for a full disk
 live_files     checks that the files of an open RocksDB still exist
 failures       turns the errors of RocksDB and the operating system into ours
-integrity      reads all files of a store that is in use, to find damage
+integrity      reads the tables and the log of a store that is in use, to find damage
 faulty         a store with a slow, hung or failing disk, for tests
 
 directory      creates, opens and locks the directory of a store

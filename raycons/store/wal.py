@@ -14,10 +14,6 @@ A record begins at a multiple of 8 bytes, is little endian, and is padded with z
     durable   8 bytes  the newest record that was on disk when this one was written
     payload            the batch's operations, in MessagePack
 
-The mark, in the file `wal.end` beside the segments' directory, says what the last sync covered: the
-number of that record and, as a check, its complement, in 8 bytes each. Releases up to 0.7.0 wrote
-their marks into the segments, as records without a batch.
-
 Rules of this file:
 
 - A torn tail is distinguished from corruption. Both look like a record that fails its check. But
@@ -28,9 +24,8 @@ Rules of this file:
   next opening began. Such a record also proves that a position is too old, if the tables lost a
   newer one. Only the salt of the position and those at the beginning of a segment count, because a
   batch may contain bytes that look like a record.
-- Damage to the end of the log also destroys the records that would prove it, so the mark has its
-  own file. It is updated after each sync, but synced only when the disk is idle. A mark that is
-  old, unreadable or missing therefore proves less, but is no damage.
+- Damage to the end of the log also destroys the records that would prove it. So a log that ends
+  before its mark (`wal_mark.py`) is damaged, too.
 - A segment is overwritten or cut only when the tables on disk hold its last record. On macOS,
   RocksDB leaves them in the drive's cache, so that cache is emptied first.
 - `append` and `trim` run on one thread; syncs, one at a time, and `sync_deferred` may run on
@@ -39,13 +34,12 @@ Rules of this file:
 
 from __future__ import annotations
 
-import contextlib
 import os
 import threading
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from mmap import PAGESIZE, mmap
+from mmap import PAGESIZE
 from pathlib import Path
 from struct import Struct
 from typing import NamedTuple
@@ -56,6 +50,7 @@ from raycons.errors import StoreCorrupt
 from raycons.store.contract import Operation
 from raycons.store.host import CHUNK_BYTES, sync_directory, write_synced
 from raycons.store.permissions import DIRECTORY, FILE
+from raycons.store.wal_mark import Mark, read_mark
 from raycons.system.disks import complete_plain_syncs, sync_data
 
 SEGMENT_BYTES = 4 * 1024 * 1024
@@ -66,7 +61,6 @@ ALIGNMENT = 8
 CHECKSUM = Struct("<I")
 FIELDS = Struct("<IQQQ")  # length, salt, sequence, durable
 SALT = Struct("<Q")
-MARK = Struct("<qq")
 SALT_OFFSET = 8  # in a record
 HEADER_BYTES = CHECKSUM.size + FIELDS.size
 
@@ -121,11 +115,11 @@ class WriteAheadLog:
         self._segments = deque(_Segment(file, start.sequence) for file in _files(directory))
         sync_directory(directory)
         self._segments_durable = len(self._segments)
-        self._unsynced: list[_Segment] = []
+        self._unsynced: list[_Segment | Mark] = []
         # The batches and segments that the current sync, or the last one, makes durable.
         self._covered = start.sequence, self._segments_durable
         self._current = self._begin_segment()
-        self._mark = _Mark(_mark_file(directory), start.sequence)
+        self._mark = Mark(directory, start.sequence)
 
     @property
     def position(self) -> WalPosition:
@@ -169,15 +163,16 @@ class WriteAheadLog:
 
     def end_sync(self) -> None:
         """The sync that `begin_sync` started has completed."""
+        before = self._durable
         self._durable, self._segments_durable = self._covered
-        self._mark.update(self._durable)
+        if self._durable != before:
+            self._mark.write(self._durable)
 
     def sync_deferred(self) -> None:
         """Let the next sync include the mark, if it has changed."""
         with self._lock:
-            if self._marked != self._durable:
+            if self._marked != self._durable and self._mark.is_open:
                 self._marked = self._durable
-                self._mark.write(self._marked)
                 self._unsynced.append(self._mark)
 
     def trim(self) -> None:
@@ -200,7 +195,7 @@ class WriteAheadLog:
             self._segments.pop().close()
         self._mark.close()
 
-    def _take_unsynced(self) -> list[_Segment]:
+    def _take_unsynced(self) -> list[_Segment | Mark]:
         unsynced, self._unsynced = self._unsynced, []
         if unsynced:  # otherwise a new segment may exist that is not yet durable
             self._covered = self._sequence, len(self._segments)
@@ -270,29 +265,6 @@ class _Segment:
             os.close(descriptor)
 
 
-class _Mark(_Segment):
-    """The file of the mark. It is mapped into memory, so that an update needs no system call."""
-
-    def __init__(self, path: Path, durable: int) -> None:
-        super().__init__(path, durable)
-        self._mapping: mmap | None = None
-        self.write(durable)
-        with contextlib.suppress(OSError):  # on a file system without mappings, `write` must do
-            self._mapping = mmap(self.descriptor, MARK.size)
-
-    def update(self, durable: int) -> None:
-        if self._mapping is not None:
-            MARK.pack_into(self._mapping, 0, durable, ~durable)
-
-    def write(self, durable: int) -> None:
-        os.pwrite(self.descriptor, MARK.pack(durable, ~durable), 0)
-
-    def close(self) -> None:
-        if self._mapping is not None:
-            self._mapping.close()
-        super().close()
-
-
 def preallocate(directory: Path) -> None:
     """Create the segments of a new log, so that it need not grow at first.
 
@@ -319,7 +291,7 @@ def read(directory: Path, position: WalPosition) -> list[WalRecord]:
         )
     content = {str(file): b"" if _is_blank(file) else file.read_bytes() for file in files}
     found, end = recover(content, position.salt, position.sequence)
-    if end < (marked := _read_mark(directory)):
+    if end < (marked := read_mark(directory)):
         raise StoreCorrupt(
             f"the write-ahead log in {directory} is damaged: record {end + 1} cannot be read, yet "
             f"{marked} records were on disk; this replica must not serve again: replace it with a "
@@ -372,20 +344,6 @@ def _files(directory: Path) -> list[Path]:
     while (file := directory / str(len(files) + 1)).exists():
         files.append(file)
     return files
-
-
-def _mark_file(directory: Path) -> Path:
-    return directory.with_suffix(".end")
-
-
-def _read_mark(directory: Path) -> int:
-    """The newest record that is known to have been on disk; 0 without a readable mark."""
-    try:
-        raw = _mark_file(directory).read_bytes()
-    except FileNotFoundError:
-        return 0
-    durable, complement = MARK.unpack_from(raw.ljust(MARK.size, b"\0"))
-    return int(durable) if durable == ~complement else 0
 
 
 def _is_blank(file: Path) -> bool:

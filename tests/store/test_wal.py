@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from raycons.errors import StoreCorrupt
-from raycons.store import wal
+from raycons.store import wal, wal_mark
 from raycons.store.contract import PUT, Operation, Space
 from raycons.store.wal import WalPosition, WriteAheadLog
 from raycons.system import disks
@@ -48,6 +48,8 @@ class Machine:
         self.during_sync = 0  # so many batches are written while a sync is under way
         self.by_kernel = False  # the log leaves its files to somebody else, where it may
         monkeypatch.setattr("raycons.store.wal.sync_data", self._fdatasync)
+        monkeypatch.setattr("raycons.store.wal_mark.sync_data", self._fdatasync)
+        monkeypatch.setattr("raycons.store.wal_mark.sync_directory", self._sync_directory)
         monkeypatch.setattr("raycons.store.wal.sync_directory", self._sync_directory)
         self.open()
 
@@ -225,7 +227,7 @@ def test_a_record_of_an_earlier_opening_is_never_read_again(tmp_path: Path) -> N
     assert [record.sequence for record in wal.read(tmp_path, now)] == [3]
 
 
-def test_a_write_takes_one_write_call_and_one_sync(
+def test_a_write_takes_one_sync_and_a_write_call_each_for_its_record_and_the_mark(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writes, syncs, pwrite = Mock(), Mock(), os.pwrite
@@ -236,23 +238,22 @@ def test_a_write_takes_one_write_call_and_one_sync(
 
     monkeypatch.setattr(os, "pwrite", counted)
     monkeypatch.setattr(wal, "sync_data", syncs)
+    monkeypatch.setattr(wal_mark, "sync_data", syncs)
     for _ in range(10):
         machine.append(100)
         machine.sync()
-    assert (writes.call_count, syncs.call_count) == (10, 10)
+    assert (writes.call_count, syncs.call_count) == (20, 10)
     for _ in range(3):  # the mark is synced once in a pause
         machine.log.sync_deferred()
         machine.sync()
-    assert (writes.call_count, syncs.call_count) == (11, 11)
+    assert (writes.call_count, syncs.call_count) == (20, 11)
 
 
 @pytest.mark.parametrize("damage", ["truncated", "zeroed"])
-@pytest.mark.parametrize("ending", ["kill", "power failure", "kill without mappings"])
+@pytest.mark.parametrize("ending", ["kill", "power failure"])
 def test_a_log_that_lost_its_synced_end_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, damage: str, ending: str
 ) -> None:
-    if ending == "kill without mappings":
-        monkeypatch.setattr(wal, "mmap", Mock(side_effect=OSError(errno.ENODEV, "No such device")))
     machine = Machine(tmp_path / "wal", monkeypatch)
     log = machine.directory / "1"
     for _ in range(5):
@@ -280,6 +281,46 @@ def test_a_log_without_a_readable_mark_opens(machine: Machine, left: bytes | Non
     mark.unlink() if left is None else mark.write_bytes(left)
     machine.open()
     assert machine.batches == [batch(1)]
+
+
+@pytest.mark.parametrize("fault", ["open", "write", "sync", "irreplaceable"])
+def test_a_mark_that_fails_at_an_opening_is_replaced_or_left_out(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    machine.die()
+    mark = machine.directory.with_name("wal.end")
+    mark.unlink()
+    if fault == "irreplaceable":
+        mark.mkdir()
+    else:
+        mark.symlink_to({"open": mark, "write": "/dev/full", "sync": "/dev/null"}[fault])
+    monkeypatch.setattr(wal_mark, "sync_data", disks.sync_data)
+    machine.open()
+    for step in ("append", "sync", "sync_deferred", "sync", "die"):
+        machine.do(step, Random(1))
+    assert len(machine.batches) == 1
+    assert wal_mark.read_mark(machine.directory) == (fault != "irreplaceable")
+
+
+def test_the_log_continues_while_its_mark_cannot_be_written(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    mark, pwrite = machine.directory.with_name("wal.end"), os.pwrite
+
+    def full_for_the_mark(descriptor: int, data: bytes, offset: int) -> int:
+        if os.path.samestat(os.fstat(descriptor), mark.stat()):
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return pwrite(descriptor, data, offset)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "pwrite", full_for_the_mark)
+        for step in ("append", "sync", "sync_deferred", "sync") * 2:
+            machine.do(step, Random(1))
+    assert caplog.text.count("event=mark-failed") == 1
+    os.truncate(mark, 0)  # a write to a mapping would now kill the process, as on a full btrfs
+    machine.append(100)
+    machine.sync()
+    assert wal_mark.read_mark(machine.directory) == 3
 
 
 def test_a_position_that_is_too_old_is_refused(machine: Machine) -> None:
@@ -349,7 +390,7 @@ def test_a_sync_covers_every_segment_that_was_written(machine: Machine, by_kerne
             machine.append(wal.SEGMENT_BYTES)
         machine.sync()
         files = {file.name: file.read_bytes() for file in machine.directory.iterdir()}
-        assert machine.on_disk == files
+        assert machine.on_disk.items() >= files.items()
         assert machine.names == {"1", "2", "3"}
         machine.flush()
 
