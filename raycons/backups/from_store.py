@@ -26,7 +26,7 @@ from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.supervision.lost_settings import settings_from_origin
 from raycons.config import WITH_A_LOG
 from raycons.consensus.contract import Entry
-from raycons.errors import BadArgument, StoreCorrupt, StoreFormatMismatch, Unsupported
+from raycons.errors import BadArgument, StoreCorrupt, StoreError, StoreFormatMismatch, Unsupported
 from raycons.machines.contract import VERSION, Table
 from raycons.machines.restored import MAX_LAG, with_higher_revision
 from raycons.member.origin import StoreOrigin, read_origin
@@ -48,16 +48,24 @@ class StoredTail(NamedTuple):
     entries: list[Entry]
 
 
+class StoreBackup(Backup, frozen=True, kw_only=True):
+    """A backup of one store. Of several, the highest `term`, and then `index`, is the latest."""
+
+    term: int  # the highest in its log; in MultiPaxos, a ballot
+    index: int  # of the last entry with that term
+
+
 def save_store(
     folder: Path, file: Path, name: str | None = None, progress: Progress | None = None
-) -> Backup:
+) -> StoreBackup:
     """Write the store in `folder` into `file`, which is replaced only when this is complete.
 
     `name` is the cluster that the store must belong to, if any. The directory of `file` needs room
     for a temporary copy of the store.
 
     Raises BadArgument for a folder without such a store, Unsupported for a member without a log or
-    a state machine, StoreLocked while its member runs, StoreCorrupt and StoreFormatMismatch.
+    a state machine, StoreLocked while its member runs, StoreCorrupt, StoreFormatMismatch, and
+    StoreError if a file that the store needs cannot be read.
     """
     identity = _identity_in(folder)
     if name not in (None, identity.cluster_name):
@@ -72,15 +80,23 @@ def save_store(
         tempfile.TemporaryDirectory(prefix=".store-", dir=file.parent) as scratch,
     ):
         copy = Path(scratch).absolute() / "copy"
-        copy_store(folder, copy)
+        unreadable = ", ".join(copy_store(folder, copy))
         try:
             with closing(directory.MemberDirectory(copy, identity, -1).open_store()) as store:
                 made = _write(store, folder, identity, writer, progress)
         except StoreCorrupt as error:
+            cause = str(error).replace(str(copy), str(folder))
+            if unreadable:
+                raise StoreError(
+                    f"cannot read {unreadable}, so no backup was written; check the permissions "
+                    f"and the disk, or try another member's store. Cause: {cause}"
+                ) from error
             raise StoreCorrupt(
                 f"{folder} is damaged, so no backup was written; try another member's store. "
-                f"Cause: {str(error).replace(str(copy), str(folder))}"
+                f"Cause: {cause}"
             ) from error
+    if unreadable:
+        warnings.warn(f"cannot read {unreadable}; the backup was made from the rest", stacklevel=2)
     if identity.retired is not None:
         warnings.warn(
             f"replica {identity.replica} was retired, so its data may be old: {identity.retired}",
@@ -106,7 +122,7 @@ def _write(
     identity: directory.StoreIdentity,
     writer: BackupWriter,
     progress: Progress | None,
-) -> Backup:
+) -> StoreBackup:
     origin = _check_origin(store, folder)
     settings = _settings(folder, origin)
     tail = _read_tail(store, origin.protocol)
@@ -134,12 +150,16 @@ def _write(
         done_bytes += len(piece)
         if progress is not None:
             progress(done_bytes, 0)
-    return Backup(
+    logged = ((entry.term, entry.index) for entry in tail.entries)
+    term, index = max([(tail.applied.term, tail.applied.index), *logged])
+    return StoreBackup(
         cluster=header.cluster,
         file=str(writer.file),
         revision=header.revision,
         made_at=header.made_at,
         size_bytes=writer.finish(),
+        term=term,
+        index=index,
     )
 
 

@@ -40,9 +40,11 @@ def backup(file: Path, name: str | None, folder: Path | None, form: Format) -> N
 
     If most disks are lost, stop the cluster with `raycons down`, and pass a surviving member's
     folder, DATA_ROOT/NAME/replica-N, to --from-store. Such a backup may lack the latest writes,
-    and may contain writes that were never committed.
+    and may contain writes that were never committed. If several stores survive, keep the backup
+    with the highest term, and then the highest index.
     """
     check_directory(file)
+    log_end = ""
     if folder is None:
         with connected(name) as cluster, _progress_bar("copied") as progress:
             made = cluster.backup(file, progress=progress)
@@ -51,6 +53,7 @@ def backup(file: Path, name: str | None, folder: Path | None, form: Format) -> N
 
         with _progress_bar("copied") as progress:
             made = save_store(folder, file, name, progress)
+        log_end = f"; its log ends in term {made.term:,} at index {made.index:,}"
         note(
             "This backup comes from a single member: the latest writes may be missing, and writes "
             "that were never committed may appear. Stop all old members before you restore it."
@@ -60,7 +63,7 @@ def backup(file: Path, name: str | None, folder: Path | None, form: Format) -> N
         form,
         lambda: (
             f"{made.file}: {made.cluster} as of revision {made.revision:,}, "
-            f"{made.size_bytes / 2**20:.1f} MiB"
+            f"{made.size_bytes / 2**20:.1f} MiB{log_end}"
         ),
     )
 

@@ -146,7 +146,7 @@ def _advice(name: str, configuration: Configuration, statuses: Statuses, lost: S
     ]
     if not survivors:
         return "No member with its keys is left: resume it from its archive, or restore a backup"
-    best = max(survivors, key=lambda said: int(said.get("log_last", -1)))
+    best = max(survivors, key=_recency)
     where = f" on {best['hostname']}" if "hostname" in best else ""
     folder = shlex.quote(best.get("folder", "FOLDER"))  # earlier releases do not report it
     steps = (
@@ -154,10 +154,29 @@ def _advice(name: str, configuration: Configuration, statuses: Statuses, lost: S
         f"`raycons backup FILE --from-store {folder}`, and restore that file. Do not destroy the "
         "cluster before you have the file"
     )
+    if others := [said["id"] for said in survivors if _may_be_newer(said, best)]:
+        steps += (
+            f". Replicas {others} may have later writes: save them too if you can, and restore "
+            "the file with the highest term, and then the highest index"
+        )
     if link := next((said["archive"] for said in statuses.values() if said.get("archive")), None):
         resume = f"raycons up --name {name} --archive {shlex.quote(link['url'])}"
         return f"Resume it from its archive with `{resume}`. Alternatively, {steps}"
     return f"To recover, {steps}"
+
+
+def _recency(said: Mapping[str, Any]) -> tuple[int, int, int]:
+    """Orders logs as Raft's elections do (section 5.4.1): a deposed leader's is long, but old.
+
+    MultiPaxos logs with the same newest entry can still differ before it, unless that is committed.
+    """
+    newest = said.get("newest_entry", {"term": -1, "index": said.get("log_last", -1)})
+    return newest["term"], newest["index"], said.get("commit", -1)
+
+
+def _may_be_newer(said: Mapping[str, Any], best: Mapping[str, Any]) -> bool:
+    """Members that are unreachable, or run 0.8.0 or earlier, do not report their newest entry."""
+    return said is not best and "newest_entry" not in said
 
 
 async def unless_quorum_lost(cluster_spec: ClusterSpec, waiting: Coroutine[Any, Any, T]) -> T:

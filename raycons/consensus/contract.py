@@ -291,6 +291,10 @@ class Replica(Protocol):
         """The log, as far as the driver needs it."""
 
     @property
+    def newest_entry(self) -> EntryId:
+        """The last entry with the highest term, before any gap: how up to date the log is."""
+
+    @property
     def incoming(self) -> int:
         """The snapshot that is being received; 0: none."""
 

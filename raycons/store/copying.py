@@ -1,27 +1,38 @@
-"""Copies the directory of a store that no process serves. The original may be read-only."""
+"""Copies the database of a store that no process serves. The original may be read-only.
+
+The disk may be failing, and the database does not need all its files: RocksDB's diagnostics, its
+obsolete tables, and most segments of the log. So unreadable files are left out. Opening the copy
+shows whether one was needed, as it does for a deleted file.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import fcntl
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 from raycons.errors import StoreError, StoreLocked
-from raycons.store.directory import LOCK
+from raycons.store.directory import DATABASE, LOCK
 from raycons.store.free_space import RESERVE
+from raycons.store.host import CHUNK_BYTES
 from raycons.store.permissions import DIRECTORY
+from raycons.store.rocks import LOG_DIRECTORY
+from raycons.store.wal_mark import read_mark
 
 
-def copy_store(path: Path, copy: Path) -> None:
-    """Copy the store in `path` to the new directory `copy`, without changing the original.
+def copy_store(path: Path, copy: Path) -> list[str]:
+    """Copy the database of the store in `path` into the new directory `copy`.
 
-    Raises StoreLocked if a process serves it, and StoreError if a file cannot be read or written.
+    Returns the files that could not be read, with the reasons. Raises StoreLocked if a process
+    serves the store, and StoreError if the copy cannot be made.
     """
     try:
         with _shared_lock(path):
-            _copy_directory(path, copy)
+            copy.mkdir(DIRECTORY)
+            if not (path / DATABASE).exists():
+                return []
+            return _copy_database(path / DATABASE, copy / DATABASE)
     except OSError as error:
         raise StoreError(f"{path} could not be copied: {error}") from error
 
@@ -43,11 +54,38 @@ def _shared_lock(path: Path) -> Iterator[None]:
         yield
 
 
-def _copy_directory(source: Path, target: Path) -> None:
-    # `shutil.copytree` would continue after an error, and copy read-only permissions.
-    target.mkdir(DIRECTORY)
-    for path in source.iterdir():
-        if path.is_dir():
-            _copy_directory(path, target / path.name)
-        elif path.name != RESERVE:
-            shutil.copyfile(path, target / path.name)
+def _copy_database(source: Path, target: Path) -> list[str]:
+    (target / LOG_DIRECTORY).mkdir(DIRECTORY, parents=True)
+    unreadable = []
+    for file in sorted(source.iterdir()):
+        if file.name not in (LOG_DIRECTORY, RESERVE) and (why := _copy(file, target / file.name)):
+            (target / file.name).unlink()  # RocksDB would accept the beginning of a manifest
+            unreadable.append(f"{file} ({why})")
+    log = source / LOG_DIRECTORY
+    for file in sorted(log.iterdir()) if log.exists() else ():
+        # The readable beginning of a segment stays. Only the mark can show that it is enough.
+        if why := _copy(file, target / LOG_DIRECTORY / file.name):
+            if file.name.isdecimal() and not read_mark(target / LOG_DIRECTORY):
+                raise OSError(f"{file} cannot be read ({why}), and may hold the latest writes")
+            unreadable.append(f"{file} ({why})")
+    return unreadable
+
+
+def _copy(source: Path, target: Path) -> str:
+    """Copy as much as is readable; returns why the rest is not. Raises OSError for the target."""
+    chunks = _chunks(source)
+    with target.open("wb") as output:
+        while True:
+            try:
+                chunk = next(chunks, b"")
+            except OSError as error:
+                return error.strerror or str(error)
+            if not chunk:
+                return ""
+            output.write(chunk)
+
+
+def _chunks(file: Path) -> Iterator[bytes]:
+    with file.open("rb", buffering=0) as opened:
+        while chunk := opened.read(CHUNK_BYTES):
+            yield chunk

@@ -26,7 +26,14 @@ from raycons.cluster.settings import ClusterSettings
 from raycons.config import MemberSettings
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role
 from raycons.consensus.contract import Entry, EntryKind, Proposal
-from raycons.errors import BadArgument, StoreCorrupt, StoreFormatMismatch, StoreLocked, Unsupported
+from raycons.errors import (
+    BadArgument,
+    StoreCorrupt,
+    StoreError,
+    StoreFormatMismatch,
+    StoreLocked,
+    Unsupported,
+)
 from raycons.machines.contract import VERSION, Table
 from raycons.machines.kv import KeyValueMachine
 from raycons.machines.kv.commands import Put
@@ -175,6 +182,30 @@ def test_slots_count_up_to_the_first_gap_unless_they_are_void(
     assert read_header(file).time_us == 3
 
 
+@pytest.mark.parametrize(
+    ("protocol", "terms", "newest"),
+    [
+        ("raft", (1, 2, 2), (2, 3)),
+        ("multipaxos", (1, 2, 2), (2, 3)),
+        ("multipaxos", (1, 2, 1, 1), (2, 2)),  # the rest of a deposed leader's proposals
+        ("multipaxos", (1, 1, None, 2), (1, 2)),
+    ],
+)
+def test_the_command_says_where_a_log_ends(
+    tmp_path: Path,
+    file: Path,
+    capsys: pytest.CaptureFixture[str],
+    protocol: str,
+    terms: tuple[int | None, ...],
+    newest: tuple[int, int],
+) -> None:
+    entries = [put(index, b"k", term) for index, term in enumerate(terms, 1) if term]
+    folder = store_with(tmp_path, entries, protocol)
+    assert run(["backup", str(file), "--from-store", str(folder)]) == 0
+    term, index = newest
+    assert f"in term {term} at index {index}" in " ".join(capsys.readouterr().out.split())
+
+
 def test_tokens_and_ids_skip_those_of_members_that_were_far_ahead(folder: Path, file: Path) -> None:
     three_months = 92 * 86_400 * 100_000
     assert save_store(folder, file).revision == 2
@@ -200,6 +231,29 @@ def test_a_retired_store_is_saved_with_a_warning(folder: Path, file: Path) -> No
     with closing(directory.open(folder.parents[1], "prod", 3)) as held:
         held.retire("it was removed")
     with pytest.warns(UserWarning, match="replica 3 was retired.*it was removed"):
+        assert saved(folder, file).keys() == {b"a", b"b"}
+
+
+def make_unreadable(folder: Path, *patterns: str) -> None:
+    """Permissions would not stop root, but a link to itself does."""
+    for pattern in patterns:
+        for path in [*folder.glob(pattern)] or [folder / pattern]:
+            path.unlink(missing_ok=True)
+            path.symlink_to(path)
+
+
+@pytest.mark.parametrize(
+    "unneeded",
+    [
+        ("db/LOG", "db/OPTIONS-*", "db/*.json", "db/IDENTITY", "db/LOCK", "db/wal.end"),
+        ("db/000001.sst", "db/MANIFEST-000000", "db/wal/5"),
+    ],
+)
+def test_unreadable_files_that_the_store_does_not_need_are_left_out(
+    folder: Path, file: Path, unneeded: tuple[str, ...]
+) -> None:
+    make_unreadable(folder, "secret", *unneeded)
+    with pytest.warns(UserWarning, match=f"cannot read .*{folder / unneeded[-1]} "):
         assert saved(folder, file).keys() == {b"a", b"b"}
 
 
@@ -268,3 +322,22 @@ def test_a_damaged_store_is_refused(folder: Path, file: Path, pattern: str) -> N
     message = refused(folder, file, StoreCorrupt)
     assert str(folder) in message
     assert str(file.parent) not in message, "the copy is gone"
+
+
+@pytest.mark.parametrize(
+    "needed", [("db/*.sst",), ("db/MANIFEST-*",), ("db/wal/1",), ("db/wal.end", "db/wal/1")]
+)
+def test_an_unreadable_file_that_the_store_needs_is_named(
+    folder: Path, file: Path, tmp_path: Path, needed: tuple[str, ...]
+) -> None:
+    crashed = tmp_path / "crashed"
+    with closing(directory.open(tmp_path, "prod", 3)) as held, closing(held.open_store()) as store:
+        batch = Batch()
+        layout.put_entries(batch, KEYS, [put(3, b"only in the write-ahead log")])
+        store.write(batch)
+        store.sync()
+        shutil.copytree(folder, crashed)
+    make_unreadable(crashed, *needed)
+    message = refused(crashed, file, StoreError)
+    assert str(crashed / needed[-1].partition("*")[0]) in message
+    assert "Too many levels of symbolic links" in message

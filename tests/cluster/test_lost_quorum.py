@@ -15,7 +15,9 @@ from raycons.cluster.settings import ClusterSettings
 from raycons.config import Roles
 from raycons.consensus.configuration import Configuration, Peer, Role, duties
 from raycons.consensus.shapes import Sizes
+from raycons.member.monitoring.report import replica_status
 from tests.cluster.test_status import CLUSTER_SPEC, THREE, away, serving
+from tests.consensus.test_contract import play
 from tests.deploy.commands import check
 
 COMMAND = "`raycons backup FILE --from-store '/my data/c/replica-1'`"
@@ -89,6 +91,36 @@ def test_with_separate_roles_the_most_advanced_replica_is_named() -> None:
     without_keys = note(*(away(id, "vacant") for id in (1, 2, 4, 5)), others[0])
     assert "restore a backup" in without_keys
     assert "--from-store" not in without_keys
+
+
+FIVE = Configuration(tuple(Peer(id, id, Role.VOTER) for id in range(1, 6)), 6)
+THREE_LOST = [away(id, "vacant") for id in (3, 4, 5)]
+
+
+def ending(id: int, term: int, index: int, commit: int = 1) -> dict[str, Any]:
+    newest = {"log_last": index, "newest_entry": {"term": term, "index": index}}
+    return member(id, FIVE, commit=commit) | newest
+
+
+@pytest.mark.parametrize(
+    ("older", "newer"), [((1, 30), (2, 9)), ((2, 8, 8), (2, 9)), ((2, 9, 3), (2, 9, 4))]
+)
+def test_survivors_are_ranked_by_term_then_index_then_commit(
+    older: tuple[int, ...], newer: tuple[int, ...]
+) -> None:
+    said = note(ending(1, *older), ending(2, *newer), *THREE_LOST)
+    assert "save replica 2 on" in said and "later writes" not in said
+
+
+@pytest.mark.parametrize("other", [away(1, "unreachable"), member(1, FIVE, commit=99)])
+def test_a_survivor_that_cannot_be_ranked_is_named_too(other: dict[str, Any]) -> None:
+    said = note(other, ending(2, 2, 9), *THREE_LOST)
+    assert "save replica 2 on" in said and "Replicas [1] may have later writes" in said
+
+
+def test_a_replica_reports_what_survivors_are_ranked_by() -> None:
+    world = play("cluster 3", "elect 1", "partition 1 | 2 3", "propose 1 a").world
+    assert replica_status(world.replica(1), 0)["newest_entry"] == {"term": 1, "index": 2}
 
 
 def test_the_advice_fits_the_cluster() -> None:

@@ -30,6 +30,11 @@ def test_a_leader_reports_its_members_and_their_positions() -> None:
     assert (leader.ballot, leader.lease_s) == ("", 0.15)
 
 
+def test_the_newest_entry_need_not_be_committed() -> None:
+    world = play("cluster 3", "elect 1", "partition 1 | 2 3", "propose 1 a b c").world
+    assert [world.replica(id).newest_entry for id in (1, 2)] == [(4, 1), (1, 1)]
+
+
 def test_an_acknowledgement_that_commits_needs_a_drain_and_a_later_one_does_not() -> None:
     world = play("cluster 3", "elect 1", "propose 1 a").world
     leader = world.replica(1)

@@ -280,6 +280,11 @@ class RaftReplica(RaftState):
         return super().needed_peers if self.leadership is None else self.leadership.changes.removed
 
     @property
+    def newest_entry(self) -> EntryId:
+        """The last entry of the log."""
+        return self.log.last
+
+    @property
     def incoming(self) -> int:
         """The snapshot that is being received; 0: none."""
         return self.follower.snapshot.id

@@ -117,6 +117,7 @@ def replica_status(replica: Replica, now: float) -> dict[str, Any]:
         "commit": replica.commit,
         "log_first": replica.log.base.index + 1,
         "log_last": replica.log.last_index,
+        "newest_entry": replica.newest_entry._asdict(),
         "retired": replica.retired,
         "timeout_warning": timeout_warning(replica, now),
         "configuration_index": replica.configuration_index,

@@ -392,6 +392,16 @@ class MultiPaxosReplica(PaxosState):
         return ballot_text(self.term)
 
     @property
+    def newest_entry(self) -> EntryId:
+        """The last entry with the highest ballot, before any gap. Older ones may follow it."""
+        newest, slot = EntryId(self.commit, self.at_commit.term), self.commit + 1
+        while (held := self.log.open.get(slot)) is not None:
+            if held.entry.term >= newest.term:
+                newest = held.entry.id
+            slot += 1
+        return newest
+
+    @property
     def incoming(self) -> int:
         """The snapshot that is being received; 0: none."""
         return self.learner.incoming.id

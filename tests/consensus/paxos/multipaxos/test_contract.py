@@ -33,6 +33,13 @@ def test_a_leaders_first_slot_and_transfer_end_with_its_term() -> None:
     assert (one.term_start, one.transferee) == (0, 0)
 
 
+def test_the_newest_entry_is_neither_behind_a_gap_nor_behind_a_higher_ballot() -> None:
+    one, high = started(), LOW + (1 << 32)
+    for slot, ballot in {1: LOW, 2: high, 3: high, 4: LOW, 6: high}.items():
+        one.accept(Proposal(ballot, entry(slot, ballot)))
+    assert one.newest_entry == (3, high)
+
+
 def test_a_snapshot_is_incoming_until_its_last_piece() -> None:
     assert receiving(0, 1).incoming
     assert not receiving(0, 1, 2).incoming
