@@ -384,8 +384,8 @@ def _clean_up_failed_start(name: str) -> None:
 @click.option(
     "--verify",
     is_flag=True,
-    help="Have each member read its whole store, and compare their states. Exits with 1 on damage "
-    "or a disagreement. The default timeout is then an hour.",
+    help="Have each member read its data, and compare their states. Exits with 1 on damage, a "
+    "disagreement or an unfinished check. The default timeout is then an hour.",
 )
 @timeout_option(10.0)
 @format_option

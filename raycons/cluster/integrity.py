@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
 import msgspec
@@ -36,7 +36,7 @@ class IntegrityReport(msgspec.Struct, frozen=True, kw_only=True):
     ok: bool  # False if any of the next three is not empty
     damaged: tuple[int, ...]  # including retired and lost stores
     disagreement: tuple[tuple[int, ...], ...]  # the members, in groups with the same state
-    unfinished: tuple[int, ...]  # the members that have failed, or whose check failed or timed out
+    unfinished: tuple[int, ...]  # the members that have failed, or whose check had no result
     index: int | None  # at which the states were compared; None: they were not
     members: tuple[MemberIntegrity, ...]
     advice: tuple[str, ...]
@@ -47,12 +47,14 @@ def conclude(
     configuration: Configuration,
     members: Sequence[MemberIntegrity],
     index: int | None,
-    diverged: Sequence[int] = (),
-    unfinished: Iterable[int] = (),
+    diverged: Sequence[int],
+    unfinished: Iterable[int],
+    rejected_by: Mapping[int, Iterable[int]],
 ) -> IntegrityReport:
     """Compare the digests of `members`, and set their `comparison`.
 
     The `diverged` members are up to date, but lack entries that the others have applied.
+    `rejected_by` has, for each member, the peers that take its store for an old copy.
     """
     by_digest: dict[str, list[int]] = {}
     for member in members:
@@ -68,13 +70,18 @@ def conclude(
     disagreement = tuple(groups) if len(groups) > 1 else ()
     unusable = [each.id for each in members if each.store in STORE_BY_STATE.values()]
     damaged = tuple(each.id for each in members if each.store == "damaged" or each.id in unusable)
-    unfinished = tuple(sorted(unfinished))
+    # A member that rejects the others falls behind them, and may alone have what they have lost.
+    settled = {each.id for each in members if each.comparison != "not compared"}
+    doubted = {id: {*peers} - settled for id, peers in rejected_by.items()}
+    doubting = {peer for peers in doubted.values() for peer in peers}
+    unfinished = sorted(unfinished)
     # A replacement would copy one side of a disagreement, so that must be settled first.
-    advice = (
-        _disagreement_advice(status.name, disagreement)
-        if disagreement
-        else _damage_advice(status, configuration, members)
-    )
+    if disagreement:
+        advice = _disagreement_advice(status.name, disagreement)
+    elif doubting:
+        advice = _rejection_advice(status, doubting, [id for id in doubted if doubted[id]])
+    else:
+        advice = _damage_advice(status, configuration, members)
     if unusable and status.tolerates < 0:
         advice.append(
             f"Without a quorum, the supervisor cannot replace {_replicas(unusable)}. Read the "
@@ -91,10 +98,10 @@ def conclude(
             "above, and run it again."
         )
     return IntegrityReport(
-        ok=not (damaged or disagreement or unfinished),
+        ok=not (damaged or disagreement or unfinished or doubting),
         damaged=damaged,
         disagreement=disagreement,
-        unfinished=unfinished,
+        unfinished=tuple(sorted({*unfinished, *doubting})),
         index=index if len(compared) > 1 else None,
         members=tuple(members),
         advice=tuple(advice),
@@ -105,6 +112,24 @@ def _disagreement_advice(name: str, groups: Sequence[Sequence[int]]) -> list[str
     return [
         f"The members disagree: {' against '.join(map(_replicas, groups))}. A read depends on "
         "which of them answers. The majority may be wrong, so don't replace or delete any store.",
+        *_restore_advice(name),
+    ]
+
+
+def _rejection_advice(
+    status: ClusterStatus, rejecting: Iterable[int], rejected: Iterable[int]
+) -> list[str]:
+    return [
+        f"The members may disagree: {_replicas(sorted(rejecting))} against "
+        f"{_replicas(sorted(rejected))}. The first group rejects the stores of the second as old "
+        "copies, and could not be compared with it. It may hold the only copy of acknowledged "
+        "writes, so don't replace or delete any store.",
+        *(_restore_advice(status.name) if status.protocol in WITH_A_LOG else ()),
+    ]
+
+
+def _restore_advice(name: str) -> list[str]:
+    return [
         f"Stop the cluster with `raycons down --name {name}`, and save one store of each group "
         "with `raycons backup FILE --from-store FOLDER`.",
         "Restore each file under a new name, and keep the cluster that has the right data. After "

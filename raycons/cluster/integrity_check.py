@@ -31,6 +31,7 @@ from raycons.cluster.integrity import (
 )
 from raycons.cluster.joining import open_connection
 from raycons.cluster.status import NO_MEMBER, ClusterStatus, newest_configuration
+from raycons.cluster.troubles import rejections
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Duty
 from raycons.errors import RayconsError, Unavailable
@@ -85,7 +86,7 @@ class IntegrityCheck:
         }
         # The members that still take part, with their last answers.
         self._active = dict.fromkeys(self._members, CheckProgress("running"))
-        self._configuration = NO_MEMBER
+        self._statuses: dict[PeerId, Mapping[str, Any]] = {}
         self._index: int | None = None
         self._diverged: list[PeerId] = []
         self._unfinished: list[PeerId] = []
@@ -112,24 +113,24 @@ class IntegrityCheck:
                 self._exclude(id, f"it did not finish within the timeout of {timeout_s:g} s")
         return conclude(
             self._status,
-            self._configuration,
+            newest_configuration(self._statuses) or NO_MEMBER,
             [*self._members.values()],
             self._index,
             sorted(self._diverged),
             self._unfinished,
+            {id: rejections(id, self._statuses).keys() for id in self._statuses},
         )
 
     async def _read_store(self, id: PeerId) -> None:
         member = self._members[id]
+        if (said := await self._inspect_or_exclude(id)) is None:
+            return
+        self._statuses[id] = said
         await self._ask([id], CheckStore())
         await self._ask_while("running", CheckStore(), [id])
         if id not in self._active:
             return
         member.store = "intact" if member.folder else "in memory"
-        with contextlib.suppress(RayconsError):
-            if self._configuration is NO_MEMBER:
-                said = await self._inspect(id, timeout_s=REPLY_S)
-                self._configuration = newest_configuration({id: said}) or NO_MEMBER
         # A CASPaxos member may lack any change for which the others had a quorum.
         if self._status.protocol not in WITH_A_LOG or not Duty[member.duty.upper()].applies:
             self._exclude(id, "")
@@ -212,10 +213,7 @@ class IntegrityCheck:
 
     async def _ask_one(self, id: PeerId, request: VerifyRequest) -> None:
         """Record the member's progress, or exclude it."""
-        try:
-            said = await self._inspect(id, verify=request, timeout_s=REPLY_S)
-        except RayconsError:
-            self._exclude(id, "it is not responding")
+        if (said := await self._inspect_or_exclude(id, verify=request)) is None:
             return
         if "check" not in said:  # it has answered with its status
             self._exclude(id, "it runs an older release, which has no such check")
@@ -229,6 +227,14 @@ class IntegrityCheck:
         elif progress.check == "failed":
             self._unfinished.append(id)
             self._exclude(id, f"the check failed: {progress.detail}")
+
+    async def _inspect_or_exclude(self, id: PeerId, **asked: Any) -> Mapping[str, Any] | None:
+        try:
+            return await self._inspect(id, timeout_s=REPLY_S, **asked)
+        except RayconsError:  # it served when the check began, so its disk may be the cause
+            self._unfinished.append(id)
+            self._exclude(id, "it is not responding")
+            return None
 
     def _exclude(self, id: PeerId, reason: str) -> None:
         del self._active[id]

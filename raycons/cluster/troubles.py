@@ -31,13 +31,13 @@ def retire_rejected(
     serving = {id: said for id, said in statuses.items() if said["state"] == "serving"}
     judged = dict(statuses)
     for id, said in serving.items():
-        reasons = _rejections(id, serving)
+        reasons = rejections(id, serving)
         if len(reasons) > 1 and configuration.voters and configuration.quorums.chooses({*reasons}):
             judged[id] = {**said, "state": "retired", "role": "", "reason": _rejected_by(reasons)}
     return judged
 
 
-def _rejections(id: PeerId, serving: Mapping[PeerId, Status]) -> dict[PeerId, str]:
+def rejections(id: PeerId, serving: Mapping[PeerId, Status]) -> dict[PeerId, str]:
     """The members that reject the present opening of this member's store, with their reasons."""
     reasons = {}
     for other, said in sorted(serving.items()):
@@ -111,7 +111,7 @@ def trouble_notes(serving: Mapping[PeerId, Status], troubles: Mapping[PeerId, st
             f"free {math.ceil(missing_bytes / MIB):,} MiB on the disk of "
             f"{said.get('hostname') or 'its host'}, or enlarge it"
         )
-        if reasons := _rejections(id, serving):
+        if reasons := rejections(id, serving):
             notes.append(
                 f"replica {id} cannot connect, because {_rejected_by(reasons)}; either side may be "
                 "the old copy, so run `raycons status --verify` before you remove a member"

@@ -273,7 +273,7 @@ ArchiveRequest = ReadLog | ArchiveReport | AwaitArchived | AwaitSync
 
 
 class CheckStore(_Message, tag=1, frozen=True):
-    """Read the whole store, once per connection. Repeat the request until the check has ended."""
+    """Read the store, once per connection. Repeat the request until the check has ended."""
 
 
 class DigestAt(_Message, tag=2, frozen=True):

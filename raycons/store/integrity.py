@@ -1,7 +1,8 @@
-"""Reads all files of a store that another process is writing, and checks their checksums.
+"""Checks the tables and the log of a store that another process is writing.
 
 It opens the tables a second time, read-only, so it reads what the next opening would read, and not
 the writer's caches. On Linux it also bypasses the kernel's cache. It changes nothing in the store.
+It reads every record, but not the Bloom filters of the tables: only a lookup by key reads those.
 
 The writer deletes a table, or overwrites a segment of the log, only after it has extended RocksDB's
 manifest. So whatever is missing counts as damage only if the manifest has not changed meanwhile.
@@ -23,7 +24,7 @@ from raycons.store.contract import Space
 from raycons.store.failures import store_error
 from raycons.store.rocks import FAMILIES, LOG_DIRECTORY, POSITION, POSITION_FAMILY, POSITION_KEY
 from raycons.store.tuning import BLOCK_CACHE_BYTES, MIB, common_options, family_options
-from raycons.system.disks import read_uncached, supports_direct_reads
+from raycons.system.disks import drop_cache, read_uncached, supports_direct_reads
 
 MAX_ATTEMPTS = 50  # to open the tables between two changes of the manifest
 # What RocksDB and the kernel say about damage, besides the errors that retire a store.
@@ -80,7 +81,11 @@ def _open_tables(path: Path) -> Iterator[dict[str, Rdict]]:
     options[POSITION_FAMILY] = common_options(create=False)
     names, common = [*options], options.pop(FAMILIES[Space.META])
     common.set_max_open_files(-1)
-    common.set_use_direct_reads(supports_direct_reads(manifest))
+    # RocksDB aligns direct reads for the disk of the links, whose sectors may be smaller.
+    if supports_direct_reads(manifest):
+        common.set_use_direct_reads(True)
+    else:
+        _drop_caches(tables)
     folder = _link_folder(manifest.name, content, tables)
     try:
         with _reading(path, folder):
@@ -93,6 +98,12 @@ def _open_tables(path: Path) -> Iterator[dict[str, Rdict]]:
             yield families
     finally:
         families.clear()  # this closes them; `close` would try to flush
+
+
+def _drop_caches(tables: list[Path]) -> None:
+    for table in tables:
+        with contextlib.suppress(OSError), table.open("rb") as opened:  # RocksDB reports errors
+            drop_cache(opened.fileno())
 
 
 def _link_folder(manifest: str, content: bytes, tables: list[Path]) -> Path:

@@ -15,6 +15,7 @@ from raycons.system import LINUX
 
 PROC = Path("/proc")
 PIECE_BYTES = 1 << 20
+SECTOR_BYTES = 512  # the smallest of any disk
 
 _F_FULLFSYNC = 51  # macOS's number for it
 _NOT_OFFERED = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY)
@@ -63,19 +64,24 @@ def complete_plain_syncs(descriptor: int) -> None:
 def read_uncached(file: Path) -> bytes:
     """The content of a file; on Linux from the disk, as far as it is there. Raises OSError."""
     with file.open("rb") as opened:
-        if LINUX:
-            os.posix_fadvise(opened.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        drop_cache(opened.fileno())
         return opened.read()
 
 
+def drop_cache(descriptor: int) -> None:
+    """On Linux, make the next reads of a file reach the disk, as far as the file is there."""
+    if LINUX:
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def supports_direct_reads(file: Path) -> bool:
-    """Whether the file system of `file` offers reads that bypass the kernel's cache."""
+    """Whether reads of `file` can bypass the kernel's cache, even if they are only 512 bytes."""
     if not LINUX:
         return False
     try:
         descriptor = os.open(file, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)
         try:
-            os.readv(descriptor, [mmap.mmap(-1, mmap.PAGESIZE)])  # the buffer must be aligned
+            os.readv(descriptor, [mmap.mmap(-1, SECTOR_BYTES)])  # the buffer must be aligned
         finally:
             os.close(descriptor)
     except OSError:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from dataclasses import dataclass
 from typing import Any
 
@@ -37,12 +38,12 @@ class Member:
     version: str = "0.10.0"
     duty: Duty = Duty.ALL
     reaches_quorum: bool = True
+    rejects: tuple[int, ...] = ()  # the members whose stores it takes for old copies
+    answers: int = 10**9  # before it hangs
     index: int = -1
     is_in_time: bool = False
 
     def answer(self, verify: Any) -> dict[str, Any]:
-        if self.store == "silent":
-            raise Unavailable("no answer")
         if self.store == "old":
             return {"state": "serving"}
         if type(verify) is CheckStore:
@@ -93,11 +94,19 @@ def check(
     )
 
     async def inspect(id: int, verify: Any = None, archive: Any = None, **_: Any) -> dict[str, Any]:
+        by_id[id].answers -= 1
+        if by_id[id].answers < 0:
+            raise Unavailable("no answer")
         if verify is not None:
             assert protocol != "caspaxos" or type(verify) is CheckStore
             return by_id[id].answer(verify)
         if archive is None:
-            return {"configuration": msgspec.to_builtins(configuration), "configuration_index": 1}
+            return {
+                "id": id,
+                "configuration": msgspec.to_builtins(configuration),
+                "configuration_index": 1,
+                "rejects": {str(peer): (7, "an old copy") for peer in by_id[id].rejects},
+            }
         if not by_id[id].reaches_quorum:
             raise Unavailable("no leader")
         return {"applied": by_id[id].applied}
@@ -126,7 +135,6 @@ def test_an_index_is_found_whether_writes_are_absent_steady_or_end(writes: dict[
         (Member(applied=40, reaches_quorum=False), "intact", "behind: it has applied 40 of 100"),
         (Member(store="old"), "not read", "older release"),
         (Member(version="0.9.0", data="b"), "intact", "older release, 0.9.0"),
-        (Member(store="silent"), "not read", "not responding"),
         (Member(state="gone"), "not read", "it is gone"),
     ],
 )
@@ -155,6 +163,34 @@ def test_a_disagreement_blames_no_side_and_replaces_nobody() -> None:
 def test_entries_that_only_one_member_has_applied_are_a_disagreement_in_an_idle_cluster() -> None:
     report = check(Member(applied=12), Member(applied=12), Member(applied=30))
     assert (report.ok, report.disagreement) == (False, ((1, 2), (3,)))
+
+
+@pytest.mark.parametrize("rejects", [(2,), (2, 3)])
+def test_a_member_that_is_behind_because_it_rejects_others_may_hold_lost_writes(
+    rejects: tuple[int, ...],
+) -> None:
+    witness = Member(applied=40, reaches_quorum=False, rejects=rejects)
+    report = check(witness, Member(), Member(), Member(store="damaged"))
+    assert (report.ok, report.unfinished, report.disagreement) == (False, (1,), ())
+    assert re.search("replica 1 against replicas? 2.*don't replace or delete", report.advice[0])
+    assert "--from-store" in report.advice[1] and not steps(report)
+
+
+def test_a_rejection_between_caspaxos_members_is_never_settled() -> None:
+    report = check(Member(rejects=(2, 3)), Member(), Member(), protocol="caspaxos")
+    assert not report.ok and "--from-store" not in str(report.advice)
+
+
+def test_a_rejection_is_no_finding_if_the_states_agree_or_its_store_has_left() -> None:
+    assert check(Member(rejects=(2,)), Member(), Member()).ok
+    assert check(Member(applied=40, reaches_quorum=False, rejects=(9,)), Member(), Member()).ok
+
+
+@pytest.mark.parametrize("answers", range(4))
+def test_a_member_that_hangs_during_the_check_does_not_pass(answers: int) -> None:
+    report = check(Member(), Member(), Member(answers=answers))
+    assert (report.ok, report.unfinished) == (False, (3,))
+    assert report.members[2].reason == "it is not responding"
 
 
 def test_damaged_members_are_replaced_one_at_a_time_from_one_that_has_passed() -> None:

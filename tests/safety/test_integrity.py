@@ -13,6 +13,7 @@ import psutil
 import pytest
 
 from raycons.client.shell import AsyncClient
+from raycons.cluster import integrity_check
 from raycons.cluster.integrity import IntegrityReport
 from raycons.cluster.integrity_check import IntegrityCheck
 from raycons.cluster.member_actors import ClusterSpec
@@ -84,6 +85,37 @@ def test_a_member_that_returns_from_an_image_causes_a_disagreement(
             assert (report.disagreement, report.damaged) == (((1,), (2, 3)), ()), report
             assert {members.status(id)["state"] for id in (1, 2, 3)} == {"serving"}
 
+    run_async(story)
+
+
+def test_a_majority_that_returns_from_images_does_not_pass_after_more_writes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story() -> None:
+        async with local_cluster(tmp_path) as members:
+            await members.bootstrap()
+            await write(members, b"old", 1)
+            for id in (2, 3):
+                shutil.copytree(members.store_path(id), tmp_path / f"image-{id}")
+            for id in (2, 3):
+                await members.stop(id)
+                await members.reopen(id)
+                await members.connected(1, id)
+            await write(members, b"lost", 1)
+            for id in (1, 2, 3):
+                await members.stop(id)
+            for id in (2, 3):
+                shutil.rmtree(members.store_path(id))
+                shutil.move(tmp_path / f"image-{id}", members.store_path(id))
+                await members.reopen(id)
+            await write(members, b"later", 20)
+            await members.reopen(1)
+            await wait_until(lambda: len(members.status(1)["rejects"]) == 2)
+            report = await verify(members)
+            assert (report.ok, report.unfinished) == (False, (1,)), report
+            assert "replica 1 against replicas 2 and 3" in report.advice[0]
+
+    monkeypatch.setattr(integrity_check, "CATCH_UP_S", 1.0)
     run_async(story)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import shutil
 from collections.abc import Iterator
@@ -75,6 +76,26 @@ def test_damage_is_found_behind_the_cache_and_the_store_keeps_working(store: Roc
         check_files(store.path, store.position)
     assert content(store) == before
     write(store, range(50, 51))
+
+
+def test_a_disk_with_large_sectors_is_read_through_an_emptied_cache(
+    store: RocksStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """RocksDB would align direct reads for the temporary folder, which is on another disk."""
+
+    def read_sectors(descriptor: int, buffers: list[Any]) -> int:
+        if len(buffers[0]) % 4096:
+            raise OSError(errno.EINVAL, "Invalid argument")
+        return 0
+
+    def note(descriptor: int) -> None:
+        dropped.add(os.fstat(descriptor).st_ino)
+
+    dropped: set[int] = set()
+    monkeypatch.setattr(os, "readv", read_sectors)
+    monkeypatch.setattr(integrity, "drop_cache", note)
+    check_files(store.path, store.position)
+    assert dropped == {table.stat().st_ino for table in store.path.glob("*.sst")}
 
 
 def test_a_view_that_is_not_fatal_leaves_the_store_usable(store: RocksStore) -> None:
