@@ -34,9 +34,15 @@ from raycons.ray_internals.host import started_address
 POLL_S = 1.0  # between two checks
 INSPECT_S = 1.0  # a start does not wait longer for a warning
 
+_IN_MEMORY = (
+    "Ray's head keeps its state in memory: when it restarts, Ray and all members stop on every host"
+)
 NO_PERSISTENCE_WARNING = (
-    "Ray's head keeps its state in memory: when it restarts, Ray and all members stop on every "
-    "host. Start it with RAY_gcs_storage=rocksdb and RAY_gcs_storage_path, as in deploy/ray.env"
+    f"{_IN_MEMORY}. Start it with RAY_gcs_storage=rocksdb and RAY_gcs_storage_path, as in "
+    "deploy/ray.env"
+)
+OLD_RAY_WARNING = (
+    f"{_IN_MEMORY}. Upgrade to Ray {gcs.FIRST_ROCKSDB_RAY} or later, which can keep it on disk"
 )
 NO_ARCHIVE_WARNING = (
     "The data is lost with this host's disk, unless the cluster has an archive: start(..., "
@@ -104,7 +110,7 @@ async def head_warnings() -> tuple[str, ...]:
     """What to tell the user if Ray's head would not know the other hosts after a restart."""
     with contextlib.suppress(RayconsError, TimeoutError):
         if await asyncio.wait_for(call_in_thread(_head_needs_persistence), INSPECT_S):
-            return (NO_PERSISTENCE_WARNING,)
+            return (NO_PERSISTENCE_WARNING if gcs.supports_rocksdb() else OLD_RAY_WARNING,)
     return ()
 
 
@@ -115,7 +121,8 @@ def _head_needs_persistence() -> bool:
 
 def _has_autoscaler_v2() -> bool:
     """Only the supervisor can tell, because it has the head's environment."""
-    is_v2 = os.environ.get("RAY_enable_autoscaler_v2") == "1"  # noqa: SIM112 (Ray's spelling)
+    flag = os.environ.get("RAY_enable_autoscaler_v2", "")  # noqa: SIM112 (Ray's spelling)
+    is_v2 = flag.lower() in ("1", "true")  # as Ray reads it; KubeRay sets "true"
     if not (is_v2 and os.environ.get("RAY_CLOUD_INSTANCE_ID")):
         return False
     # On KubeRay, the head has both variables even without an autoscaler.

@@ -16,6 +16,9 @@ from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.supervision import supervising
 from raycons.cluster.supervision.repair import DowntimeTracker, Rebalancer
 from raycons.consensus.configuration import Configuration, Peer, Role
+from raycons.ray_internals.gcs import supports_rocksdb
+
+WARNING = host_count.NO_PERSISTENCE_WARNING if supports_rocksdb() else host_count.OLD_RAY_WARNING
 
 
 @pytest.mark.parametrize(
@@ -36,16 +39,37 @@ def test_a_head_that_forgets_is_named_while_there_is_time(
     monkeypatch.setattr(worker, "gcs_client", None, raising=False)
     monkeypatch.setattr(usage_lib, "get_extra_usage_tags_to_report", tags)
     monkeypatch.setattr(host_count, "ray_nodes", lambda: [{"Alive": each} for each in alive])
-    assert asyncio.run(host_count.head_warnings()) == (host_count.NO_PERSISTENCE_WARNING,) * warned
+    assert asyncio.run(host_count.head_warnings()) == (WARNING,) * warned
 
 
-@pytest.mark.parametrize("is_v2", [False, True])
+@pytest.mark.parametrize(
+    ("version", "has_it"),
+    [
+        ("2.49.0", False),
+        ("2.56.1", False),
+        ("2.57.0", True),
+        ("2.100.0", True),
+        ("3.0.0.dev0", True),
+    ],
+)
+def test_persistence_is_recommended_only_to_a_ray_that_has_it(
+    version: str, has_it: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(host_count, "_head_lacks_persistence", lambda: True)
+    monkeypatch.setattr(ray, "__version__", version)
+    [warning] = asyncio.run(host_count.head_warnings())
+    assert ("RAY_gcs_storage" in warning, "Upgrade to Ray 2.57" in warning) == (has_it, not has_it)
+
+
+@pytest.mark.parametrize(
+    ("flag", "is_v2"), [("0", False), ("false", False), ("1", True), ("true", True), ("True", True)]
+)
 def test_persistence_is_not_recommended_where_it_would_stop_the_head(
-    is_v2: bool, monkeypatch: pytest.MonkeyPatch
+    flag: str, is_v2: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(host_count, "_head_lacks_persistence", lambda: True)
     monkeypatch.setenv("RAY_CLOUD_INSTANCE_ID", "head")
-    monkeypatch.setenv("RAY_enable_autoscaler_v2", str(int(is_v2)))
+    monkeypatch.setenv("RAY_enable_autoscaler_v2", flag)
     assert bool(asyncio.run(host_count.head_warnings())) is not is_v2
 
 
@@ -92,4 +116,4 @@ def test_the_status_warns_when_hosts_have_joined_since_the_start(
     keeper._services = {}
     for several in (False, True):
         assert asyncio.run(keeper._check_all_members(actors))
-        assert keeper.notes() == (host_count.NO_PERSISTENCE_WARNING,) * several
+        assert keeper.notes() == (WARNING,) * several

@@ -19,7 +19,7 @@ from uuid import uuid4
 from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.cluster.runtime.connecting import ENVIRONMENT, join_local_cluster
-from raycons.ray_internals import local_nodes
+from raycons.ray_internals import gcs, local_nodes
 from raycons.system.processes import descendants
 
 STORE_BYTES = 80 * 1024 * 1024  # for Ray's objects, which are not used
@@ -180,6 +180,8 @@ def _durable_gcs(root: Path) -> dict[str, Any]:
     user-guides/kuberay-gcs-rocksdb-ft.html, alpha). By default it is in memory, and lost with the
     process.
     """
+    if not gcs.supports_rocksdb():
+        return {}
     root.mkdir()
     return {"gcs_storage": "rocksdb", "gcs_storage_path": str(root)}
 
