@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import sys
+import os
 from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -14,6 +14,7 @@ from raycons.dashboard.formatting import counted
 from raycons.dashboard.parameters import Missing, Query
 from raycons.errors import BadArgument, ClusterError
 from raycons.shards.handle import AsyncFileJob
+from raycons.system.python import PYTHON, with_path
 
 Action = Callable[[AsyncCluster, Query], Awaitable[str]]
 
@@ -78,7 +79,11 @@ async def actor_restart(cluster: AsyncCluster, query: Query) -> str:
     name = query.text("name")
     command = "actors", "restart", "--name", cluster.name, "--format", "json", "--", name
     process = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "raycons.cli", *command, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
+        *(*PYTHON, "-m", "raycons.cli", *command),
+        stdin=DEVNULL,
+        stdout=PIPE,
+        stderr=PIPE,
+        env=with_path(os.environ, os.curdir),  # the actor's class may be there
     )
     result, errors = await process.communicate()
     if process.returncode and result:

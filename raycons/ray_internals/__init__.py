@@ -3,6 +3,7 @@
 guards       what happens if a version of Ray lacks a private name
 process      this process's connection to Ray, and its settings
 host         the Ray instances on this host
+command      the `ray` command, as a program that works in any folder
 gcs          queries to Ray's control plane
 objects      actor handles, object references and remote functions
 patches      changes to Ray's behavior in a driver

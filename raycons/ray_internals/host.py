@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import sys
 from importlib.util import find_spec
 
+from raycons.ray_internals import command
 from raycons.ray_internals.guards import optional, required
+from raycons.system.python import PYTHON
 
 
 @required  # or a program would start a private Ray next to the cluster that it should join
@@ -45,4 +46,4 @@ def ray_command() -> tuple[str, ...]:
     """The `ray` command of this Python, whose scripts may not be on the PATH."""
     if find_spec(module := "ray.scripts.scripts") is None:
         raise ModuleNotFoundError(f"No module named {module!r}")
-    return sys.executable, "-m", module
+    return *PYTHON, command.__file__

@@ -2,6 +2,7 @@
 
     processes   other processes on this host: who they are, and when they end
     reaper      a program that runs a command, and ends all processes of that command
+    python      starts another Python, without imports from the current folder
     own         this process: its clock, memory, processors and limits, and its exit
     disks       syncs that reach the disk, reserved space, and mounts
     sockets     keepalive, and the process at the other end

@@ -11,7 +11,6 @@ import contextlib
 import math
 import os
 import statistics
-import sys
 import time
 from collections.abc import AsyncIterator, Callable
 
@@ -26,6 +25,7 @@ from raycons.errors import ClusterError
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.workload import summarize
 from raycons.lab.bench.runs import write_load
+from raycons.system.python import PYTHON, with_path
 
 NAME = "bench-dashboard"  # begins the names of all that it stores
 VIEWS = (
@@ -194,9 +194,9 @@ async def _locks_held(cluster: AsyncCluster) -> AsyncIterator[None]:
 async def _dashboard(name: str) -> AsyncIterator[tuple[str, psutil.Process]]:
     """Run `raycons dashboard`; gives its URL and its process."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "raycons.cli", "dashboard", "--name", name, "--port", "0"),
+        *(*PYTHON, "-m", "raycons.cli", "dashboard", "--name", name, "--port", "0"),
         stdout=asyncio.subprocess.PIPE,
-        env={**os.environ, "RAY_ADDRESS": joined_head()},
+        env={**with_path(os.environ), "RAY_ADDRESS": joined_head()},
     )
     try:
         assert process.stdout is not None

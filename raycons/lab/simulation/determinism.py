@@ -16,6 +16,7 @@ import msgspec
 
 from raycons.errors import BadArgument
 from raycons.lab.simulation.protocols import simulator_for
+from raycons.system.python import PYTHON, with_path
 
 HASH_SEEDS = ("1", "2")
 
@@ -52,13 +53,8 @@ def check_determinism(
 def _start(
     seeds: Sequence[int], seconds: float, protocol: str, hash_seed: str
 ) -> subprocess.Popen[str]:
-    # The new process must find the same code.
-    environment = {
-        **os.environ,
-        "PYTHONHASHSEED": hash_seed,
-        "PYTHONPATH": os.pathsep.join(entry or os.getcwd() for entry in sys.path),
-    }
-    command = [sys.executable, "-m", __name__, protocol, str(seconds), *map(str, seeds)]
+    environment = with_path(os.environ) | {"PYTHONHASHSEED": hash_seed}
+    command = [*PYTHON, "-m", __name__, protocol, str(seconds), *map(str, seeds)]
     return subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True)
 
 

@@ -1,4 +1,4 @@
-"""Reads a member's whole store for `raycons status --verify`, in a child process.
+"""Reads a member's store for `raycons status --verify`, in a child process.
 
 RocksDB holds Python's global lock while it reads, and a bad sector can take seconds. In the
 member's own process, that would delay its heartbeats. A child's errors cannot stop the member
@@ -22,6 +22,7 @@ from raycons.errors import StoreCorrupt, StoreError
 from raycons.member.protocol import CheckProgress
 from raycons.store import directory
 from raycons.store.wal import WalPosition
+from raycons.system.python import PYTHON, with_path
 from raycons.transport.contract import ClientId
 
 if TYPE_CHECKING:
@@ -81,9 +82,9 @@ class StoreChecks:
 
 
 async def _run_child(task: _Task) -> CheckProgress:
-    command = [sys.executable, "-P", "-m", __name__, msgspec.json.encode(task).decode()]
+    command = [*PYTHON, "-m", __name__, msgspec.json.encode(task).decode()]
     # Ray may have added the folder of raycons to this process's path.
-    environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
+    environment = with_path(os.environ)
     # The child exits when the pipe is closed: after a cancellation, or when the member dies.
     reader, writer = os.pipe()
 

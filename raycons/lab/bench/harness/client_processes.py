@@ -23,6 +23,7 @@ from raycons.cluster.connection import reopen_client
 from raycons.cluster.member_actors import ClusterSpec
 from raycons.errors import BadArgument, ClusterError
 from raycons.lab.bench.harness.collector import collector_paused
+from raycons.system.python import safe_spawning
 from raycons.transport.contract import Address, PeerId
 
 # The work of one process with the given number of clients. The context yields a list, and fills it
@@ -65,7 +66,8 @@ async def client_processes(
             process = context.Process(
                 target=_process_main, args=(theirs, way, part, share), daemon=True
             )
-            process.start()
+            with safe_spawning():
+                process.start()
             theirs.close()
             pipes.append(ours)
             running.append(process)

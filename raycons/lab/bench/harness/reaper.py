@@ -11,8 +11,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable
@@ -31,6 +31,7 @@ from raycons.lab.bench.harness.hosts import despite_dying_nodes, driver_id
 from raycons.lab.bench.harness.scratch import remove_folder
 from raycons.member.runtime.lookup import started_ray_here
 from raycons.member.runtime.naming import NAMESPACE
+from raycons.system.python import PYTHON, with_path
 
 log = logging.getLogger(__name__)
 
@@ -58,7 +59,8 @@ async def remove_after_driver(folder: str, cluster: str = "") -> Cancel:
 def _watch_from_shell(folder: str, cluster: str) -> Cancel:
     program = f"from {__name__} import _remove_here; _remove_here({folder!r}, {cluster!r})"
     shell = subprocess.Popen(
-        ["/bin/sh", "-c", 'read -r line || exec "$0" -c "$1"', sys.executable, program],
+        ["/bin/sh", "-c", 'read -r line || exec "$0" "$@"', *PYTHON, "-c", program],
+        env=with_path(os.environ),
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,

@@ -146,7 +146,7 @@ def job_environment(dashboard: Dashboard, hosts: int) -> dict[str, Any]:
     plain = {"env_vars": complete["env_vars"]}
     digest = preinstalled.code_digest()
     program = f"from {preinstalled.__name__} import confirm; confirm({digest!r}, {hosts})"
-    probe = _submit(dashboard, f"python -c {shlex.quote(program)} || true", plain)
+    probe = _submit(dashboard, f"python -P -c {shlex.quote(program)} || true", plain)
     log: list[str] = []
     wait_for_job(dashboard, probe, log.append)
     return plain if preinstalled.CONFIRMATION in "".join(log) else complete

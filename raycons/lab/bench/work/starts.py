@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import sys
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -21,6 +20,7 @@ from raycons.errors import ClusterError
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.runs import Progress, Spread, spread
+from raycons.system.python import PYTHON, with_path
 
 TIMEOUT_S = 180.0
 
@@ -102,8 +102,8 @@ async def start_report(cluster: AsyncCluster, rounds: int, progress: Progress) -
 async def _program(source: str, name: str, address: str) -> float:
     with scratch_directory("start") as path:
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-c", source, name, str(path)),
-            env={**os.environ, "RAY_ADDRESS": address},
+            *(*PYTHON, "-c", source, name, str(path)),
+            env={**with_path(os.environ), "RAY_ADDRESS": address},
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
         )

@@ -17,6 +17,7 @@ from typing import Any
 from raycons.cluster.runtime.isolation import isolated_environment
 from raycons.errors import ClusterError
 from raycons.system.processes import session
+from raycons.system.python import PYTHON, with_path
 
 ANSWER_TIMEOUT_S = 180.0  # enough for a new Ray and a cluster on a busy host
 POLL_S = 0.05
@@ -46,11 +47,11 @@ class ChildProcess:
         self._line, theirs = Pipe()
         with theirs, self._log.open("ab") as log:
             self._process = subprocess.Popen(
-                [*SHELL, sys.executable, "-m", self._module, str(theirs.fileno())],
+                [*SHELL, *PYTHON, "-m", self._module, str(theirs.fileno())],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
-                env=self._environment,
+                env=with_path(self._environment),
                 pass_fds=[theirs.fileno()],
                 start_new_session=True,
             )

@@ -22,6 +22,7 @@ from raycons.lab.bench.harness.client_processes import EXIT_TIMEOUT_S, MAX_CONCU
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop_result
 from raycons.lab.bench.suite.blocking.callers import Caller
+from raycons.system.python import safe_spawning
 
 KEYS = 100  # of each process
 PATIENCE_S = 60.0  # for a process to connect, or to end its last call
@@ -76,7 +77,8 @@ class CallingProcesses:
         for _ in range(len(self._running), count):
             ours, theirs = context.Pipe()
             process = context.Process(target=_serve, args=(theirs, self._niceness), daemon=True)
-            process.start()
+            with safe_spawning():
+                process.start()
             theirs.close()
             self._running.append((process, ours))
 

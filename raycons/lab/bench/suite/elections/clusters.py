@@ -36,6 +36,7 @@ from raycons.lab.bench.suite.nodes import node_use, probe_all
 from raycons.lab.bench.suite.plan import NotMeasurable
 from raycons.lab.bench.suite.runner import Measurement
 from raycons.lab.bench.suite.setups import Setup
+from raycons.system.python import safe_spawning
 
 VALUE_BYTES = 64
 # Other load is measured for this long before the trials, in which restarts would count as such.
@@ -125,8 +126,10 @@ async def _lose_nodes(planned: ElectionCase) -> FailoverReport:
             "a benchmark never kills nodes of the Ray cluster at RAY_ADDRESS; on your own host, "
             "`raycons bench failover --fault node` starts a separate Ray cluster for this"
         )
-    with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as pool:
+    with safe_spawning():
+        pool = ProcessPoolExecutor(1, mp_context=get_context("spawn"))
         losing = pool.submit(lose_nodes, planned.shape, planned.trials)
+    with pool:
         return await asyncio.wrap_future(losing)
 
 

@@ -10,8 +10,6 @@ import asyncio
 import contextlib
 import functools
 import json
-import os
-import sys
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
@@ -20,6 +18,7 @@ from raycons.lab.bench.suite.peers.contract import Client, Peer
 from raycons.lab.bench.suite.peers.installed import library_version
 from raycons.lab.bench.suite.peers.processes import ProcessGroup, free_ports
 from raycons.lab.bench.suite.peers.threads import ThreadsafeFutures
+from raycons.system.python import PYTHON, with_path
 
 REPLICAS = ("one", "two")
 MODULE = "raycons.lab.bench.suite.peers.syncobj_replica"
@@ -63,8 +62,8 @@ async def _serve(
         others = [str(one) for one in ports if one != port]
         processes.start(
             name,
-            (sys.executable, "-m", MODULE, json.dumps(own(name)), str(port), *others),
-            {"PYTHONPATH": os.pathsep.join(sys.path)},
+            (*PYTHON, "-m", MODULE, json.dumps(own(name)), str(port), *others),
+            with_path({}),
         )
     table = replica(ports[0], ports[1:], own("leader"))
 

@@ -1,0 +1,41 @@
+"""Starts another Python that finds the same modules as this one.
+
+`python -m` and `python -c` put the current folder first on the path, and Ray does the same with
+the driver's folder in a running worker. A child that begins with such a path takes a user's
+`types.py` for the standard library's.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+from collections.abc import Iterator, Mapping
+
+PYTHON = (sys.executable, "-P")  # without the current folder on its path
+
+
+def with_path(environment: Mapping[str, str], *more: str) -> dict[str, str]:
+    """An environment in which `PYTHON` has this process's path, with the standard library first.
+
+    The environment's own PYTHONPATH follows, and then `more`.
+    """
+    library = os.path.dirname(contextlib.__file__)
+    own = [folder or os.curdir for folder in sys.path]
+    given = filter(None, environment.get("PYTHONPATH", "").split(os.pathsep))
+    folders = (library, os.path.join(library, "lib-dynload"), *own, *given, *more)
+    return {**environment, "PYTHONPATH": os.pathsep.join(dict.fromkeys(folders))}
+
+
+@contextlib.contextmanager
+def safe_spawning() -> Iterator[None]:
+    """The same for the processes that `multiprocessing` starts in the block, with `python -c`."""
+    variables = {"PYTHONPATH": with_path(os.environ)["PYTHONPATH"], "PYTHONSAFEPATH": "1"}
+    former = {name: os.environ[name] for name in variables if name in os.environ}
+    os.environ.update(variables)
+    try:
+        yield
+    finally:
+        for name in variables:
+            del os.environ[name]
+        os.environ.update(former)
