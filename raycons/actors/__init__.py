@@ -11,6 +11,7 @@ core                the same without clock, threads and I/O
 methods             the thread that runs the methods
 order               keeps the order of each caller's calls
 results             the latest results, which deduplicate repeated calls
+outcomes            the same for calls that changed nothing
 fields              finds the fields that a call changed
 attributes          where an object keeps them
 class_attributes    the same for attributes of the class

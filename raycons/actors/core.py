@@ -1,5 +1,6 @@
 """The logic of a durable actor, without clock, threads and I/O: it runs calls and prepares commits.
 
+    find_answer(call)    returns the stored answer to a repeated call
     run(call)            runs a method, and undoes its changes if it raises; `finish` or `fail`
                          ends a call whose method is a coroutine
     sweep()              records what the object's threads and tasks changed between calls
@@ -9,11 +10,13 @@
 Rules of this file
 - A call is answered after its commit. If it changed nothing, it is answered after the commits of
   all earlier calls, and a check that no newer copy of the actor has started.
-- One thread calls all of it, but for `next_commit` and `answers`, which another may use meanwhile.
+- No change is stored before the outcomes of all calls that ran earlier; see `outcomes`.
+- One thread runs the calls. Another may use `find_answer`, `has_run` and `next_commit` meanwhile.
 """
 
 from __future__ import annotations
 
+import sys
 from collections import deque
 from collections.abc import Coroutine, Iterable, Mapping
 from contextlib import nullcontext, suppress
@@ -25,14 +28,14 @@ from raycons.actors import maps
 from raycons.actors.class_attributes import is_class_attribute
 from raycons.actors.defaults import missing_fields
 from raycons.actors.fields import Changes, FieldTracker
-from raycons.actors.results import CallId, ResultCache, ResultPage
-from raycons.actors.storage import ActorMetadata, WriteBatch
+from raycons.actors.outcomes import RAISED, RETURNED, UNKNOWN, Outcomes
+from raycons.actors.results import CALLER_BYTES, CallId, ResultCache, ResultPage
+from raycons.actors.storage import ANSWERS, OUTCOMES, ActorMetadata, WriteBatch
 from raycons.client.settings import ClientSettings
-from raycons.errors import BadArgument
+from raycons.errors import BadArgument, Refused
 from raycons.serialization.pickles import dumps_local, loads
 
 RESULT_OVERHEAD_BYTES = 64  # of each stored answer
-CALLER_BYTES = 24  # of a caller whose answers are dropped
 NOBODY = CallId("", 0)  # in place of a call, for what changed between calls
 
 _FIXED = frozenset({int, float, str, bytes, bool, type(None)})  # a later call cannot change these
@@ -45,11 +48,20 @@ class ActorCall(msgspec.Struct, eq=False):
     method: str
     arguments: tuple[Any, ...]
     named: Mapping[str, Any]
+    key: str = ""  # the user's idempotency key
+    retries_errors: bool = False  # whether the caller wants it to run again after an exception
+    is_retry: bool = False  # whether it has run before, and changed nothing
     result: Any = None
     error: BaseException | None = None
     answer: bytes = b""  # the stored result; b"" if none is stored
+    outcome: bytes | None = None  # in place of an answer, if it changed nothing
     batch: WriteBatch = msgspec.field(default_factory=WriteBatch)  # its changes
     entries: maps.Changes = {}  # its changes to maps, which `batch` contains as well
+
+    @property
+    def answer_id(self) -> CallId:
+        """The id of its answer. An outcome is not stored by key: the user may try the key again."""
+        return CallId(f"={self.key}", 0) if self.key else self.id
 
 
 class ActorCommit(msgspec.Struct, frozen=True):
@@ -68,6 +80,7 @@ class ActorCore:
         """`prefix` is the prefix of all keys of this actor."""
         # A page is one value. Its answers take up to three quarters, and callers the rest.
         self.answers = ResultCache(most_callers_of_page=limits.max_value_bytes // 4 // CALLER_BYTES)
+        self._outcomes = Outcomes(prefix + OUTCOMES, limits.max_value_bytes)
         self.restarted = False  # whether it was loaded
         self._kind = kind
         self._prefix = prefix
@@ -77,6 +90,8 @@ class ActorCore:
         self._object: Any = object.__new__(kind)
         self._fields = FieldTracker(self._object, limits.max_value_bytes)
         self._ended: deque[ActorCall] = deque()  # calls that wait for their commit
+        self._uncommitted: dict[str, bytes] = {}  # the answers of those with a key
+        self._committing: list[str] = []  # the keys in the last commit
 
     # --- the start --------------------------------------------------------------------------------
 
@@ -93,12 +108,14 @@ class ActorCore:
         fields: Mapping[str, bytes],
         answers: Iterable[tuple[int, ResultPage]],
         all_maps: Iterable[str],
+        outcomes: Iterable[tuple[int, ResultPage]] = (),
     ) -> WriteBatch:
         """Load a stored actor, upgrade it if the version differs, and return the changes."""
         self.restarted = True
         maps.restored.clear()
         self._fields.load(fields)
         self.answers.load(answers)
+        self._outcomes.load(outcomes)
         self._cache.cleared += set(all_maps) - maps.restored  # no field refers to them any more
         if head.version != version and hasattr(self._kind, "__upgrade__"):
             self._object.__upgrade__(head.version)
@@ -118,8 +135,28 @@ class ActorCore:
 
     # --- calls ------------------------------------------------------------------------------------
 
+    def find_answer(self, call: ActorCall) -> bytes | None:
+        """The committed answer to a call that arrives; None if the call is for `run`.
+
+        Raises Refused if the answer was dropped.
+        """
+        call.outcome = self._outcomes.find(call.id)
+        if call.outcome is None and call.key not in self._uncommitted:
+            answer = self.answers.find(call.answer_id)
+            if answer is not None:
+                return answer
+        call.is_retry = call.outcome is not None or self._outcomes.ran_before_start(call.id)
+        return None
+
+    def has_run(self, call: CallId) -> bool:
+        """Whether a call is known to have run, perhaps in an earlier process."""
+        return self.answers.has_run(call) or self._outcomes.ran_before_start(call)
+
     def run(self, call: ActorCall) -> Coroutine[Any, Any, Any] | None:
         """Run a method. If it returns a coroutine, await that, and call `finish` or `fail`."""
+        if (call.outcome or call.key) and self._repeat(call):
+            self._ended.append(call)
+            return None
         try:
             result = getattr(self._object, call.method)(*call.arguments, **call.named)
         except BaseException as error:  # noqa: BLE001  the caller raises it
@@ -130,28 +167,75 @@ class ActorCore:
         self.finish(call, result)
         return None
 
+    def _repeat(self, call: ActorCall) -> bool:
+        """Give a call its earlier outcome, or the answer to its key; False if there is neither."""
+        if call.outcome:
+            try:
+                value = loads(call.outcome[1:])
+            except Exception:  # noqa: BLE001  many exceptions can be pickled, but not loaded
+                return False
+            call.result, call.error = (None, value) if call.outcome[:1] == RAISED else (value, None)
+            return True
+        # `next_commit` adds an answer to the second before it deletes it from the first.
+        answer = self._uncommitted.get(call.key) or self.answers.get(call.answer_id)
+        if answer is None or call.is_retry:
+            return False
+        try:
+            call.result = loads(answer)
+        except Exception as error:  # noqa: BLE001  from the user's classes
+            call.error = error
+        return True
+
     def finish(self, call: ActorCall, result: Any) -> None:
         """Record the result of a method, and the changes that it made."""
         try:
             fields, entries = self._fields.changes(), self._cache.changes()
             batch = self._batch(fields, entries)
-            if batch or call.id.number == 0:
-                # A method may count its calls in its class, and return what cannot be stored.
-                must_store = (
-                    call.id.number == 0 or entries or not all(map(is_class_attribute, fields))
+            # A method may count its calls in its class, and return what cannot be stored.
+            changes_object = batch and (entries or not all(map(is_class_attribute, fields)))
+            if call.is_retry and changes_object:
+                raise Refused(
+                    f"this call of {call.method} changed nothing when it first ran, but its "
+                    "result was lost, and a retry would overwrite later calls; nothing was changed"
                 )
-                with nullcontext() if must_store else suppress(BadArgument):
+            if (batch or call.key) and not call.is_retry:
+                with nullcontext() if changes_object or call.key else suppress(BadArgument):
                     call.answer = self._encode_result(call.method, result)
                 batch.size_bytes += len(call.answer)
             self._check_size(call.method, batch)
-            call.result = result if type(result) in _FIXED else _copy_result(result, call.answer)
+            self._set_result(call, result)
         except BaseException as error:  # noqa: BLE001  the caller raises it
             self.fail(call, error)
             return
-        call.batch, call.entries = batch, entries
-        self._fields.accept_changes(fields)
-        self._cache.accept_changes(entries)
+        if not call.is_retry:
+            call.batch, call.entries = batch, entries
+            self._fields.accept_changes(fields)
+            self._cache.accept_changes(entries)
+        else:
+            self._undo_changes()
+        if call.key and call.answer:
+            self._uncommitted[call.key] = call.answer
         self._ended.append(call)
+
+    def _set_result(self, call: ActorCall, result: Any) -> None:
+        """Give a call a copy of its result, because later calls may change the original."""
+        call.result, data = result, call.answer
+        if type(result) not in _FIXED:
+            data = data or _pickled(result)
+            with suppress(Exception):  # Ray may be able to send what cannot be stored
+                call.result = loads(data)
+        elif not data and sys.getsizeof(result) <= self._outcomes.most_bytes:
+            data = _pickled(result)
+        if not call.answer:
+            call.outcome = self._outcome(RETURNED, data)
+
+    def _outcome(self, how: bytes, data: bytes) -> bytes:
+        return how + data if 0 < len(data) < self._outcomes.most_bytes else UNKNOWN
+
+    def _undo_changes(self) -> None:
+        entries_changed = self._cache.undo_changes()
+        if self._fields.undo_changes() or entries_changed:
+            self._fields.restore()
 
     def fail(self, call: ActorCall, error: BaseException) -> None:
         """Record the exception of a method, and undo the changes that it made.
@@ -163,9 +247,7 @@ class ActorCore:
             self.finish(call, None)
             call.error = call.error or error
             return
-        entries_changed = self._cache.undo_changes()
-        if self._fields.undo_changes() or entries_changed:
-            self._fields.restore()
+        self._undo_changes()
         if self.restarted and isinstance(error, AttributeError) and error.obj is self._object:
             error.add_note(
                 f"{self._kind.__name__} was restored from its fields, without {error.name!r}: "
@@ -173,6 +255,8 @@ class ActorCore:
                 "attributes that start with an underscore in __restore__"
             )
         call.error = as_raisable(call.method, error)
+        call.answer = b""
+        call.outcome = None if call.retries_errors else self._outcome(RAISED, _pickled(call.error))
         self._ended.append(call)
 
     def collect_background_changes(self) -> bool:
@@ -196,28 +280,45 @@ class ActorCore:
     # --- commits ----------------------------------------------------------------------------------
 
     def next_commit(self) -> ActorCommit | None:
-        """The next commit; None if there are no changes and no waiting calls."""
+        """The next commit, once the last one is stored; None if no call or change waits."""
+        while self._committing:
+            del self._uncommitted[self._committing.pop()]
+        if not self._ended:
+            self._outcomes.forget_large()
+            return None
+        calls, total = self._take_calls()
+        answers = [(call.answer_id, call.answer) for call in calls if call.answer]
+        if answers:
+            total.add_page(self._prefix + ANSWERS, *self.answers.add(answers))
+            self._committing = [call.key for call in calls if call.key and call.answer]
+        if total or not calls:
+            self._outcomes.store(total)
+        return ActorCommit(calls, total)
+
+    def _take_calls(self) -> tuple[list[ActorCall], WriteBatch]:
+        """The calls that fit in one commit, and their changes; none if outcomes must go first."""
         calls: list[ActorCall] = []
-        total = WriteBatch()
-        answers_bytes = 0
+        total, outcomes = WriteBatch(), self._outcomes
+        answers_bytes = outcomes_bytes = 0
         while self._ended:
             call = self._ended[0]
-            answers_bytes += len(call.answer) + 4 * len(call.id.caller) + RESULT_OVERHEAD_BYTES
-            is_large = total.size_bytes + call.batch.size_bytes > self._most_bytes
-            if calls and (is_large or answers_bytes > self._limits.max_value_bytes * 3 // 4):
+            outcome = None if call.is_retry else call.outcome
+            answers_bytes += len(call.answer) + 4 * len(call.key or call.id.caller)
+            answers_bytes += RESULT_OVERHEAD_BYTES
+            outcomes_bytes += len(outcome or b"")
+            if calls and answers_bytes > self._limits.max_value_bytes * 3 // 4:
                 break
+            if size_bytes := total.size_bytes + call.batch.size_bytes:  # the commit writes
+                if outcomes.has_unstored or outcome is not None:
+                    size_bytes += outcomes.most_write_bytes
+                is_large = size_bytes > self._most_bytes or outcomes_bytes > outcomes.most_bytes
+                if is_large and (calls or outcomes.has_unstored):
+                    break
             calls.append(self._ended.popleft())
             total.add(call.batch)
-        answers = [(call.id, call.answer) for call in calls if call.answer]
-        if answers:
-            number, page, deleted = self.answers.add(answers)
-            total.change(self._page_key(number), msgspec.msgpack.encode(page))
-            for old in deleted:
-                total.change(self._page_key(old), None)
-        return ActorCommit(calls, total) if calls else None
-
-    def _page_key(self, number: int) -> bytes:
-        return self._prefix + b"answers/%012d" % number
+            if outcome is not None:
+                outcomes.add(call.id, outcome)
+        return calls, total
 
     def _batch(self, fields: Changes, entries: maps.Changes) -> WriteBatch:
         batch = WriteBatch()
@@ -270,9 +371,9 @@ def as_raisable(what: str, error: BaseException) -> BaseException:
     return instead
 
 
-def _copy_result(result: Any, encoded: bytes) -> Any:
-    """A copy of the result, because later calls may change the original."""
+def _pickled(value: Any) -> bytes:
+    """The value's bytes; none if it cannot be stored."""
     try:
-        return loads(encoded or dumps_local(result))
-    except Exception:  # noqa: BLE001  Ray may be able to send what cannot be stored
-        return result
+        return dumps_local(value)
+    except Exception:  # noqa: BLE001  the user's classes may raise anything
+        return b""

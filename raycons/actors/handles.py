@@ -403,7 +403,8 @@ class DurableMethod:
         if self._options:
             call = call.options(**self._options)
         caller, number, previous = actor._next_call()
-        asked = CallHeader(actor._label, self._name, self._key, caller, number, previous)
+        retries = bool(self._options.get("retry_exceptions"))
+        asked = CallHeader(actor._label, self._name, self._key, caller, number, previous, retries)
         try:
             return call.remote(encode_header(asked), *arguments, **named)
         except Exception:  # an argument that cannot be pickled, for example

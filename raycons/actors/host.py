@@ -42,6 +42,8 @@ class CallHeader(msgspec.Struct, frozen=True, array_like=True):
     caller: str
     number: int
     previous: int  # the number of the caller's previous call
+    # Whether Ray may repeat the call if it raises. Older callers do not say.
+    retries_errors: bool = True
 
 
 encode_header = msgspec.msgpack.Encoder().encode
@@ -78,9 +80,8 @@ class Host:
 
     async def call(self, asked: bytes, /, *arguments: Any, **named: Any) -> Any:
         """Run a method once, and return its answer; `asked` is an encoded `CallHeader`."""
-        label, method, key, caller, number, previous = msgspec.structs.astuple(
-            _decode_header(asked)
-        )
+        header = _decode_header(asked)
+        label = header.label
         if label not in self._labels:
             if not self._origin.is_stored_as(label, file=""):
                 raise BadArgument(
@@ -88,13 +89,12 @@ class Host:
                     f"not a {label}: choose another name for that one"
                 )
             self._labels.add(label)
-        place = CallId(caller, number)
-        id = CallId(f"={key}", 0) if key else place
         answer = asyncio.get_running_loop().create_future()
         if arguments or named:
             arguments, named = with_own_classes((arguments, named))
-        call, context = ActorCall(id, method, arguments, named), contextvars.copy_context()
-        self._runner.run(CallRequest(place, previous, call, answer, context))
+        id = CallId(header.caller, header.number)
+        call = ActorCall(id, header.method, arguments, named, header.key, header.retries_errors)
+        self._runner.run(CallRequest(call, header.previous, answer, contextvars.copy_context()))
         try:
             return portable_result(await answer, self._origin.module)
         except Superseded:

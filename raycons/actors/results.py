@@ -22,6 +22,9 @@ import msgspec
 
 from raycons.errors import Refused
 
+MAX_RESULTS = 10_000
+CALLER_BYTES = 24  # in a page, of a caller whose answers are dropped
+
 
 class CallId(NamedTuple):
     """Identifies a call, however often it arrives."""
@@ -52,13 +55,15 @@ class ResultCache:
     def __init__(
         self,
         *,
-        most: int = 10_000,
+        most: int = MAX_RESULTS,
         most_bytes: int = 16 << 20,
+        most_pages: int = MAX_RESULTS,
         most_callers: int = 100_000,
         most_callers_of_page: int = 10_000,
     ) -> None:
         self._most = most
         self._most_bytes = most_bytes
+        self._most_pages = most_pages
         self._most_callers = most_callers
         self._most_callers_of_page = most_callers_of_page
         self._pages: deque[_PageInfo] = deque()
@@ -73,6 +78,10 @@ class ResultCache:
         for number, page in pages:
             self._horizon = max(self._horizon, page.horizon)
             self._index_page(number, page)
+
+    def get(self, call: CallId) -> bytes | None:
+        """The answer to a call; None if the call is new, or its answer was dropped."""
+        return self._answers.get(call)
 
     def find(self, call: CallId) -> bytes | None:
         """The answer to a call; None if the call is new. Raises Refused if it was dropped."""
@@ -95,7 +104,7 @@ class ResultCache:
         large = self._bytes + sum(len(answer) for _, answer in answers) - self._most_bytes
         over: dict[str, int] = {}
         deleted = []
-        while self._pages and (many > 0 or large > 0):
+        while self._pages and (many > 0 or large > 0 or len(self._pages) >= self._most_pages):
             oldest = self._pages.popleft()
             deleted.append(oldest.number)
             many -= len(oldest.calls)

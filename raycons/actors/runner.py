@@ -45,9 +45,8 @@ EXIT_GRACE_S = 0.5  # for errors to reach the callers before the process ends
 class CallRequest(NamedTuple):
     """A call as it arrives."""
 
-    place: CallId  # among the calls of its caller
-    previous: int  # the number of the caller's previous call
     call: ActorCall
+    previous: int  # the number of the caller's previous call
     answer: asyncio.Future[Any]  # of Ray's event loop
     context: contextvars.Context | None = None  # in which Ray knows the id of its task
 
@@ -110,7 +109,7 @@ class ActorRunner:
             self._enqueue(self._arrived.popleft())
 
     def _enqueue(self, request: CallRequest) -> None:
-        """Queue a new call. One that is repeated keeps its place in the order, but does not run."""
+        """Queue a call. One with an answer keeps its place in the order, but does not run."""
         call: ActorCall | None = request.call
         id = request.call.id
         if id in self._waiting:
@@ -118,7 +117,7 @@ class ActorRunner:
             call = None
         else:
             try:
-                answer = self._actor.answers.find(id)
+                answer = self._actor.find_answer(request.call)
                 if answer is None:
                     self._waiting[id] = [request]
                 else:
@@ -128,16 +127,16 @@ class ActorRunner:
             except Exception as error:  # noqa: BLE001  the caller gets it
                 call = None
                 _set_results([(request, None, error)])
-        place, previous = request.place, request.previous
-        if self._actor.answers.has_run(CallId(place.caller, previous)):
+        previous = request.previous
+        if request.call.is_retry or self._actor.has_run(CallId(id.caller, previous)):
             previous = 0
-        if place.number < self._early_us and self._order.is_late(place):
+        if id.number < self._early_us and self._order.is_late(id):
             self._last_late = self._last_arrival
-        ready, wait_s = self._order.arrived(place, previous, call)
+        ready, wait_s = self._order.arrived(id, previous, call)
         self._run(ready)
         if not ready:
             arrived = self._last_arrival
-            self._loop.call_later(wait_s, self._release, place, previous, wait_s, arrived)
+            self._loop.call_later(wait_s, self._release, id, previous, wait_s, arrived)
 
     def _release(self, place: CallId, previous: int, wait_s: float, arrived: float) -> None:
         """Run a call although the one before it is missing.
@@ -218,8 +217,9 @@ class ActorRunner:
                 f"durable actor {self._name!r} was restarted while {running.method} was running, "
                 "so this call changed none of its fields"
             )
-            requests = self._waiting.pop(running.id, [])
-            _set_results([(request, None, error) for request in requests])
+            same = [call for call in self._methods.queue() if call.key and call.key == running.key]
+            for call in running, *same:  # these would hang, too
+                _set_results([(each, None, error) for each in self._waiting.pop(call.id, [])])
         self._loop.call_later(EXIT_GRACE_S, os._exit, 1)
 
     def _ray_task_ids(self, call: ActorCall) -> list[str]:
@@ -233,7 +233,7 @@ class ActorRunner:
             for request in requests:
                 if _ray_task_id(request) != cycle.task:
                     continue
-                if len(requests) == 1:  # else others wait for the same call, by its key
+                if len(requests) == 1:  # else Ray has sent the same call again
                     if not self._methods.cancel_call(call):
                         return
                     del self._waiting[call.id]

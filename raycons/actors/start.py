@@ -18,6 +18,8 @@ from raycons.actors import maps
 from raycons.actors.core import ActorCore
 from raycons.actors.defaults import default_parameters
 from raycons.actors.storage import (
+    ANSWERS,
+    OUTCOMES,
     ActorMetadata,
     ActorStorage,
     MapEntries,
@@ -79,7 +81,12 @@ async def start_actor(
             break
     try:
         if state is not None and state.made:
-            stored = await asyncio.gather(storage.fields(), storage.result_pages(), storage.maps())
+            stored = await asyncio.gather(
+                storage.fields(),
+                storage.result_pages(ANSWERS),
+                storage.maps(),
+                storage.result_pages(OUTCOMES),
+            )
             batch = await run_first(lambda: actor.load(state, plan.version, *stored))
         else:
             batch = await run_first(lambda: actor.create(arguments, named))

@@ -1,10 +1,11 @@
 """Stores the state of a durable actor in the cluster's key-value store.
 
-    raycons/actors/NAME/head             its class, its incarnation, and where it runs
-    raycons/actors/NAME/file             the source file of the class
-    raycons/actors/NAME/fields/FIELD     a field
-    raycons/actors/NAME/maps/MAP/KEY     an entry of a map
-    raycons/actors/NAME/answers/NUMBER   the answers of one commit (`result_pages`)
+    raycons/actors/NAME/head              its class, its incarnation, and where it runs
+    raycons/actors/NAME/file              the source file of the class
+    raycons/actors/NAME/fields/FIELD      a field
+    raycons/actors/NAME/maps/MAP/KEY      an entry of a map
+    raycons/actors/NAME/answers/NUMBER    the answers of one commit (`results`)
+    raycons/actors/NAME/outcomes/NUMBER   those of the calls that changed nothing (`outcomes`)
 
 Two copies of an actor can run at once, because Ray starts a new one when it cannot reach the other.
 Each copy writes the head when it starts, and its commits only succeed while that head is unchanged.
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from raycons.kv.blocking import Kv
 
 ROOT = "raycons/actors/"
+ANSWERS, OUTCOMES = b"answers/", b"outcomes/"
 
 _decode_page = msgspec.msgpack.Decoder(ResultPage).decode
 
@@ -93,6 +95,12 @@ class WriteBatch(msgspec.Struct):
         self.deletes = {key for key in self.deletes if not key.startswith(prefix)}
         self.ranges.append(prefix)
 
+    def add_page(self, prefix: bytes, number: int, page: ResultPage, deleted: list[int]) -> None:
+        """Put a page of results, and delete the pages that it displaces."""
+        self.change(prefix + b"%012d" % number, msgspec.msgpack.encode(page))
+        for old in deleted:
+            self.change(prefix + b"%012d" % old, None)
+
     def add(self, later: WriteBatch) -> None:
         """Add the changes of a later batch."""
         for prefix in later.ranges:
@@ -115,7 +123,7 @@ class ActorStorage:
         self.prefix = actor_prefix(name)
         self._kv = kv
         self._head = self.prefix + b"head"
-        self._answers = self.prefix + b"answers/"
+        self._results = (self.prefix + ANSWERS, self.prefix + OUTCOMES)
         self._written = 0  # the revision of the head that this copy wrote
 
     async def metadata(self) -> ActorMetadata | None:
@@ -145,9 +153,9 @@ class ActorStorage:
         found = await self._kv.range(prefix=start)
         return {entry.key[len(start) :].decode(): entry.value or b"" for entry in found}
 
-    async def result_pages(self) -> list[tuple[int, ResultPage]]:
-        """All pages of answers."""
-        start = self._answers
+    async def result_pages(self, which: bytes) -> list[tuple[int, ResultPage]]:
+        """All pages of ANSWERS, or of OUTCOMES."""
+        start = self.prefix + which
         return [
             (int(entry.key[len(start) :]), _decode_page(entry.value or b""))
             async for entry in self._kv.scan(prefix=start)
@@ -174,7 +182,7 @@ class ActorStorage:
         if head is not None:
             txn.then(kv.op.put(self._head, msgspec.msgpack.encode(head)))
         # Some actors replace old answers in each commit, which frees nothing.
-        deletes_data = any(not key.startswith(self._answers) for key in batch.deletes)
+        deletes_data = any(not key.startswith(self._results) for key in batch.deletes)
         if head is not None or batch.ranges or deletes_data:
             allow_on_full_disk(txn)
         done = await txn.commit(timeout=COMMIT_S)

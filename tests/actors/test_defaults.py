@@ -11,7 +11,7 @@ import pydantic
 import pytest
 
 from raycons.actors import maps
-from tests.actors.test_state import Program
+from tests.actors.program import Program
 
 
 class Old:

@@ -234,6 +234,6 @@ def test_changes_of_a_thread_are_stored_without_a_call(monkeypatch: pytest.Monke
     running._ended.get(timeout=SOON_S)
     commit = running._actor.next_commit()
     assert commit is not None
-    assert commit.batch.puts == {b"actor/fields/count": pickle.dumps(100, 5)}
+    assert commit.batch.puts[b"actor/fields/count"] == pickle.dumps(100, 5)
     assert isinstance(running.call("fail_later")[0], ValueError)
     assert running.call("look") == [(100, "opened")]

@@ -53,7 +53,7 @@ async def opened_again(run_first: RunOnMethodThread) -> tuple[ActorCore, Any]:
 async def call(running: ActorRunner, number: int, caller: str = "me") -> list[int]:
     id = CallId(caller, number)
     answer = asyncio.get_running_loop().create_future()
-    running.run(CallRequest(id, number - 1, ActorCall(id, "add", (number,), {}), answer))
+    running.run(CallRequest(ActorCall(id, "add", (number,), {}), number - 1, answer))
     return await answer  # type: ignore[no-any-return]
 
 

@@ -16,56 +16,9 @@ import pydantic.v1
 import pytest
 
 from raycons.actors import maps
-from raycons.actors.core import ActorCall, ActorCore
-from raycons.actors.results import CallId
-from raycons.actors.storage import ActorMetadata, class_label
-from raycons.client.settings import ClientSettings
 from raycons.errors import BadArgument
-from tests.actors.test_core import PREFIX, Disk
-
-
-class Program:
-    """Runs an actor, and starts it again from what was stored."""
-
-    def __init__(self, make: Callable[[], type], *arguments: Any) -> None:
-        self.disk = Disk()
-        self.make = make  # creates the class, as each process does
-        self.kind = make()
-        self.actor = self.open()
-        assert self.disk.commit(0, self.actor.create(arguments, {}))
-
-    def open(self) -> ActorCore:
-        cache = maps.MapCache(self.disk, 10**6)
-        maps.install_cache(cache)
-        return ActorCore(self.kind, PREFIX, cache, ClientSettings())
-
-    def call(self, method: str, *arguments: Any) -> Any:
-        call = ActorCall(CallId("a", 1), method, arguments, {})
-        self.actor.run(call)
-        if call.error is not None:
-            raise call.error
-        commit = self.actor.next_commit()
-        assert commit is not None
-        assert self.disk.commit(0, commit.batch)
-        return call.result
-
-    def restart(self, make: Callable[[], type] | None = None, version: int = 0) -> None:
-        self.kind = (make or self.make)()
-        self.actor = self.open()
-        cut = len(PREFIX + b"fields/")
-        fields = {
-            key[cut:].decode(): self.disk.pairs[key] for key in self.disk.below(PREFIX + b"fields/")
-        }
-        head = ActorMetadata(
-            kind=class_label(self.kind),
-            version=0,
-            parameters=[],
-            epoch=1,
-            made=True,
-            host="",
-            pid=0,
-        )
-        assert self.disk.commit(0, self.actor.load(head, version, fields, [], []))
+from tests.actors.program import Program
+from tests.actors.test_core import PREFIX
 
 
 @pytest.fixture(autouse=True)
