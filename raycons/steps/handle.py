@@ -126,10 +126,13 @@ class StepResultStore:
         origin = origin_of(step)
         stored = _StepRecord(str(origin), data, file=origin.file)
         if len(data) > self._part_bytes - 1024:  # the record has other fields
-            # First delete the parts that a program left if it died here.
-            await kv.delete_range(prefix=key + b"/", holding=holding)
+            # First delete the parts that other programs left if they died here. Ours stay: this may
+            # be a retry, and the record may already refer to them. "0" comes after "/".
+            own = key + b"/%d" % token
+            await kv.delete_range(start=key + b"/", end=own + b"/", holding=holding)
+            await kv.delete_range(start=own + b"0", end=key + b"0", holding=holding)
             put = partial(kv.put, holding=holding)
-            count = await put_parts(put, key + b"/%d/" % token, data, self._part_bytes)
+            count = await put_parts(put, own + b"/", data, self._part_bytes)
             stored = _StepRecord(str(origin), b"", token, count, origin.file)
         await kv.put(key, msgspec.msgpack.encode(stored), holding=holding)
         await archived(self._client)

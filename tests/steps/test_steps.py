@@ -1,16 +1,21 @@
-"""A step's result counts though its lease ended, on a cluster in one process."""
+"""A step's result counts despite faults, on a cluster in one process."""
 
 from __future__ import annotations
 
 import asyncio
+from unittest import mock
 
 import msgspec
+import pytest
 
+from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
+from raycons.kv.handle import AsyncKv
 from raycons.locks.handles import AsyncLock
 from raycons.machines.contract import Command
 from raycons.machines.kv.coordination import RevokeLease
-from raycons.steps.handle import AsyncOnce, step_lock
+from raycons.steps import handle
+from raycons.steps.handle import AsyncOnce, StepResultStore, step_lock
 from tests.client.cluster import ADDRESSES, Cluster
 
 
@@ -41,3 +46,30 @@ def test_a_finished_step_does_not_run_again_though_another_program_had_begun_it(
     asyncio.run(attempt(taken=False))
     asyncio.run(attempt(taken=True))
     assert len(runs) == 2
+
+
+def test_a_large_result_that_is_stored_again_stays_readable() -> None:
+    """As after a write with an unknown outcome: others may have used the result by then."""
+
+    async def store_twice() -> None:
+        cluster = Cluster()
+        cluster.version = 3
+        client = AsyncClient(
+            cluster.transport, ADDRESSES, settings=ClientSettings(max_value_bytes=2000)
+        )
+        results, kv, result = StepResultStore(client), AsyncKv(client, "bytes"), bytes(5000)
+        lock = AsyncLock(client.coordinator.claim_session, "a", step_lock("a"))
+        async with lock:
+            for token in 1, 50, 6:  # of programs that died
+                await kv.put(b"raycons/once/a/%d/0" % token, b"a part")
+            await results.store("a", bytes, result, lock, 5)
+            assert len(await kv.range(prefix="raycons/once/a/", keys_only=True)) == 3
+            with mock.patch.object(handle, "put_parts", side_effect=asyncio.CancelledError):
+                with pytest.raises(asyncio.CancelledError):  # this program dies, too
+                    await results.store("a", bytes, result, lock, 5)
+        found = await results.find("a", bytes)
+        assert found is not None
+        assert found.value() == result
+        await client.close()
+
+    asyncio.run(store_twice())
