@@ -2,6 +2,7 @@
 
 handles             `@raycons.durable`, and the handle of an actor
 classes             which classes can be durable
+edits               warns of a class that was edited without a new version
 finding             finds or starts the Ray actor
 listing             lists, restarts and deletes durable actors
 host                the Ray actor
@@ -12,6 +13,8 @@ methods             the thread that runs the methods
 order               keeps the order of each caller's calls
 results             the latest results, which deduplicate repeated calls
 outcomes            the same for calls that changed nothing
+codec               pickles the state, with links to the actor
+unloadable          stands in for a stored field that does not load
 fields              finds the fields that a call changed
 attributes          where an object keeps them
 class_attributes    the same for attributes of the class

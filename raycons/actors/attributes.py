@@ -6,13 +6,18 @@ object creates such attributes in `__restore__`.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dis import get_instructions
-from inspect import getmembers, isfunction
-from types import BuiltinFunctionType, MemberDescriptorType
+from functools import cached_property
+from inspect import getmembers, isfunction, unwrap
+from types import BuiltinFunctionType, CodeType, MemberDescriptorType
 from typing import Any
 
 from raycons.errors import BadArgument
+
+log = logging.getLogger(__name__)
 
 _ABSENT = object()
 
@@ -38,6 +43,8 @@ class ObjectAttributes:
         }
         self._restored: set[str] = set()  # the unstored attributes that `__restore__` creates
         self._may_hide = hasattr(type(of), "__getattr__")
+        self._size = -1  # the number of attributes when `warn_of_lost_state` last looked
+        self._has_warned = False
 
     def current(self) -> Mapping[str, Any]:
         """The attributes. Those that begin with an underscore do not count, unless `is_stored`."""
@@ -94,6 +101,43 @@ class ObjectAttributes:
                 if value is not before.get(name, _ABSENT):
                     self._restored.add(name)
 
+    def warn_of_lost_state(self) -> None:
+        """Warn once if the object has an attribute that is neither stored nor restored."""
+        size = len(getattr(self._object, "__dict__", ()))
+        if size == self._size or self._has_warned:
+            return
+        self._size, kind = size, type(self._object)
+        names = self._transient().keys() | _filled_private_slots(self._object)
+        lost = sorted(
+            name
+            for name in names - self._restored
+            if not (_is_special(name) or isinstance(getattr(kind, name, None), cached_property))
+            and name not in self._names_in_restore
+        )
+        if lost:
+            self._has_warned = True
+            log.warning(
+                "event=not-stored class=%s attributes=%s reason=names that begin with an "
+                "underscore are lost at a restart; rename them, or create them in __restore__",
+                kind.__name__,
+                ",".join(lost),
+            )
+
+    @cached_property
+    def _names_in_restore(self) -> set[str]:
+        """The names in `__restore__` and the methods that it calls.
+
+        It may assign the same object as `__init__`, such as None, which `restore` cannot see.
+        """
+        names: set[str] = set()
+        codes = _code_of(type(self._object), "__restore__")
+        for code in codes:  # the loop appends to it
+            codes += [each for each in code.co_consts if isinstance(each, CodeType)]
+            for name in {*code.co_names, *(c for c in code.co_consts if type(c) is str)} - names:
+                names.add(name)
+                codes += _code_of(type(self._object), name)
+        return names
+
     def check_not_hidden(self) -> None:
         """Raise BadArgument if `__getattr__` finds a public attribute in an unstored one.
 
@@ -129,6 +173,23 @@ def builtin_base(kind: type) -> type | None:
         if isinstance(vars(base).get("__new__"), BuiltinFunctionType):
             return base
     return None
+
+
+def _code_of(kind: type, method: str) -> list[CodeType]:
+    """The code of a method, and of those that it overrides."""
+    functions = filter(isfunction, (vars(cls).get(method) for cls in kind.__mro__))
+    return [each.__code__ for each in map(unwrap, functions) if isfunction(each)]
+
+
+def _filled_private_slots(of: Any) -> set[str]:
+    names = set()
+    for cls in type(of).__mro__:
+        for name, slot in vars(cls).items():
+            if name[0] == "_" and isinstance(slot, MemberDescriptorType):
+                with suppress(AttributeError):  # the slot is empty
+                    slot.__get__(of)
+                    names.add(name)
+    return names
 
 
 def _is_special(name: str) -> bool:

@@ -17,13 +17,11 @@ from collections import deque
 from types import ModuleType
 from typing import NamedTuple
 
+from raycons.actors.codec import FIXED, StateCodec
 from raycons.actors.maps import Map
-from raycons.serialization.pickles import dumps_by_name, dumps_local, loads
+from raycons.serialization.pickles import dumps_by_name
 
 log = logging.getLogger(__name__)
-
-# Values of these types are immutable, so the same object has the same bytes.
-FIXED = frozenset({int, float, str, bytes, bool, type(None), complex})
 
 # A larger attribute is taken for a constant, because it would be pickled after each call.
 MAX_BYTES = 4 << 10
@@ -43,8 +41,9 @@ class _AttributeSnapshot(NamedTuple):
 class ClassAttributes:
     """The public attributes of a class, and of those that it inherits from."""
 
-    def __init__(self, kind: type, max_value_bytes: int) -> None:
-        self._kind = kind
+    def __init__(self, codec: StateCodec, max_value_bytes: int) -> None:
+        self._codec = codec
+        self._kind = kind = type(codec.actor)
         self._max_value_bytes = max_value_bytes
         self._classes: dict[str, type] = {}
         for cls in reversed(kind.__mro__):
@@ -66,10 +65,15 @@ class ClassAttributes:
     def __contains__(self, name: str) -> bool:
         return name in self._seen
 
-    def load(self, name: str, data: bytes) -> None:
+    def get(self, name: str) -> object:
+        """The present value of an attribute; None if there is none."""
+        seen = self._seen.get(name)
+        return None if seen is None else vars(seen.cls).get(seen.attribute)
+
+    def load(self, name: str, value: object, data: bytes) -> None:
         """Set an attribute to its stored value."""
         label, _, attribute = name.partition(".")
-        self._set(name, self._classes.get(label, self._kind), attribute, data)
+        self._set(name, self._classes.get(label, self._kind), attribute, value, data)
 
     def changes(self) -> dict[str, bytes | None]:
         """The differences from the last call; see `FieldTracker.changes`."""
@@ -80,7 +84,7 @@ class ClassAttributes:
             value = vars(cls).get(attribute, _ABSENT)
             if value is last and stored is None:
                 continue
-            data = None if value is _ABSENT else self._encode(name, value)
+            data = None if value is _ABSENT else self._encode(name, value, stored)
             if data != stored or stored is None:
                 changed[name] = data
         while self._dropped:
@@ -109,16 +113,14 @@ class ClassAttributes:
             elif stored is None:
                 setattr(cls, attribute, last)
             else:
-                self._set(name, cls, attribute, stored)
+                value = self._codec.loads(stored)
+                self._set(name, cls, attribute, value, self._codec.as_loaded(value, stored))
         return bool(changes)
 
-    def _set(self, name: str, cls: type, attribute: str, data: bytes) -> None:
-        value = loads(data)
+    def _set(self, name: str, cls: type, attribute: str, value: object, data: bytes) -> None:
         setattr(cls, attribute, value)
-        fixed = type(value) in FIXED
-        # Equal values may pickle to other bytes in another process, which would look like a change.
         self._seen[name] = _AttributeSnapshot(
-            cls, attribute, value, None if fixed else dumps_local(value)
+            cls, attribute, value, None if type(value) in FIXED else data
         )
 
     def _find_new(self) -> None:
@@ -137,17 +139,18 @@ class ClassAttributes:
             self._seen[name] = _AttributeSnapshot(cls, attribute, value, None)
             return
         try:
-            data = dumps_by_name(value, MAX_BYTES)
+            dumps_by_name(value, MAX_BYTES)
+            data = self._codec.dumps(value)
         except Exception:  # noqa: BLE001  a large table, a lock, or a lambda
             del self._seen[name]
             self._constants[name] = cls, attribute, _length(value)
         else:
             self._seen[name] = _AttributeSnapshot(cls, attribute, value, data)
 
-    def _encode(self, name: str, value: object) -> bytes | None:
+    def _encode(self, name: str, value: object, stored: bytes | None) -> bytes | None:
         """The value's bytes; None if it cannot be stored, as a cache of connections."""
         try:
-            data = dumps_local(value)
+            data = self._codec.dumps_checked(value, stored)
         except Exception as error:  # noqa: BLE001  the user's classes may raise anything
             reason = str(error)
         else:

@@ -16,6 +16,7 @@ Rules of this file
 
 from __future__ import annotations
 
+import pickle
 import sys
 from collections import deque
 from collections.abc import Coroutine, Iterable, Mapping
@@ -26,6 +27,7 @@ import msgspec
 
 from raycons.actors import maps
 from raycons.actors.class_attributes import is_class_attribute
+from raycons.actors.codec import FIXED, StateCodec
 from raycons.actors.defaults import missing_fields
 from raycons.actors.fields import Changes, FieldTracker
 from raycons.actors.outcomes import RAISED, RETURNED, UNKNOWN, Outcomes
@@ -37,8 +39,6 @@ from raycons.serialization.pickles import dumps_local, loads
 
 RESULT_OVERHEAD_BYTES = 64  # of each stored answer
 NOBODY = CallId("", 0)  # in place of a call, for what changed between calls
-
-_FIXED = frozenset({int, float, str, bytes, bool, type(None)})  # a later call cannot change these
 
 
 class ActorCall(msgspec.Struct, eq=False):
@@ -88,7 +88,8 @@ class ActorCore:
         self._limits = limits
         self._most_bytes = limits.max_transaction_bytes * 3 // 4  # of one commit
         self._object: Any = object.__new__(kind)
-        self._fields = FieldTracker(self._object, limits.max_value_bytes)
+        cache.codec = StateCodec(self._object)
+        self._fields = FieldTracker(cache.codec, limits.max_value_bytes)
         self._ended: deque[ActorCall] = deque()  # calls that wait for their commit
         self._uncommitted: dict[str, bytes] = {}  # the answers of those with a key
         self._committing: list[str] = []  # the keys in the last commit
@@ -98,8 +99,7 @@ class ActorCore:
     def create(self, arguments: tuple[Any, ...], named: Mapping[str, Any]) -> WriteBatch:
         """Create a new actor; returns its first state."""
         self._object.__init__(*arguments, **named)
-        self._fields.restore()
-        return self._first_batch()
+        return self._first_batch("__init__")
 
     def load(
         self,
@@ -117,17 +117,20 @@ class ActorCore:
         self.answers.load(answers)
         self._outcomes.load(outcomes)
         self._cache.cleared += set(all_maps) - maps.restored  # no field refers to them any more
-        if head.version != version and hasattr(self._kind, "__upgrade__"):
+        upgrades = head.version != version and hasattr(self._kind, "__upgrade__")
+        if upgrades:
             self._object.__upgrade__(head.version)
+        self._fields.check_loaded()
         for name, value in missing_fields(self._object, known=head.parameters):
             self._fields.put(name, value)
-        self._fields.restore()
-        return self._first_batch()
+        return self._first_batch("__upgrade__" if upgrades else "__restore__")
 
-    def _first_batch(self) -> WriteBatch:
+    def _first_batch(self, method: str) -> WriteBatch:
+        self._fields.restore()
+        self._fields.warn_of_lost_state()
         fields, entries = self._fields.changes(), self._cache.changes()
         batch = self._batch(fields, entries)
-        self._check_size("__init__", batch)
+        self._check_size(method, batch)
         self._fields.accept_changes(fields)
         self._cache.accept_changes(entries)
         self._cache.committed(entries)  # no call runs before they are stored
@@ -204,6 +207,7 @@ class ActorCore:
                 batch.size_bytes += len(call.answer)
             self._check_size(call.method, batch)
             self._set_result(call, result)
+            self._fields.warn_of_lost_state()
         except BaseException as error:  # noqa: BLE001  the caller raises it
             self.fail(call, error)
             return
@@ -220,12 +224,12 @@ class ActorCore:
     def _set_result(self, call: ActorCall, result: Any) -> None:
         """Give a call a copy of its result, because later calls may change the original."""
         call.result, data = result, call.answer
-        if type(result) not in _FIXED:
+        if type(result) not in FIXED:
             data = data or _pickled(result)
             with suppress(Exception):  # Ray may be able to send what cannot be stored
                 call.result = loads(data)
         elif not data and sys.getsizeof(result) <= self._outcomes.most_bytes:
-            data = _pickled(result)
+            data = pickle.dumps(result, pickle.HIGHEST_PROTOCOL)
         if not call.answer:
             call.outcome = self._outcome(RETURNED, data)
 
@@ -354,6 +358,12 @@ class ActorCore:
                 f"{method} adds a Map key that takes {longest} bytes, but at most "
                 f"{self._limits.max_key_bytes} are allowed; nothing was changed: shorten or hash "
                 "it"
+            )
+        if batch.size_bytes > self._most_bytes and method == "__upgrade__":
+            raise BadArgument(
+                f"the migration in __upgrade__ is too large: it changes about {batch.size_bytes} "
+                f"bytes, but may change at most {self._most_bytes}; nothing was changed: convert "
+                "the entries of a large Map when they are used, or in several later calls"
             )
         if batch.size_bytes > self._most_bytes:
             raise BadArgument(

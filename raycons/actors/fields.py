@@ -9,9 +9,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from raycons.actors.attributes import ObjectAttributes
-from raycons.actors.class_attributes import FIXED, ClassAttributes, is_class_attribute
-from raycons.errors import BadArgument
-from raycons.serialization.pickles import dumps_local, loads
+from raycons.actors.class_attributes import ClassAttributes, is_class_attribute
+from raycons.actors.codec import FIXED, StateCodec
+from raycons.actors.unloadable import UnloadableField
+from raycons.errors import BadArgument, NotApplied, OutcomeUnknown
 
 _ABSENT = object()
 
@@ -21,22 +22,46 @@ Changes = dict[str, bytes | None]  # None: the field was deleted
 class FieldTracker:
     """The stored fields of one object and its class."""
 
-    def __init__(self, of: Any, max_value_bytes: int) -> None:
+    def __init__(self, codec: StateCodec, max_value_bytes: int) -> None:
+        of, self._codec = codec.actor, codec
         self._kind = type(of).__name__
         self._attributes = ObjectAttributes(of)
-        self._shared = ClassAttributes(type(of), max_value_bytes)
+        self._shared = ClassAttributes(codec, max_value_bytes)
         self._max_value_bytes = max_value_bytes
         self._stored: dict[str, bytes] = {}
         self._last: dict[str, Any] = {}  # the last values of immutable types
+        self._unloadable: dict[str, UnloadableField] = {}
 
     def load(self, stored: Mapping[str, bytes]) -> None:
-        """Set the fields to the stored values."""
-        for name, data in stored.items():
-            if is_class_attribute(name):
-                self._shared.load(name, data)
-            else:
-                self._set(name, data)
+        """Set the fields to the stored values, as far as they load; see `check_loaded`."""
+        left = stored
+        # A value that refers to the actor may need another field to load.
+        while 0 < len(errors := self._load_each(left)) < len(left):
+            left = {name: stored[name] for name in errors}
+        for name, error in errors.items():
+            self._unloadable[name] = UnloadableField(self._label(name), error)
+            self._set(name, self._unloadable[name], stored[name])
         self._attributes.add_missing()
+
+    def _load_each(self, stored: Mapping[str, bytes]) -> dict[str, Exception]:
+        """Set the fields that load; returns the errors of the others."""
+        errors = {}
+        for name, data in stored.items():
+            try:
+                value = self._codec.loads(data)
+            except (NotApplied, OutcomeUnknown):  # of a handle; the next start may succeed
+                raise
+            except Exception as error:  # noqa: BLE001  the user's classes may raise anything
+                errors[name] = error
+            else:
+                self._set(name, value, self._codec.as_loaded(value, data))
+        return errors
+
+    def check_loaded(self) -> None:
+        """Raise BadArgument for a field that did not load, unless it was deleted or replaced."""
+        for name, field in self._unloadable.items():
+            if field is self._attributes.current().get(name) or field is self._shared.get(name):
+                UnloadableField.refuse(field)
 
     def put(self, name: str, value: Any) -> None:
         """Set a field of the object, unless it has slots alone, and none of this name."""
@@ -46,6 +71,10 @@ class FieldTracker:
     def restore(self) -> None:
         """Have the object create the attributes that are not stored."""
         self._attributes.restore()
+
+    def warn_of_lost_state(self) -> None:
+        """See `ObjectAttributes.warn_of_lost_state`."""
+        self._attributes.warn_of_lost_state()
 
     def changes(self) -> Changes:
         """The differences from the stored fields; call `accept_changes` or `undo_changes` next.
@@ -94,17 +123,19 @@ class FieldTracker:
             value = present.get(name, _ABSENT)
             if name in self._last and value is self._last[name]:
                 continue
-            if value is _ABSENT or not _pickles_to(value, data):
-                self._set(name, data)
+            if value is _ABSENT or not self._pickles_to(value, data):
+                value = self._codec.loads(data)
+                self._set(name, value, self._codec.as_loaded(value, data))
                 changed = True
         return changed
 
-    def _set(self, name: str, data: bytes) -> None:
-        value = loads(data)
-        self._attributes.put(name, value)
-        self._remember(name, value)
-        # Equal values may pickle to other bytes in another process, which would look like a change.
-        self._stored[name] = data if name in self._last else dumps_local(value)
+    def _set(self, name: str, value: Any, data: bytes) -> None:
+        if is_class_attribute(name):
+            self._shared.load(name, value, data)
+        else:
+            self._attributes.put(name, value)
+            self._remember(name, value)
+            self._stored[name] = data
 
     def _remember(self, name: str, value: Any) -> None:
         if type(value) in FIXED:
@@ -113,25 +144,25 @@ class FieldTracker:
             self._last.pop(name, None)
 
     def _encode(self, name: str, value: Any) -> bytes:
-        what = f"field {name!r} of {self._kind}"
         try:
-            data = dumps_local(value)
+            data = self._codec.dumps_checked(value, self._stored.get(name))
         except Exception as error:
             raise BadArgument(
-                f"{what} cannot be stored ({error}); nothing was changed: if it need not outlive "
-                f"the process, name it _{name}, and create it in __restore__"
+                f"{self._label(name)} cannot be stored ({error}); nothing was changed: if it need "
+                f"not outlive the process, name it _{name}, and create it in __restore__"
             ) from error
         if len(data) > self._max_value_bytes:
             raise BadArgument(
-                f"{what} has {len(data)} bytes; at most {self._max_value_bytes} are allowed, and "
-                "nothing was changed: keep a large dictionary in a raycons.Map"
+                f"{self._label(name)} has {len(data)} bytes; at most {self._max_value_bytes} are "
+                "allowed, and nothing was changed: keep a large dictionary in a raycons.Map"
             )
         return data
 
+    def _pickles_to(self, value: Any, data: bytes) -> bool:
+        try:
+            return self._codec.dumps(value) == data
+        except Exception:  # noqa: BLE001  whatever it is, it is not what was stored
+            return False
 
-def _pickles_to(value: Any, data: bytes) -> bool:
-    """Whether the value pickles to `data`."""
-    try:
-        return dumps_local(value) == data
-    except Exception:  # noqa: BLE001  whatever it is, it is not what was stored
-        return False
+    def _label(self, name: str) -> str:
+        return f"field {name[1:] if is_class_attribute(name) else name!r} of {self._kind}"

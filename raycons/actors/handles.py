@@ -31,6 +31,7 @@ from typing import Any, Generic, NoReturn, TypeVar, overload
 
 import raycons
 from raycons.actors.classes import callable_methods, check_class, check_option, method_options
+from raycons.actors.edits import warn_if_edited
 from raycons.actors.finding import find_host, running_host
 from raycons.actors.host import CONCURRENCY, CallHeader, Host, encode_header
 from raycons.actors.storage import class_label
@@ -46,6 +47,7 @@ from raycons.forks import refuse_fork
 from raycons.formatting import brief
 from raycons.member.runtime.lookup import call_in_thread, ray_connection_id
 from raycons.numeric import whole_number
+from raycons.serialization.class_code import note_statement
 from raycons.serialization.classes import register_class
 from raycons.serialization.pickles import dumps_by_value
 
@@ -206,6 +208,7 @@ class DurableClass(Generic[T]):
                 **named,
             )
         )
+        warn_if_edited(host, name, kind, version)
         names, calls = tuple(callable_methods(kind)), method_options(kind)
         return DurableActor(cluster, name, class_label(kind), names, host, version, calls)
 
@@ -452,5 +455,6 @@ def durable_class(kind: Any, version: int, options: dict[str, Any]) -> DurableCl
         raise BadArgument(
             f"version is {version!r}; expected a whole number that increases with each change"
         )
+    note_statement(kind)
     register_class(kind)  # its name now belongs to the decorated class
     return DurableClass(kind, number, {}).options(**options)

@@ -29,8 +29,8 @@ from typing import Any, Generic, Protocol, TypeVar
 
 import msgspec
 
+from raycons.actors.codec import FIXED, StateCodec, is_pickling_state
 from raycons.errors import BadArgument, RayconsError
-from raycons.serialization.pickles import dumps_local, loads
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -40,7 +40,6 @@ Changes = dict[bytes, bytes | None]  # new values by the stored key of the entry
 _DELETED = object()
 _CACHED = 100_000  # entries
 _CACHED_BYTES = 16 << 20
-_FIXED = frozenset({int, float, str, bytes, bool, type(None)})  # values that cannot change
 _MAX_NUMBER = 100  # bytes
 
 
@@ -60,6 +59,7 @@ class MapCache:
     """The entries of all maps of the actor, as far as calls have used them."""
 
     def __init__(self, entries: EntryReader, max_value_bytes: int) -> None:
+        self.codec = StateCodec()  # until the actor sets its own
         self._entries = entries
         self._max_value_bytes = max_value_bytes
         self._touched: dict[bytes, Any] = {}  # the values that this call has used, as objects
@@ -79,8 +79,8 @@ class MapCache:
         if stored_key in self._touched:
             return self._touched[stored_key]
         data = self._load(stored_key)
-        value = _DELETED if data is None else loads(data)
-        if type(value) not in _FIXED:
+        value = _DELETED if data is None else self.codec.loads(data)
+        if type(value) not in FIXED:
             self._touched[stored_key] = value
         return value
 
@@ -136,8 +136,9 @@ class MapCache:
         """The changes of this call. Raises BadArgument for a value that cannot be stored."""
         changed: Changes = {}
         for stored_key, value in self._touched.items():
-            data = None if value is _DELETED else self._encode(stored_key, value)
-            if data != self._load(stored_key):
+            stored = self._load(stored_key)
+            data = None if value is _DELETED else self._encode(stored_key, value, stored)
+            if data != stored:
                 changed[stored_key] = data
         return changed
 
@@ -180,11 +181,11 @@ class MapCache:
             self._whole.discard(oldest.partition(b"/")[0])
             self._known_bytes -= len(held or b"")
 
-    def _encode(self, stored_key: bytes, value: Any) -> bytes:
+    def _encode(self, stored_key: bytes, value: Any, stored: bytes | None) -> bytes:
         key = _key_at(stored_key)
         _pickling.into_map = True
         try:
-            data = dumps_local(value)
+            data = self.codec.dumps_checked(value, stored)
         except Exception as error:
             raise BadArgument(
                 f"the value of {key!r} in a Map cannot be stored ({error}); nothing was changed"
@@ -211,7 +212,11 @@ def install_cache(cache: MapCache) -> None:
 class Map(MutableMapping[K, V], Generic[K, V]):
     """A dictionary for a durable actor's state that scales to any number of keys.
 
-    Keys are strings, bytes, integers, or tuples of these. Iteration is in sorted order.
+    Keys are strings, bytes, integers, or tuples of these. Iteration is in sorted order, except for
+    tuples: those of one length with the same first elements are adjacent, but shorter elements come
+    first. Use `sorted` for them.
+
+    A map that leaves its actor, as a result, an argument or a pickle, becomes a dict.
     """
 
     __slots__ = ("_length", "_name")
@@ -222,10 +227,14 @@ class Map(MutableMapping[K, V], Generic[K, V]):
             self.update(items)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Pickle the map without its entries, as it is stored in a field."""
+        """Pickle the map's name and length for a field, and its entries for any other use."""
         if getattr(_pickling, "into_map", False):  # a restart would not find its entries
             raise BadArgument("a Map cannot hold another: use tuples as keys, such as (user, day)")
-        return _stored, (self._name, self._length)
+        if _cache is None or is_pickling_state():
+            return _stored, (self._name, self._length)
+        if not self._length:  # it may be the first value of another actor's field
+            return _stored, (_new_name(), 0)
+        return dict, (), None, None, iter(self.items())
 
     def __copy__(self) -> Map[K, V]:
         return Map(self)
@@ -255,6 +264,8 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         return _current_cache().has(self._stored_key(key))
 
     def __iter__(self) -> Iterator[K]:
+        if _cache is None and not self._length:
+            return  # an empty map stays one when it leaves its actor
         for stored_key in _current_cache().stored_keys(self._name.encode() + b"/"):
             yield _key_at(stored_key)
 
@@ -270,7 +281,7 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         self._begin()
 
     def _begin(self) -> None:
-        self._name = secrets.token_hex(6)
+        self._name = _new_name()
         self._length = 0
         if _cache is not None:
             _cache.add_map(self._name)
@@ -282,6 +293,10 @@ class Map(MutableMapping[K, V], Generic[K, V]):
 _ELSEWHERE = (
     "a Map works only inside its durable actor: return the values, or dict(...) of a small map"
 )
+
+
+def _new_name() -> str:
+    return secrets.token_hex(6)
 
 
 def _current_cache() -> MapCache:
@@ -296,14 +311,15 @@ _pickling = threading.local()
 
 def _stored(name: str, length: int) -> Map[Any, Any]:
     """Create a Map from its stored form."""
-    restored.add(name)
+    if is_pickling_state():
+        restored.add(name)
     made: Map[Any, Any] = Map.__new__(Map)
     made._name, made._length = name, length
     return made
 
 
 def encode_key(key: object) -> bytes:
-    """Encode the key as bytes with the same order.
+    """Encode the key as bytes, which have the same order unless it is a tuple.
 
     >>> sorted([300, -1, 2, -300], key=encode_key)
     [-300, -1, 2, 300]

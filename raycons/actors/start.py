@@ -90,16 +90,16 @@ async def start_actor(
             batch = await run_first(lambda: actor.load(state, plan.version, *stored))
         else:
             batch = await run_first(lambda: actor.create(arguments, named))
+        batch.change(program_key(plan.name), plan.revival)
+        batch.change(storage.prefix + b"file", file_of(plan.kind).encode())
+        await storage.commit(batch, msgspec.structs.replace(head, made=True))
     except Exception:
         with contextlib.suppress(RayconsError):
-            if is_upgrade:  # the old version can start again
+            if is_upgrade:  # the old version can continue
                 await storage.commit(WriteBatch(), state)
             elif not head.made:  # another class can have the name
                 await storage.commit(WriteBatch(deletes={storage.prefix + b"head"}))
         raise
-    batch.change(program_key(plan.name), plan.revival)
-    batch.change(storage.prefix + b"file", file_of(plan.kind).encode())
-    await storage.commit(batch, msgspec.structs.replace(head, made=True))
     if is_upgrade:
         await asyncio.to_thread(kill_program, plan.cluster, plan.name, before=plan.version)
     return actor, storage

@@ -9,11 +9,13 @@
 
 Two copies of an actor can run at once, because Ray starts a new one when it cannot reach the other.
 Each copy writes the head when it starts, and its commits only succeed while that head is unchanged.
-So the older copy can commit nothing more.
+So the older copy can commit nothing more. Only an upgrade that fails puts the old head back, having
+stored nothing else; then the older copy continues.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
@@ -125,6 +127,7 @@ class ActorStorage:
         self._head = self.prefix + b"head"
         self._results = (self.prefix + ANSWERS, self.prefix + OUTCOMES)
         self._written = 0  # the revision of the head that this copy wrote
+        self._own: ActorMetadata | None = None  # that head, once this copy has started
 
     async def metadata(self) -> ActorMetadata | None:
         """The actor's head; None if the actor does not exist."""
@@ -174,6 +177,10 @@ class ActorStorage:
 
     async def commit(self, batch: WriteBatch, head: ActorMetadata | None = None) -> None:
         """Commit all changes or none. Raises Superseded if a newer copy has started."""
+        while not await self._try_commit(batch, head):
+            await self.check_not_superseded()
+
+    async def _try_commit(self, batch: WriteBatch, head: ActorMetadata | None) -> bool:
         kv = self._kv
         txn = kv.txn().when(kv.key(self._head).mod_revision == self._written)
         txn.then(*(kv.op.delete_range(prefix=prefix) for prefix in batch.ranges))
@@ -186,19 +193,33 @@ class ActorStorage:
         if head is not None or batch.ranges or deletes_data:
             allow_on_full_disk(txn)
         done = await txn.commit(timeout=COMMIT_S)
-        if not done.succeeded:
-            raise _superseded_error()
-        if head is not None:
-            self._written = done.revision
+        if done.succeeded and head is not None:
+            self._written, self._own = done.revision, head
+        return done.succeeded
 
     async def check_not_superseded(self) -> None:
-        """Raise Superseded if a newer copy has started."""
-        entry = await self._kv.get_entry(self._head, timeout=COMMIT_S)
-        if entry is None or entry.mod_revision != self._written:
-            raise _superseded_error()
+        """Raise Superseded if a newer copy has started; waits for the end of a short upgrade."""
+        for _ in range(round(UPGRADE_S / _POLL_S)):
+            entry = await self._kv.get_entry(self._head, timeout=COMMIT_S)
+            if entry is None:
+                break
+            if entry.mod_revision == self._written:
+                return
+            head = _decode_metadata(entry)
+            if head == self._own:  # no other process has its epoch, host and pid
+                self._written = entry.mod_revision
+                return
+            if self._own is None or head.before != self._own:
+                break
+            await asyncio.sleep(_POLL_S)
+        raise Superseded(
+            "a newer copy of this actor has started, so this one exits and commits nothing more"
+        )
 
 
 COMMIT_S = 30.0  # the timeout of a commit, longer than an election; after it, the actor restarts
+UPGRADE_S = 30.0  # how long the old version waits to see whether an upgrade fails
+_POLL_S = 0.1
 
 
 class MapEntries:
@@ -259,9 +280,3 @@ async def metadata_page(kv: AsyncKv[bytes], start: str, limit: int) -> Mapping[s
 
 def _decode_metadata(entry: Entry[bytes]) -> ActorMetadata:
     return msgspec.msgpack.decode(entry.value or b"", type=ActorMetadata)
-
-
-def _superseded_error() -> Superseded:
-    return Superseded(
-        "a newer copy of this actor has started, so this one exits and commits nothing more"
-    )

@@ -31,6 +31,7 @@ _ATOMS = frozenset({int, float, str, bytes, bool, type(None)})
 
 
 Definitions = dict[type, bytes]  # of classes, which are pickled once for several values
+Reducer = Callable[[Any], Any]  # as `Pickler.reducer_override`
 
 
 def dumps(value: Any, definitions: Definitions | None = None) -> bytes:
@@ -47,13 +48,16 @@ def dumps(value: Any, definitions: Definitions | None = None) -> bytes:
     return data
 
 
-def dumps_local(value: Any) -> bytes:
-    """Like `dumps`, but faster: only for processes that have the same classes in `__main__`."""
+def dumps_local(value: Any, reduce: Reducer | None = None) -> bytes:
+    """Like `dumps`, but faster: only for processes that have the same classes in `__main__`.
+
+    `reduce` sees each object first, except numbers, strings and plain containers.
+    """
     try:
-        data = _by_name(value)
+        data = _by_name(value, reduce)
     except Exception:  # noqa: BLE001  as above
-        return _with_definitions(value)
-    return _with_definitions(value) if _may_contain_reference(data) else data
+        return _with_definitions(value, reduce=reduce)
+    return _with_definitions(value, reduce=reduce) if _may_contain_reference(data) else data
 
 
 def loads(data: bytes) -> Any:
@@ -114,12 +118,23 @@ def dumps_by_value(value: Any) -> bytes:
     return with_python_version(_cloudpickle().dumps(value))
 
 
-def _by_name(value: Any) -> bytes:
-    if type(value) in _ATOMS or not views.may_exist():
+def _by_name(value: Any, reduce: Reducer | None = None) -> bytes:
+    if type(value) in _ATOMS or not (reduce or views.may_exist()):
         return pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
     file = io.BytesIO()
-    views.Pickler(file, pickle.HIGHEST_PROTOCOL).dump(value)
+    pickler: Any = views.Pickler(file, pickle.HIGHEST_PROTOCOL)
+    if reduce is not None:
+        pickler.reducer_override = _before_views(reduce) if views.may_exist() else reduce
+    pickler.dump(value)
     return file.getvalue()
+
+
+def _before_views(reduce: Reducer) -> Reducer:
+    def both(part: Any) -> Any:
+        reduced = reduce(part)
+        return views.reduce_view(part) if reduced is NotImplemented else reduced
+
+    return both
 
 
 def _may_contain_reference(data: bytes) -> bool:
@@ -144,19 +159,26 @@ def _cloudpickle() -> Any:
     return sys.modules.get("ray.cloudpickle", cloudpickle)
 
 
-def _with_definitions(value: Any, definitions: Definitions | None = None) -> bytes:
-    pickler = _pickler(_cloudpickle().CloudPickler, _reject_reference)
-    data: bytes = pickler(io.BytesIO(), {} if definitions is None else definitions).dumps(value)
+def _with_definitions(
+    value: Any, definitions: Definitions | None = None, reduce: Reducer | None = None
+) -> bytes:
+    kind = _pickler(_cloudpickle().CloudPickler, _reject_reference)
+    data: bytes = kind(io.BytesIO(), {} if definitions is None else definitions, reduce).dumps(
+        value
+    )
     return data
 
 
 @functools.cache
 def _pickler(base: Any, check: Callable[[Any], None] | None = None) -> Any:
     class Pickler(base):  # type: ignore[misc]
-        def __init__(self, file: io.BytesIO, definitions: Definitions) -> None:
+        def __init__(
+            self, file: io.BytesIO, definitions: Definitions, reduce: Reducer | None = None
+        ) -> None:
             super().__init__(file)
             self.file = file
             self.definitions = definitions
+            self.reduce = reduce
             self.has_bytecode = False  # besides that in definitions, which have their own marks
 
         def dumps(self, value: Any) -> bytes:
@@ -168,6 +190,8 @@ def _pickler(base: Any, check: Callable[[Any], None] | None = None) -> Any:
             )
 
         def reducer_override(self, part: Any) -> Any:
+            if self.reduce is not None and (own := self.reduce(part)) is not NotImplemented:
+                return own
             self.has_bytecode |= isinstance(part, CodeType)
             if isinstance(part, type) and classes.needs_definition(part):
                 module, name = module_of(part), part.__qualname__

@@ -20,6 +20,7 @@ from raycons.actors.results import CallId, ResultPage
 from raycons.actors.storage import ActorMetadata, WriteBatch
 from raycons.client.settings import ClientSettings
 from raycons.errors import BadArgument
+from raycons.serialization.pickles import loads
 
 PREFIX = b"actor/"
 LIMITS = ClientSettings(max_value_bytes=4000, max_transaction_bytes=8000)
@@ -144,7 +145,7 @@ class Caller:
             return
         answer = copy.actor.answers.find(id)
         if answer is not None:
-            self.answered(id, ActorCall(id, method, arguments, {}, result=maps.loads(answer)))
+            self.answered(id, ActorCall(id, method, arguments, {}, result=loads(answer)))
             return
         copy.arrived.add(id)
         copy.inbox.append(ActorCall(id, method, arguments, {}))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import pickle
 from collections import deque
 from typing import Any
 
@@ -79,12 +78,22 @@ def test_a_call_costs_what_it_touches() -> None:
     assert actor.disk.reads == 0
     actor.cache = MapCache(actor.disk, max_value_bytes=1000)
     maps.install_cache(actor.cache)
-    restored = pickle.loads(pickle.dumps(actor.map))
+    restored = actor.cache.codec.loads(actor.cache.codec.dumps(actor.map))
     assert len(restored) == 1000
     restored[7].append("more")
     assert 2000 not in restored
     assert len(actor.end_call()) == 1
     assert actor.disk.reads == 2
+
+
+def test_keys_are_sorted_and_tuples_are_grouped_by_their_first_elements() -> None:
+    tuples = [("ed", 2), ("ed", 300), ("bob", 1), ("alice", 1), ("alice", 2)]
+    for keys in ["alice", "bob", "ed"], [b"alice", b"ed"], [-300, -1, 2, 300], tuples:
+        actor = Actor()
+        actor.map.update(dict.fromkeys(reversed(keys)))
+        actor.end_call()
+        actor.commit()
+        assert list(actor.map) == keys
 
 
 def test_a_copy_has_entries_of_its_own() -> None:
@@ -153,13 +162,13 @@ class LikeADict(RuleBasedStateMachine):
 
     @rule()
     def take_back(self) -> None:
-        before = pickle.dumps(self.actor.map)
+        before = self.actor.cache.codec.dumps(self.actor.map)
         saved = dict(self.model)
         self.actor.end_call()
         self.actor.map["b/c"] = [1]
         self.actor.map.pop(1, None)
         self.actor.cache.drop_loaded()
-        self.actor.map = pickle.loads(before)
+        self.actor.map = self.actor.cache.codec.loads(before)
         assert dict(self.actor.map) == saved
 
     @rule()

@@ -64,9 +64,9 @@ def test_a_large_result_that_is_stored_again_stays_readable() -> None:
                 await kv.put(b"raycons/once/a/%d/0" % token, b"a part")
             await results.store("a", bytes, result, lock, 5)
             assert len(await kv.range(prefix="raycons/once/a/", keys_only=True)) == 3
-            with mock.patch.object(handle, "put_parts", side_effect=asyncio.CancelledError):
-                with pytest.raises(asyncio.CancelledError):  # this program dies, too
-                    await results.store("a", bytes, result, lock, 5)
+            dies = mock.patch.object(handle, "put_parts", side_effect=asyncio.CancelledError)
+            with dies, pytest.raises(asyncio.CancelledError):
+                await results.store("a", bytes, result, lock, 5)
         found = await results.find("a", bytes)
         assert found is not None
         assert found.value() == result

@@ -85,17 +85,62 @@ def test_an_upgrade_that_failed_is_made_by_the_next_attempt(cluster: Cluster) ->
     broken = raycons.durable(version=3)(Broken).options(**options).remote()
     with pytest.raises(ray.exceptions.ActorDiedError, match="not from 2"):
         ray.get(broken.look.remote())
-    with pytest.raises(ray.exceptions.ActorDiedError):  # another copy has started since
-        ray.get(old.look.remote())
-    eventually(
-        lambda: "stand" not in running_programs(cluster.name),
-        within_s=10,
-        what="the old copy has ended",
-    )
-    old = raycons.durable(version=2)(Old).options(**options).remote()
-    assert ray.get(old.look.remote()) == {"sold": 1}
+    again = raycons.durable(version=2)(Old).options(**options).remote()
+    assert ray.get([again.look.remote(), old.look.remote()]) == [{"sold": 1}] * 2
     mended = raycons.durable(version=3)(Mended).options(**options).remote()
     assert ray.get(mended.look.remote()) == {"sold": 103, "rate": 0.5}
+
+
+def test_a_call_during_an_upgrade_that_fails_is_answered_by_the_old_version(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    class Old:
+        def __init__(self) -> None:
+            self.sold = 0
+
+        def sell(self) -> int:
+            self.sold += 1
+            if self.sold == 2:
+                (tmp_path / "called").touch()
+            return self.sold
+
+    class Broken(Old):
+        def __upgrade__(self, version: int) -> None:
+            (tmp_path / "upgrades").touch()
+            while not (tmp_path / "called").exists():
+                time.sleep(0.01)
+            raise ValueError("a bug")
+
+    Broken.__name__ = Old.__name__ = "Cart"
+    options = {"name": "cart", "cluster": cluster.name, "num_cpus": 0}
+    old = raycons.durable(Old).options(**options).remote()
+    assert ray.get(old.sell.remote()) == 1
+    raycons.durable(version=1)(Broken).options(**options).remote()
+    eventually((tmp_path / "upgrades").exists, within_s=30, what="the upgrade has begun")
+    assert ray.get([old.sell.remote(), old.sell.remote()], timeout=60) == [2, 3]
+
+
+def test_a_class_that_is_edited_without_a_new_version_gets_one_warning(
+    cluster: Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    def fee(amount: int, version: int = 0) -> int:
+        source = f"""
+@raycons.durable(version={version})
+class Fees:
+    FEE = {amount}
+    def fee(self):
+        return self.FEE
+"""
+        space: dict[str, Any] = {"__name__": "__main__", "raycons": raycons}
+        exec(source, space)
+        fees = space["Fees"].options(name="fees", cluster=cluster.name, num_cpus=0).remote()
+        return ray.get(fees.fee.remote())  # type: ignore[no-any-return]
+
+    assert [fee(1), fee(1)] == [1, 1]
+    assert "class-edited" not in caplog.text
+    assert [fee(2), fee(2), fee(2, version=1)] == [1, 1, 2]
+    assert caplog.text.count("event=class-edited actor=fees class=Fees version=0") == 1
+    assert caplog.text.count("class-edited") == 1
 
 
 def test_an_older_version_that_starts_does_not_interrupt_an_upgrade(

@@ -1,0 +1,68 @@
+"""Finds out whether a pickle can be loaded, before a program depends on it.
+
+Many values can be pickled, but not loaded. An exception whose `__init__` has two parameters is one.
+The only test is to load the value, which takes about as long as to pickle it.
+"""
+
+from __future__ import annotations
+
+import pickle
+from collections.abc import Callable, Set
+from functools import lru_cache
+from inspect import isfunction
+from typing import Any
+
+from raycons.serialization.origins import is_user_file
+from raycons.serialization.pickles import loads
+
+SMALL_BYTES = 16 << 10  # loading so much takes far less time than storing it
+
+# The methods that decide how an object is loaded.
+_HOOKS = (
+    *("__reduce__", "__reduce_ex__", "__getstate__", "__getnewargs__", "__new__", "__setstate__"),
+    *("__getattr__", "__setattr__", "__hash__", "__setitem__", "append", "extend"),
+)
+
+
+class LoadCheck:
+    """Loads pickles on trial, but no large one whose classes have passed before."""
+
+    def __init__(self, load: Callable[[bytes], Any] = loads) -> None:
+        self._load = load
+        self._passed: set[type] = set()
+
+    def check(self, data: bytes, kinds: Set[type]) -> None:
+        """Raise UnpicklingError if the pickle cannot be loaded.
+
+        `kinds` are the types of the objects in it, except numbers, strings and plain containers.
+
+        >>> error = UnicodeDecodeError("ascii", b"", 0, 1, "no text")
+        >>> error.args = ()
+        >>> LoadCheck().check(pickle.dumps(error), {UnicodeDecodeError})
+        Traceback (most recent call last):
+        _pickle.UnpicklingError: it can be pickled, but not loaded: TypeError: function takes ...
+        """
+        if not kinds or (len(data) > SMALL_BYTES and kinds <= self._passed):
+            return
+        try:
+            self._load(data)
+        except Exception as error:
+            raise pickle.UnpicklingError(
+                f"it can be pickled, but not loaded: {type(error).__name__}: {error}"
+            ) from error
+        if len(data) > SMALL_BYTES:
+            self._passed.update(filter(_loads_alike, kinds))
+
+
+@lru_cache(maxsize=1024)
+def _loads_alike(kind: type) -> bool:
+    """Whether all objects of a class can be expected to load if one does."""
+    if issubclass(kind, BaseException):  # its `args` must fit its `__init__`
+        return False
+    methods = filter(isfunction, (getattr(kind, name, None) for name in _HOOKS))
+    # Dataclasses and named tuples generate theirs with `exec`, outside of any class.
+    return not any(
+        is_user_file(method.__code__.co_filename)
+        and not method.__code__.co_qualname.startswith(("__", "<lambda>"))
+        for method in methods
+    )
