@@ -19,11 +19,12 @@ from raycons.databases.participants import Away, Participant
 from raycons.databases.recovery_connection import RecoveryConnection, Row
 
 # Only the role that prepared a transaction may finish it; "" is the role of this connection.
+# Programs that share a login may choose different roles, and the login can switch to each of them.
 LIST = """
     SELECT gid, extract(epoch FROM clock_timestamp() - prepared),
         CASE owner WHEN current_user THEN '' ELSE quote_ident(owner) END
     FROM pg_prepared_xacts
-    WHERE database = current_database() AND pg_has_role(owner, 'MEMBER')
+    WHERE database = current_database() AND pg_has_role(session_user, owner, 'MEMBER')
 """
 
 

@@ -93,6 +93,28 @@ def test_a_role_that_lasts_only_as_long_as_the_transaction(
         assert not connection.execute("SELECT FROM pg_prepared_xacts").fetchall()
 
 
+def test_the_resolver_finishes_the_parts_of_every_role_of_its_login(server: PostgresServer) -> None:
+    north, south = (f"{server.dsn} user=app options='-c role={it}'" for it in ("north", "south"))
+    with psycopg.connect(server.dsn, autocommit=True) as admin:
+        admin.execute("CREATE ROLE north; CREATE ROLE south")
+        admin.execute("CREATE ROLE app LOGIN IN ROLE north, south")
+    for dsn, name in ((north, "north"), (south, "south"), (server.dsn, "another login")):
+        with psycopg.connect(dsn, autocommit=True) as connection:
+            connection.execute(f"BEGIN; PREPARE TRANSACTION '{name}'".encode())
+
+    async def resolve() -> None:
+        resolver = Postgres(south)
+        assert {each.name for each in await resolver.prepared()} == {"north", "south"}
+        await resolver.commit("north")
+        await resolver.roll_back("south")
+        await resolver.close()
+
+    asyncio.run(resolve())
+    with psycopg.connect(server.dsn, autocommit=True) as admin:
+        assert admin.execute("SELECT gid FROM pg_prepared_xacts").fetchall() == [("another login",)]
+        admin.execute("ROLLBACK PREPARED 'another login'")
+
+
 @pytest.mark.parametrize("others", [0, 3])
 def test_a_transaction_that_a_crash_has_undone(server: PostgresServer, others: int) -> None:
     """Another transaction may have got its number."""
