@@ -1,13 +1,15 @@
 """Adapters for what blocking code passes as a database: a driver's connection, SQLAlchemy, Django.
 
 Each of these libraries tracks its own transactions. So before the commit, the adapter makes the
-library flush its pending statements. Afterwards it tells the library whether they were committed.
+library run its hooks and flush its pending statements. Afterwards it tells the library whether they
+were committed.
 """
 
 from __future__ import annotations
 
 import re
 import sys
+from collections.abc import Sequence
 from contextlib import ExitStack
 from inspect import iscoroutinefunction
 from typing import Any
@@ -18,6 +20,8 @@ from psycopg.conninfo import make_conninfo
 from raycons.databases.conninfo import note_source
 from raycons.databases.drivers import is_blocking
 from raycons.errors import BadArgument, Refused
+
+MAX_FLUSHES = 100  # as in SQLAlchemy's own commit
 
 SUPPORTED = (
     "pass a psycopg 3, psycopg2, SQLAlchemy or Django connection, a SQLAlchemy engine or session, "
@@ -42,8 +46,16 @@ class ConnectionAdapter:
     def begin(self) -> None:
         """Let the library expect a transaction."""
 
+    def before_commit(self) -> None:
+        """Run the user's hooks whose work is part of the transaction."""
+
     def flush(self) -> None:
         """Send the database what the library still holds back, before the commit."""
+
+    @property
+    def is_flushed(self) -> bool:
+        """Whether the library holds nothing back."""
+        return True
 
     def end(self, *, committed: bool) -> None:
         """Let the library end its own transaction, after that of the database."""
@@ -53,17 +65,33 @@ class ConnectionAdapter:
 
 
 class SqlAlchemyAdapter(ConnectionAdapter):
-    """A session of SQLAlchemy."""
+    """A session of SQLAlchemy.
+
+    Its `commit()` has to wait for the decision, but its `before_commit` listeners must run earlier,
+    and only once. SQLAlchemy has no public API for that, so this class uses `Session.dispatch`.
+    """
 
     def __init__(self, shown: Any) -> None:
-        super().__init__(shown, driver_connection(shown.connection()))
         self._session = shown() if callable(shown) else shown  # inside a `scoped_session`
+        _check_dispatch(self._session)
+        super().__init__(shown, driver_connection(shown.connection()))
         self._has_others = False  # connections, which no transaction of raycons would prepare
         self._events = sys.modules["sqlalchemy.event"]
 
     def begin(self) -> None:
         """See ConnectionAdapter."""
         self._events.listen(self._session, "after_begin", self._began)
+
+    def before_commit(self) -> None:
+        """See ConnectionAdapter; as in `commit()`, this first releases open savepoints."""
+        while (savepoint := self._session.get_nested_transaction()) is not None:
+            savepoint.commit()
+        self._session.dispatch.before_commit(self._session)
+
+    @property
+    def is_flushed(self) -> bool:
+        """See ConnectionAdapter."""
+        return not (self._session.new or self._session.dirty or self._session.deleted)
 
     def flush(self) -> None:
         """See ConnectionAdapter; raises Refused if the session has used a second database."""
@@ -84,11 +112,41 @@ class SqlAlchemyAdapter(ConnectionAdapter):
     def end(self, *, committed: bool) -> None:
         """See ConnectionAdapter."""
         if self.connection.closed:
-            self.shown.invalidate()
+            try:
+                if committed:
+                    self._session.dispatch.after_commit(self._session)
+            finally:
+                self.shown.invalidate()
         elif committed:
-            self.shown.commit()
+            self._commit_without_before_commit()
         else:
             self.shown.rollback()
+
+    def _commit_without_before_commit(self) -> None:
+        dispatch = self._session.dispatch
+        listeners = dispatch.before_commit
+
+        def skip_once(session: Any) -> None:  # `after_commit` listeners may add or remove some
+            dispatch.before_commit = listeners
+
+        dispatch.before_commit = skip_once
+        try:
+            self.shown.commit()
+        finally:
+            if dispatch.before_commit is skip_once:
+                dispatch.before_commit = listeners
+
+
+def _check_dispatch(session: Any) -> None:
+    """Raise BadArgument unless `SqlAlchemyAdapter` can call and replace the session's listeners."""
+    try:
+        session.dispatch.before_commit = session.dispatch.before_commit
+    except AttributeError as error:
+        raise BadArgument(
+            f"raycons cannot run the listeners of a session of SQLAlchemy "
+            f"{sys.modules['sqlalchemy'].__version__}: pass an engine or a connection, or install "
+            "SQLAlchemy 2.0 or 2.1"
+        ) from error
 
 
 class DjangoAdapter(ConnectionAdapter):
@@ -121,6 +179,24 @@ class DjangoAdapter(ConnectionAdapter):
         self.shown.in_atomic_block = False
         if self.shown.connection is self.connection:
             self.shown.set_autocommit(self._autocommit)
+
+
+def flush_all(adapters: Sequence[ConnectionAdapter]) -> None:
+    """Send the databases all that belongs to the transaction, including the work of hooks.
+
+    A hook may add work to its own session or to another one, also during a flush.
+    """
+    for adapter in adapters:
+        adapter.before_commit()
+    for _ in range(MAX_FLUSHES):
+        for adapter in adapters:
+            adapter.flush()
+        if all(adapter.is_flushed for adapter in adapters):
+            return
+    raise Refused(
+        f"the transaction was not committed: a session still has changes after {MAX_FLUSHES} "
+        "flushes; check for an after_flush listener that adds objects every time"
+    )
 
 
 def open_adapter(name: str, given: Any, opened: ExitStack) -> ConnectionAdapter:

@@ -33,6 +33,7 @@ from raycons.databases.adapters import (
     ConnectionAdapter,
     driver_connection,
     first_error,
+    flush_all,
     open_adapter,
     reject_sqlalchemy_url,
     unsupported_connection_error,
@@ -202,8 +203,7 @@ class Transaction(_Transaction):
     def _flush(self) -> BaseException | None:
         """Send what libraries still hold back; returns the error of a statement."""
         try:
-            for given in self._givens:
-                given.flush()
+            flush_all(self._givens)
         except BaseException as error:  # noqa: BLE001 - it is raised when all is rolled back
             return error
         return None
