@@ -295,6 +295,22 @@ async def test_a_late_exit_leaves_the_lock_to_the_next_holder_through_the_same_o
 
 
 @on_a_loop
+async def test_a_resumed_lock_is_notified_when_its_time_limit_ends() -> None:
+    local_cluster, reasons = LocalCluster(), list[str]()
+    client, limited = Client(local_cluster, 1), ClaimRequest(b"lock/reindex", at_most_s=20.0)
+    lock = AsyncLock(client.claim_session, "reindex", limited, reasons.append)
+    await local_cluster.until(lock.acquire())
+    client.cut_off = True
+    await local_cluster.until(lock.lost.wait(), seconds=30.0)
+    client.cut_off = False
+    await local_cluster.until(lock.resume(), seconds=30.0)
+    assert not lock.lost.is_set()
+    await local_cluster.until(local_cluster.lock().acquire(), seconds=30.0)
+    await local_cluster.pass_time(0.5)
+    assert lock.lost.is_set() and reasons[1:] == ["it was held for more than 20 s"]
+
+
+@on_a_loop
 async def test_a_block_may_release_the_lock_and_acquire_it_again() -> None:
     local_cluster = LocalCluster()
     lock = local_cluster.lock()

@@ -146,7 +146,7 @@ class ClaimSession:
             return
         holder.given_up = False
         holder.request = ResumeClaim(0, 0, holder.claim[0], holder.token)
-        holder.waits, holder.at_most_s, holder.count = False, 0.0, 1
+        holder.waits, holder.count = False, 1  # the cluster keeps its time limit
         holder.granted = lambda result: then(isinstance(result, int) and result > 0)
         holder.token, holder.sent_claim, holder.sent_release = 0, None, None
         self.claim(holder)
