@@ -11,6 +11,7 @@ import asyncio
 import atexit
 import concurrent.futures
 import contextlib
+import contextvars
 import os
 import sys
 import threading
@@ -82,11 +83,12 @@ class ThreadWaiter(Generic[T]):
 class BlockingCall(ThreadWaiter[T]):
     """A thread that waits for a coroutine, which `BackgroundLoop.start` runs on the loop."""
 
-    __slots__ = ("abandoned", "coroutine", "task")
+    __slots__ = ("abandoned", "context", "coroutine", "task")
 
     def __init__(self, coroutine: Coroutine[Any, Any, T]) -> None:
         super().__init__()
         self.coroutine = coroutine
+        self.context = contextvars.copy_context()  # or it gets that of whichever woke the loop
         self.task: asyncio.Task[T] | None = None
         self.abandoned = False  # before the loop has made the task
 
@@ -201,7 +203,7 @@ class BackgroundLoop:
             call = self._arrived.popleft()
             if call.abandoned:
                 continue
-            call.task = self.spawn(call.coroutine, call)
+            call.task = call.context.run(self.spawn, call.coroutine, call)
             call.task.add_done_callback(call.finished)
 
     def spawn(

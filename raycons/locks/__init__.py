@@ -3,6 +3,7 @@
 A lock is a claim under the lease of its client (`raycons.client.claims`).
 
 handles         locks and elections for asyncio
+callers         which claim a thread or task means, if several share a lock object
 lease           leases for asyncio
 blocking        all of them for blocking code
 direct          what a thread of blocking code does without the loop

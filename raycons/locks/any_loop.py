@@ -23,6 +23,7 @@ from raycons.client.blocking import inherit_docstrings
 from raycons.client.claims.acquiring import REPLY_TIMEOUT_S, OnLost
 from raycons.kv.fencing import HeldClaim, LoopBound
 from raycons.locks.blocking import Lock
+from raycons.locks.callers import ClaimsByCaller, LostEvent
 from raycons.locks.claimants import Claimant
 from raycons.locks.handles import AsyncElection
 
@@ -31,9 +32,11 @@ from raycons.locks.handles import AsyncElection
 class AnyLoopLock:
     """An `AsyncLock` or `AsyncElection` for any event loop, and for `with` blocks."""
 
+    lost = LostEvent[asyncio.Event]()
+
     def __init__(self, make: Callable[[OnLost], Lock], on_lost: OnLost | None) -> None:
         """`make` returns the blocking lock that calls its argument after a loss."""
-        self.lost = asyncio.Event()
+        self._lost = asyncio.Event()
         self._on_lost = on_lost
         self._loop: asyncio.AbstractEventLoop | None = None  # on which it was acquired last
         # Without a cycle, the handle is released as soon as its task drops the lock.
@@ -42,6 +45,10 @@ class AnyLoopLock:
 
     def __reduce__(self) -> tuple[Any, ...]:
         return self._lock._reduce(self._on_lost, blocking=False)
+
+    @property
+    def _claims(self) -> ClaimsByCaller | None:
+        return self._lock._claims
 
     @property
     def token(self) -> int:
@@ -104,11 +111,11 @@ class AnyLoopLock:
 
     def _note_holder(self) -> None:
         self._loop = asyncio._get_running_loop()
-        if not self._lock.lost.is_set():
-            self.lost.clear()
+        if not self._lock._lost.is_set():
+            self._lost.clear()
 
     def _report_on_loop(self, reason: str) -> None:
-        self.lost.set()
+        self._lost.set()
         LoopBound().report_loss(self._on_lost, reason)
 
 
@@ -120,6 +127,6 @@ def _lose(reference: weakref.ref[AnyLoopLock], reason: str) -> None:
         with suppress(RuntimeError):  # the loop is closed
             lock._loop.call_soon_threadsafe(lock._report_on_loop, reason)
             return
-    lock.lost.set()
+    lock._lost.set()
     if lock._on_lost is not None and inspect.iscoroutine(returned := lock._on_lost(reason)):
         asyncio.run(returned)

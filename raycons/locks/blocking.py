@@ -37,9 +37,10 @@ from raycons.client.shell import AsyncClient
 from raycons.green_threads import per_greenlet, start_thread
 from raycons.kv.fencing import HeldClaim
 from raycons.locks.blocked_loops import note_acquired, note_released, warn_if_blocking_loop
+from raycons.locks.callers import ClaimsByCaller, LostEvent, as_present_caller
 from raycons.locks.claimants import Claimant  # noqa: F401 - see `forward`
 from raycons.locks.direct import acquire_directly, only_claim, release_directly, withdraw
-from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock, wait_seconds
+from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock, new_claim, wait_seconds
 from raycons.locks.lease import AsyncLease
 
 M = TypeVar("M", bound=AsyncLock | AsyncLease)
@@ -65,13 +66,20 @@ class _WithBlock(NamedTuple):
 class _LeaseBacked(NotPicklable, Generic[M]):
     """A lock or lease of this process; `lost` is set if the process loses it."""
 
+    lost = LostEvent[threading.Event]()
+
     def __init__(self, client: BlockingClient, make: Make[M], on_lost: OnLost | None) -> None:
-        self.lost = threading.Event()
+        self._lost = threading.Event()
         self._client = client
         self._make = make
         self._on_lost = on_lost
         self._process = os.getpid()
         self._inner: M | None = None
+
+    @property
+    def _claims(self) -> ClaimsByCaller | None:
+        inner = self._local_handle
+        return inner._claims if isinstance(inner, AsyncLock) else None
 
     def _wait(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(partial(self._call, call))
@@ -107,8 +115,8 @@ class _LeaseBacked(NotPicklable, Generic[M]):
         """Runs on the loop, where it also makes the asyncio object."""
         inner = self._local_handle or self._keep(self._make(client, self._lose))
         result = await call(inner)
-        if not inner.lost.is_set():
-            self.lost.clear()
+        if not (inner._lost if isinstance(inner, AsyncLock) else inner.lost).is_set():
+            self._lost.clear()
         return result
 
     def _keep(self, made: M) -> M:
@@ -122,14 +130,15 @@ class _LeaseBacked(NotPicklable, Generic[M]):
         if self._process != os.getpid():
             self._process = os.getpid()
             self._inner = None
-            self.lost = threading.Event()
+            self._lost = threading.Event()
         return self._inner
 
     def _lose(self, reason: str) -> None:
-        self.lost.set()
+        self._lost.set()
         if self._on_lost is not None:
             # In a thread of its own: the callback may use blocking handles, which need this loop.
-            start_thread(partial(_run_callback, self._on_lost, reason), "on-lost")
+            callback = partial(_run_callback, self._on_lost, reason)
+            start_thread(as_present_caller(callback), "on-lost")
 
 
 def _run_callback(on_lost: OnLost, reason: str) -> None:
@@ -146,6 +155,9 @@ class Lock(_LeaseBacked[AsyncLock]):
     It behaves like `threading.Lock`, except that it can be lost. In that case, `lost` is set,
     `on_lost` is called with the reason in its own thread, and leaving the `with` block raises
     LockLost, unless the block raised another exception.
+
+    Threads can share the object. `token`, `lost`, `holding=` and `release` then refer to the
+    caller's own acquisition. For a caller that has none, they refer to the newest.
 
     In a coroutine, use `async with`. You can pass the lock to tasks, actors and units, but the copy
     that they receive is not held.
@@ -198,7 +210,7 @@ class Lock(_LeaseBacked[AsyncLock]):
         if blocking and seconds != 0:
             warn_if_blocking_loop(self.name, self._wants)
         seconds = wait_seconds(seconds)
-        holder = self._wants.new_handle(waits=blocking and seconds != 0)
+        holder = new_claim(self._wants, waits=blocking and seconds != 0)
         acquisition = self._claiming_directly(holder, seconds)
         try:
             acquired = acquisition.run() is not None
@@ -212,7 +224,7 @@ class Lock(_LeaseBacked[AsyncLock]):
     async def _acquire_awaited(self, blocking: bool, timeout_s: float | None) -> bool:
         """As `acquire`, for a coroutine on any event loop."""
         timeout_s = wait_seconds(timeout_s)
-        holder = self._wants.new_handle(waits=blocking and timeout_s != 0)
+        holder = new_claim(self._wants, waits=blocking and timeout_s != 0)
         acquisition = self._claiming(holder, timeout_s)
         try:
             return await acquisition.run_awaited() is not None
@@ -232,7 +244,7 @@ class Lock(_LeaseBacked[AsyncLock]):
         self, holder: ClaimHandle, timeout_s: float | None
     ) -> Acquisition[ClaimHandle | None] | DirectAcquisition[ClaimHandle | None]:
         claims = self._client.direct_claims(timeout_s)
-        if claims is None or self.lost.is_set():
+        if claims is None or self._lost.is_set():
             return self._claiming(holder, timeout_s)
         lock = self._local_handle or self._keep(
             self._kind(claims.claim_session, self.name, self._wants, self._lose, loop=claims.loop)
@@ -262,7 +274,7 @@ class Lock(_LeaseBacked[AsyncLock]):
 
     def __enter__(self) -> Self:
         warn_if_blocking_loop(self.name, self._wants)
-        self._entered, holder = per_greenlet(self._entered), self._wants.new_handle()
+        self._entered, holder = per_greenlet(self._entered), new_claim(self._wants)
         block = _WithBlock(holder, self._prepare_release(AsyncLock._leave), self._entered.last)
         entry = self._claiming_directly(holder, None)
         try:
@@ -290,8 +302,10 @@ class Lock(_LeaseBacked[AsyncLock]):
         block.leaving.run(self._leave_directly, holder, error)
 
     async def __aenter__(self) -> Self:
-        task = asyncio.current_task()
-        entry = self._acquisition(lambda lock: lock.enter(task), lambda lock, _: lock.leave(task))
+        task, holder = asyncio.current_task(), new_claim(self._wants)
+        entry = self._acquisition(
+            lambda lock: lock._enter(task, holder), lambda lock, _: lock.leave(task)
+        )
         try:
             await entry.run_awaited()
         except BaseException:

@@ -19,9 +19,8 @@ def acquire_directly(
     """`holder`, if it is granted; after an exception, the caller must `withdraw` it."""
 
     def hold() -> ClaimHandle:
-        holder.lost = partial(_lose, lock, holder)
-        lock._last_lost = None
-        lock._held.append(holder)
+        holder.lost = partial(lock._handle_loss, holder)
+        lock._claims.acquired(holder)
         return holder
 
     if lock._claim_session is not claims.claim_session:
@@ -31,25 +30,21 @@ def acquire_directly(
 
 def only_claim(lock: AsyncLock) -> ClaimHandle | None:
     """The claim that `release` ends, if there is no other, which another thread could mean."""
-    held = lock._held[:]
-    return held[0] if len(held) == 1 else None
+    held = lock._claims.held[:]
+    is_plain = len(held) == 1 and lock._ending is None and not lock._claims.is_own_lost()
+    return held[0] if is_plain else None
 
 
 def release_directly(claims: DirectClaims, lock: AsyncLock, holder: ClaimHandle) -> bool:
     """Release a claim; after an exception, too, the loop must release it."""
-    if only_claim(lock) is not holder or lock._ending is not None or not claims.release(holder):
+    if only_claim(lock) is not holder or not claims.release(holder):
         return False
-    lock._forget(holder)
+    lock._claims.drop_held(holder)
     return True
 
 
 def withdraw(lock: AsyncLock, holder: ClaimHandle) -> None:
     """Give up what `acquire_directly` got or may still get; call this on the loop."""
     if holder.sent_claim is not None:
-        lock._forget(holder)
+        lock._claims.drop_held(holder)
         lock._claim_session.withdraw(holder)
-
-
-def _lose(lock: AsyncLock, holder: ClaimHandle, reason: str) -> None:
-    if holder in lock._held:
-        lock._handle_loss(holder, reason)

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
+from functools import partial
 from types import TracebackType
 from typing import Any, Self, cast
 
@@ -36,6 +36,14 @@ from raycons.compatibility.classes import Relocated
 from raycons.errors import BadArgument
 from raycons.kv.builder import timeout_seconds
 from raycons.kv.fencing import HeldClaim, LoopBound, await_outcome
+from raycons.locks.callers import (
+    Caller,
+    ClaimsByCaller,
+    LostEvent,
+    acts_for,
+    call_as,
+    present_caller,
+)
 from raycons.locks.claimants import Claimant, decode_claimants
 from raycons.machines.kv.coordination import ClaimsListed, ListClaims
 from raycons.numeric import real_number, whole_number
@@ -50,10 +58,14 @@ class AsyncLock(LoopBound):
     `on_lost` is called with the reason, and leaving the `async with` block raises LockLost, unless
     the block raised another exception.
 
+    Tasks can share the object. `token`, `lost`, `holding=` and `release` then refer to the caller's
+    own acquisition. For a caller that has none, they refer to the newest.
+
     You can pass the lock to tasks, actors and units, but the copy that they receive is not held.
     """
 
     holder: object = None  # the handle, which would close the client if nothing referred to it
+    lost = LostEvent[asyncio.Event]()
 
     def __init__(
         self,
@@ -66,15 +78,15 @@ class AsyncLock(LoopBound):
     ) -> None:
         super().__init__(loop)
         self.name = name
-        self.lost = asyncio.Event()
+        self._lost = asyncio.Event()
         self._claim_session = claim_session
         self._wanted = wanted
         self._on_lost = on_lost
-        self._held: list[ClaimHandle] = []  # a semaphore can have several
+        self._claims = ClaimsByCaller()
         self._entered: dict[object, list[ClaimHandle]] = {}  # by the tasks in `with` blocks
         self._reason = ""  # why the last one was lost
-        self._last_lost: ClaimHandle | None = None
         self._ending: asyncio.Future[Any] | None = None  # a release whose caller did not wait
+        self._ending_owner: Caller | None = None  # of its claim
         self._resuming = asyncio.Lock()
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -89,12 +101,12 @@ class AsyncLock(LoopBound):
 
         Raises LockLost or NotHeld.
         """
-        return self._last().token
+        return self._held().token
 
     @property
     def claim(self) -> HeldClaim:
         """The claim that `holding=` sends with a write; raises LockLost, or NotHeld."""
-        return HeldClaim(self._last().claim, self.name, self._claim_session.cluster)
+        return HeldClaim(self._held().claim, self.name, self._claim_session.cluster)
 
     async def acquire(self, *, blocking: bool = True, timeout: float | None = None) -> bool:
         """Acquire the lock, waiting if necessary. Callers are served in order.
@@ -113,22 +125,21 @@ class AsyncLock(LoopBound):
         """Like `acquire`; returns the claim, which `give_up` releases."""
         self.check_loop()
         timeout = wait_seconds(timeout)
-        return await self._claim(self._wanted.new_handle(waits=blocking and timeout != 0), timeout)
+        holder = new_claim(self._wanted, waits=blocking and timeout != 0)
+        return await self._claim(holder, timeout)
 
     async def _claim(self, holder: ClaimHandle, timeout: float | None) -> ClaimHandle | None:
         lost: list[str] = []
 
         def lose(reason: str) -> None:
             lost.append(reason)
-            if holder in self._held:
-                self._handle_loss(holder, reason)
+            self._handle_loss(holder, reason)
 
         holder.lost = lose
         if not await acquiring.acquire(self._claim_session, holder, self.name, timeout):
             return None
-        self.lost.clear()
-        self._last_lost = None
-        self._held.append(holder)
+        self._claims.acquired(holder)
+        self._lost.clear()
         if lost:  # between the grant and now
             self._handle_loss(holder, lost[0])
         return holder
@@ -142,51 +153,53 @@ class AsyncLock(LoopBound):
         """
         self.check_loop()
         timeout = timeout_seconds(timeout)
-        if self._last_lost is not None and not self._held:
-            lost, self._last_lost = self._last_lost, None
-            await self._await_release(asyncio.ensure_future(self._release_lost(lost)), timeout)
-        elif self._held or self._ending is None:
-            await self.give_up(self._last(), timeout=timeout)
-        else:  # an earlier call did not wait
-            await self._await_release(self._ending, timeout)
+        is_repeated = self._ending is not None and acts_for(self._ending_owner)
+        holder = self._claims.own() if is_repeated else self._claims.meant()
+        if holder is None and self._ending is not None:  # an earlier call did not wait
+            await self._await_release(self._ending, self._ending_owner, timeout)
+        elif holder is None or holder in self._claims.held:
+            await self.give_up(self._held(), timeout=timeout)
+        else:
+            owner = self._claims.drop_lost(holder)
+            ending = asyncio.ensure_future(self._release_lost(holder))
+            await self._await_release(ending, owner, timeout)
 
     async def resume(self) -> None:
         """Reacquire the lock if it was lost. Raises LockLost if another program has held it since.
 
         This preserves work that finished while the cluster was unreachable.
         """
-        if self._last_lost is not None and not self._held:
-            await self._resume(self._last_lost)
+        holder = self._claims.meant()
+        if holder is not None and holder not in self._claims.held:
+            await self._resume(holder)
 
     async def _resume(self, lost: ClaimHandle) -> None:
         self.check_loop()
         async with self._resuming:
-            if lost not in self._held:  # another task may have resumed it
+            if lost not in self._claims.held:  # another task may have resumed it
                 await self._claim_again(lost)
 
     async def _claim_again(self, lost: ClaimHandle) -> None:
-        # If it was given up, it could not be resumed before.
-        is_held = not lost.given_up and await acquiring.resume(self._claim_session, lost)
-        if self._last_lost is lost:
-            self._last_lost = None
-        if not is_held:
-            raise errors.LockLost(f"{self.name!r} was lost: {self._reason}")
-        self.lost.clear()
-        self._held.append(lost)
+        has_failed_before = lost.given_up or not lost.token
+        if has_failed_before or not await acquiring.resume(self._claim_session, lost):
+            raise self._lost_error()
+        self._claims.resumed(lost)
+        self._lost.clear()
 
     async def give_up(self, holder: ClaimHandle, *, timeout: float | None = None) -> None:
         """Release what `claim_one` returned; raises LockLost, or OutcomeUnknown."""
         self.check_loop()
-        self._held.remove(holder)
+        self._claims.held.remove(holder)
         await self._give_up(holder, timeout)
 
     async def _give_up(self, holder: ClaimHandle, timeout: float | None) -> None:
-        await self._await_release(
-            asyncio.ensure_future(acquiring.release(self._claim_session, holder)), timeout
-        )
+        ending = asyncio.ensure_future(acquiring.release(self._claim_session, holder))
+        await self._await_release(ending, holder.owner, timeout)
         holder.lost = ignore  # breaks a cycle, so that a released lock leaves no garbage
 
-    async def _await_release(self, ending: asyncio.Future[Any], timeout: float | None) -> None:
+    async def _await_release(
+        self, ending: asyncio.Future[Any], owner: Caller | None, timeout: float | None
+    ) -> None:
         """Wait for a release, which goes on if the caller does not wait for its end."""
         self._ending = None
         try:
@@ -195,7 +208,7 @@ class AsyncLock(LoopBound):
             )
         finally:
             if not ending.done():
-                self._ending = ending
+                self._ending, self._ending_owner = ending, owner
         if isinstance(released, Exception):
             raise released
         if not released:
@@ -207,7 +220,7 @@ class AsyncLock(LoopBound):
             await self._resume(lost)
         except errors.LockLost as error:
             return error
-        self._held.remove(lost)
+        self._claims.held.remove(lost)
         return await acquiring.release(self._claim_session, lost)
 
     async def locked(self, *, timeout: float = REPLY_TIMEOUT_S) -> bool:
@@ -248,8 +261,11 @@ class AsyncLock(LoopBound):
 
     async def enter(self, who: object) -> None:
         """Acquire the lock for a `with` block of the task `who`."""
-        holder = await self.claim_one()
-        assert holder is not None
+        await self._enter(who, new_claim(self._wanted))
+
+    async def _enter(self, who: object, holder: ClaimHandle) -> None:
+        self.check_loop()
+        await self._claim(holder, None)
         self._entered.setdefault(who, []).append(holder)
 
     async def leave(self, who: object, error: BaseException | None = None) -> None:
@@ -269,20 +285,21 @@ class AsyncLock(LoopBound):
         timeout = None if error is None else REPLY_TIMEOUT_S
         try:
             if holder is not None and holder.sent_release is not None:  # a thread has begun
-                self._forget(holder)
+                self._claims.drop_held(holder)
                 await self._give_up(holder, timeout)
             elif holder is None or holder.given_up:
                 await self.release()
-            elif holder in self._held:
+            elif holder in self._claims.held:
                 await self.give_up(holder, timeout=timeout)
             elif error is None:
                 await self._resume(holder)
                 await self.give_up(holder)
-            else:
-                self._last_lost = None
         except (errors.LockLost, errors.OutcomeUnknown):
             if error is None:
                 raise
+        finally:
+            if holder is not None:
+                self._claims.drop_lost(holder)
 
     async def __aenter__(self) -> Self:
         await self.enter(asyncio.current_task())
@@ -296,22 +313,24 @@ class AsyncLock(LoopBound):
     ) -> None:
         await self.leave(asyncio.current_task(), error)
 
-    def _last(self) -> ClaimHandle:
-        if self._held:
-            return self._held[-1]
-        if self.lost.is_set():
-            raise errors.LockLost(f"{self.name!r} was lost: {self._reason}")
+    def _held(self) -> ClaimHandle:
+        """The claim that the caller means; raises LockLost or NotHeld."""
+        holder = self._claims.meant()
+        if holder is not None and holder in self._claims.held:
+            return holder
+        if holder is not None or self._lost.is_set():
+            raise self._lost_error()
         raise errors.NotHeld(f"{self.name!r} is not held through this object: acquire it first")
 
-    def _forget(self, holder: ClaimHandle) -> None:
-        with suppress(ValueError):
-            self._held.remove(holder)
+    def _lost_error(self) -> errors.LockLost:
+        return errors.LockLost(f"{self.name!r} was lost: {self._reason}")
 
     def _handle_loss(self, holder: ClaimHandle, reason: str) -> None:
-        self._held.remove(holder)
-        self._last_lost, self._reason = holder, reason
-        self.lost.set()
-        self.report_loss(self._on_lost, reason)
+        if holder in self._claims.held:
+            owner, self._reason = holder.owner, reason
+            self._claims.lost(holder)
+            self._lost.set()
+            call_as(owner, partial(self.report_loss, self._on_lost, reason))
 
 
 class AsyncElection(AsyncLock):
@@ -320,6 +339,13 @@ class AsyncElection(AsyncLock):
     async def leader(self, *, timeout: float = REPLY_TIMEOUT_S) -> Claimant | None:
         """Return the current leader, or None. Raises the same errors as `claimants`."""
         return next((each for each in await self.claimants(timeout=timeout) if each.holds), None)
+
+
+def new_claim(wanted: ClaimRequest, *, waits: bool = True) -> ClaimHandle:
+    """A claim that the present thread or task is about to make."""
+    holder = wanted.new_handle(waits=waits)
+    holder.owner = present_caller()
+    return holder
 
 
 def wait_seconds(timeout: Any) -> float | None:

@@ -65,6 +65,7 @@ class ClaimHandle:
         "lease_claims",
         "lost",
         "number",
+        "owner",
         "request",
         "sent_claim",
         "sent_release",
@@ -83,6 +84,7 @@ class ClaimHandle:
         self.number = 0
         self.token = 0
         self.given_up = False
+        self.owner: Any = None  # the caller that has acquired a lock: see `locks.callers`
         # The other claims of its request; released with this one, while it has them.
         self.beside: Sequence[Any] = ()
         # Set by a thread before it sends, and cleared when the loop takes the attempt over.
