@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 from raycons.backups.file import BackupReader
 from raycons.backups.pausing import pause_record
-from raycons.machines.restored import restored_records
+from raycons.machines.kv.keys import REVISIONS
+from raycons.machines.restored import Pair, restored_records, with_revisions
 from raycons.member.storage.state_view import decode_chunk, encode_chunk
 
 PIECE_BYTES = 1024 * 1024
@@ -21,23 +23,26 @@ class BackupSource:
         self._name = name
         self._pieces = self._reader.chunks()
         self._left = self._reader.count()
+        self._has_revision = False
 
     def next_piece(self) -> tuple[bytes, bool]:
         """The next piece for a new cluster, and whether more follow.
 
         It has several pieces of the file: the members sync their disks after each one.
         """
-        pairs: list[tuple[int, bytes, bytes]] = []
+        stored: list[Pair] = []
         size_bytes = 0
         while self._left and size_bytes < PIECE_BYTES:
             piece = next(self._pieces)
             size_bytes += len(piece)
             self._left -= 1
-            records = decode_chunk(piece)
-            pairs += [
-                (0, *pair) for pair in restored_records((key, value) for _, key, value in records)
-            ]
-        original = self._reader.header.cluster
+            stored += [(key, value) for _, key, value in decode_chunk(piece)]
+        header, now = self._reader.header, time.time()
+        self._has_revision |= any(key == REVISIONS for key, _ in stored)
+        if not (self._left or self._has_revision):
+            stored = [*with_revisions(stored)]
+        pairs = [(0, *pair) for pair in restored_records(stored, now, now - header.made_at)]
+        original = header.cluster
         if self._name not in ("", original):
             pairs = [
                 (table, key, pause_record(key, value, original)) for table, key, value in pairs

@@ -101,10 +101,13 @@ class Replay:
         pairs = with_revisions((key, value) for _, key, value in self.records((Table.CURRENT,)))
         return ((Table.CURRENT, key, value) for key, value in pairs)
 
-    def continued(self) -> tuple[LogBase, Iterator[Record]]:
-        """The first state of the next run: its last entry, and its records."""
+    def continued(self, now: float = 0.0, age_s: float = 0.0) -> tuple[LogBase, Iterator[Record]]:
+        """The first state of the next run: its last entry, and its records.
+
+        The arguments are as for `restored.first_revision`.
+        """
         base = LogBase(self.last.index + SKIPPED_INDEXES, self.last.term, self.last.time_us)
-        pairs = restored_records((key, value) for _, key, value in self.current())
+        pairs = restored_records(((key, value) for _, key, value in self.current()), now, age_s)
         return base, ((Table.CURRENT, key, value) for key, value in pairs)
 
 

@@ -20,7 +20,7 @@ import raycons
 from raycons import BadArgument, GiveUp, JobPaused, OutputUnreachable, RetryAfter, RowsFailed
 from raycons.batches.storage import plans
 from raycons.kv.handle import AsyncKv
-from raycons.machines.restored import SKIPPED_REVISIONS
+from raycons.machines.restored import MAX_CLOCK_REVISION
 from tests.batches.in_memory import Killed
 from tests.shards.files import column, write_ids
 from tests.shards.in_memory import memory_cluster
@@ -219,7 +219,7 @@ def test_failed_rows_stand_until_a_retry_also_in_a_new_cluster(job: Job) -> None
 def test_a_job_runs_with_the_revisions_of_a_cluster_that_was_often_restored(
     job: Job, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(plans, "RUNS_PER_PLANNER", 5 * SKIPPED_REVISIONS * plans.RUNS_PER_PLANNER)
+    monkeypatch.setattr(plans, "RUNS_PER_PLANNER", MAX_CLOCK_REVISION * plans.RUNS_PER_PLANNER)
     assert not job.run(copy) and column(job.out) == [*range(8)]
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -235,7 +236,8 @@ class RayHosts:
             if "transport" in chosen:
                 chosen["raft"] = settings.raft  # each transport has its own timing
             settings = settings_for_restore(self._scratch.settings, chosen)
-            base, records = self._scratch.replay.continued()
+            now = time.time()
+            base, records = self._scratch.replay.continued(now, now - self._scratch.made_at)
             self._pieces = in_pieces(records, LOADED_PIECE_BYTES)
             self.progress = Progress("loads the members", total_bytes=self.progress.total_bytes)
             seed = seed._replace(source=ray.get_runtime_context().current_actor, base=base)

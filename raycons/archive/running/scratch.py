@@ -41,6 +41,7 @@ class Scratch:
 
     replay: Replay  # use it only in `run`
     settings: ClusterSettings  # of the cluster that wrote the snapshot
+    made_at: float  # of the snapshot, in seconds since 1970
 
     def __init__(self, parent: Path) -> None:
         self._parent = parent
@@ -61,6 +62,7 @@ class Scratch:
                 f"{FORMAT}.{VERSION}"
             )
         self.settings = decode_settings(snapshot.settings.encode())
+        self.made_at = snapshot.made_at
         await self.run(self._open, snapshot.base)
 
     async def add(self, pieces: Sequence[bytes]) -> None:

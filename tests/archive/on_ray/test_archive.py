@@ -8,6 +8,7 @@ import os
 import pickle
 import re
 import shutil
+import time
 from pathlib import Path
 from typing import Any
 
@@ -60,6 +61,7 @@ def test_a_cluster_continues_from_its_archive_when_all_its_disks_are_gone(
         ticket = first.queue("mails").put("lost")
         lose_everything(cluster_factory)
 
+    now_us = time.time_ns() // 1000  # above the tokens of any cluster that was restored before
     second = cluster_factory.start(archive=archive, replicas=3)
     assert f"continued from the archive {archive}, as of 20" in said(capsys)
     assert (second.uuid, len(second.members())) == (first.uuid, 3)
@@ -68,7 +70,7 @@ def test_a_cluster_continues_from_its_archive_when_all_its_disks_are_gone(
     with second.queue("mails").take(timeout=10) as item:
         assert item.value == "hello"
     with second.lock("report") as lock:
-        assert lock.token > token
+        assert lock.token > now_us > token
     assert second.queue("mails").put("new").id > ticket.id
     assert pickle.loads(stored_handle).kv().get("kept") == b"1"
     with pytest.raises(raycons.ClusterLost, match="has resumed from its archive"):

@@ -172,7 +172,7 @@ def indexes_not_skipped(patch: Patch) -> None:
 @mutant("a client may have seen the lost tail")
 def revisions_not_skipped(patch: Patch) -> None:
     """A run continues at the archive's last revision, so tokens of the lost tail are reused."""
-    patch.edit(restored.restored_records, "revision += SKIPPED_REVISIONS", "pass")
+    patch.edit(restored.first_revision, " + SKIPPED_REVISIONS", "")
 
 
 # --- members --------------------------------------------------------------------------------------
