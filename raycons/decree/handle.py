@@ -149,7 +149,12 @@ class AsyncProposer(AsyncHandle, Generic[V]):
                 f"{self!r} died or is not responding; the value may have been proposed: propose "
                 "again, with this or another proposer, to get the chosen value"
             ) from error
-        return await in_calling_thread(self._codec.decode, chosen)
+        try:
+            return await in_calling_thread(self._codec.decode, chosen)
+        except Exception:  # a user's codec may raise anything
+            if chosen != data:
+                raise
+            return value  # an error would say that it was not chosen
 
 
 class AsyncLearner(AsyncHandle, Generic[V]):

@@ -12,7 +12,7 @@ from raycons.client.requests.follower_reads import SESSION, StalenessBound
 from raycons.client.settings import ClientSettings
 from raycons.errors import BadArgument
 from raycons.formatting import brief
-from raycons.kv.entries import Entries, Entry, Key
+from raycons.kv.entries import Entry, Key
 from raycons.kv.pages import RangePager
 from raycons.machines.kv import commands
 from raycons.machines.kv.coordination import Increment
@@ -269,10 +269,6 @@ class OperationBuilder(Generic[V]):
         """A stored pair with its value decoded."""
         value = None if pair.value is None else decode_value(self.codec, pair.key, pair.value)
         return Entry(pair.key, value, pair.create_revision, pair.mod_revision, pair.version)
-
-    def entries(self, done: commands.RangeDone) -> Entries[V]:
-        """A range's result with the values decoded."""
-        return Entries(self.decode_all(done.pairs), done.revision, done.count, done.more)
 
     def decode_all(self, pairs: Iterable[commands.KeyValue]) -> tuple[Entry[V], ...]:
         """Stored pairs with their values decoded."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, Generic, NoReturn, TypeVar, overload
 
 V = TypeVar("V")
 
@@ -25,6 +25,30 @@ class Entry(Generic[V]):
     def name(self) -> str:
         """The key as text; bytes that are not UTF-8 are shown as backslash escapes."""
         return self.key.decode("utf-8", "backslashreplace")
+
+
+class UnreadableEntry(Entry[V]):
+    """An entry whose value the codec could not decode; reading `value` raises the codec's error."""
+
+    __slots__ = ("_error",)
+    _error: Exception
+
+    def __init__(
+        self, key: bytes, error: Exception, create_revision: int, mod_revision: int, version: int
+    ) -> None:
+        object.__setattr__(self, "key", key)
+        object.__setattr__(self, "_error", error)
+        object.__setattr__(self, "create_revision", create_revision)
+        object.__setattr__(self, "mod_revision", mod_revision)
+        object.__setattr__(self, "version", version)
+
+    @property
+    def value(self) -> NoReturn:
+        """Raise the codec's error."""
+        raise self._error
+
+    def __repr__(self) -> str:
+        return f"<Entry {self.key!r} of revision {self.mod_revision}: {self._error}>"
 
 
 class _LazyCount:

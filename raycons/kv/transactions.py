@@ -14,7 +14,7 @@ from __future__ import annotations
 import inspect
 import reprlib
 import warnings
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Any, Generic, NamedTuple, NoReturn, Self, TypeVar
 
@@ -22,7 +22,7 @@ from raycons.client.requests.calls import operation_bytes
 from raycons.errors import BadArgument, OutcomeUnknown
 from raycons.formatting import brief
 from raycons.kv.builder import OperationBuilder
-from raycons.kv.entries import Entries, Entry, Key, Outcome
+from raycons.kv.entries import Entries, Entry, Key, Outcome, UnreadableEntry
 from raycons.kv.queue_steps import QueueTxnStep, TxnWithQueueSteps
 from raycons.machines.kv import commands
 from raycons.machines.kv.commands import Relation, Target
@@ -254,24 +254,46 @@ class TxnBuilder(Generic[V]):
             raise OutcomeUnknown(f"the response to a transaction is {type(done).__name__}")
         of_keys = iter(done.results)
         of_queues = iter(answer.results if isinstance(answer, QueueTransactionDone) else ())
+        branch = self._then if done.succeeded else self._otherwise
+        # An error would say that the branch had no effect.
+        entry = self._builder.entry if all(map(_only_reads, branch)) else self._entry_after_writes
         results = tuple(
-            self._result(step, merge_step_results(islice(of_keys, 1 + len(step.others))))
+            _result(step, merge_step_results(islice(of_keys, 1 + len(step.others))), entry)
             if isinstance(step, Step)
             else step.result(next(of_queues))
-            for step in (self._then if done.succeeded else self._otherwise)
+            for step in branch
         )
         return Outcome(done.succeeded, done.revision, results)
 
-    def _result(self, step: Step, done: Any) -> int | Entry[V] | Entries[V] | None:
-        match done:
-            case commands.PutDone(revision):
-                return revision
-            case commands.DeleteDone(_, deleted):
-                return deleted
-            case commands.RangeDone(_, pairs) if step.operation.end is None:  # type: ignore[union-attr]
-                return self._builder.entry(pairs[0]) if pairs else None
-            case _:
-                return self._builder.entries(done)
+    def _entry_after_writes(self, pair: commands.KeyValue) -> Entry[V]:
+        try:
+            return self._builder.entry(pair)
+        except Exception as error:  # noqa: BLE001 - a user's codec may raise anything
+            error.add_note(
+                "the transaction that read this value has committed; another codec can get it "
+                f"with revision={pair.mod_revision}"
+            )
+            return UnreadableEntry(
+                pair.key, error, pair.create_revision, pair.mod_revision, pair.version
+            )
+
+
+def _only_reads(step: Step | QueueTxnStep) -> bool:
+    return isinstance(step, Step) and type(step.operation) is commands.Range
+
+
+def _result(
+    step: Step, done: Any, entry: Callable[[commands.KeyValue], Entry[V]]
+) -> int | Entry[V] | Entries[V] | None:
+    match done:
+        case commands.PutDone(revision):
+            return revision
+        case commands.DeleteDone(_, deleted):
+            return deleted
+        case commands.RangeDone(_, pairs) if step.operation.end is None:  # type: ignore[union-attr]
+            return entry(pairs[0]) if pairs else None
+        case _:
+            return Entries(tuple(map(entry, done.pairs)), done.revision, done.count, done.more)
 
 
 def _key_steps(steps: list[Step | QueueTxnStep]) -> tuple[commands.Step, ...]:

@@ -172,8 +172,8 @@ class AsyncItem(NotPicklable, LoopBound, Generic[V]):
     ) -> AsyncItem[V]:
         """Combine `done(result)` and the queue's `take` in one request, with the errors of both.
 
-        If this raises QueueEmpty, the current item is still marked as done. `timeout` applies only
-        to the wait for the next item.
+        If this raises QueueEmpty, or the codec's error for the next item, the current item is still
+        marked as done. `timeout` applies only to the wait for the next item.
         """
         return (
             await finish_and_take(self._source, [self], [result], 1, blocking, timeout, on_lost)
@@ -289,8 +289,8 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
     ) -> AsyncItems[V]:
         """Combine `done(results)` and the same `take_many` in one request, with the errors of both.
 
-        If this raises QueueEmpty, the current items are still marked as done. `timeout` applies
-        only to the wait for the next items.
+        If this raises QueueEmpty, or the codec's error for the next items, the current items are
+        still marked as done. `timeout` applies only to the wait for the next items.
         """
         (items, chosen), source, most = self._open_items(results), self[0]._source, self._most
         return AsyncItems(

@@ -227,3 +227,17 @@ def test_a_start_that_takes_too_long_leaves_nothing(ray_session: None, tmp_path:
         raycons.synod(3, path=tmp_path, timeout=0.01)
     assert time.monotonic() - begin < 60
     assert not list(tmp_path.glob("synod-*"))
+
+
+def test_a_chosen_value_that_cannot_be_decoded_fails_only_other_proposals(
+    start: Callable[..., Synod[Any]],
+) -> None:
+    class Unloadable:
+        def __reduce__(self) -> tuple[Any, ...]:
+            return int, ("no number",)
+
+    (proposer,) = start(acceptors=1, proposers=1, learners=0, codec="cloudpickle").proposers
+    value = Unloadable()
+    assert proposer.propose(value) is value
+    with pytest.raises(errors.BadArgument, match="no number"):
+        proposer.propose("another")
