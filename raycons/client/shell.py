@@ -79,6 +79,8 @@ class AsyncClient(ClientDriver):
         self.companions: dict[type, Any] = {}  # what higher layers keep as long as this client
         # Called while operations still work, with the reason if there is no cluster any more.
         self.before_close: list[Callable[[errors.ClusterLost | None], Awaitable[None]]] = []
+        # The reads that tell new watches where they begin; see `kv.watch.WatchStart`.
+        self.watch_starts: set[asyncio.Task[int]] = set()
         self._changes: SharedLongPolls[GetChanges] = SharedLongPolls(
             partial(self.ask, timeout_s=QUESTION_S)
         )

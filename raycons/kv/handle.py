@@ -31,7 +31,7 @@ from raycons.kv.fencing import Holdable, LeaseLike, attached_put, fenced_with_re
 from raycons.kv.pages import LimitedRangePager, RangePager
 from raycons.kv.queue_steps import TxnWithQueueSteps
 from raycons.kv.transactions import KeyOf, Steps, TxnBuilder, merge_step_results
-from raycons.kv.watch import AsyncWatch
+from raycons.kv.watch import AsyncWatch, after_watch_starts
 from raycons.machines.kv import commands
 from raycons.machines.kv.coordination import DeferredWrite, Incremented
 from raycons.machines.kv.stats.messages import MAX_ROWS, GetTtls
@@ -60,6 +60,9 @@ class AsyncTxn(NotPicklable, TxnBuilder[V]):
         self, *, holding: Holdable | None = None, timeout: float | None = None
     ) -> Outcome[V]:
         """Execute the transaction exactly once, and return the branch taken and its results.
+
+        If the branch has written, a value that the codec cannot decode does not make this fail.
+        Reading the `value` of its entry raises the codec's error.
 
         Raises:
             BadArgument: the transaction sets a key twice, or is too large.
@@ -125,7 +128,7 @@ class AsyncKv(Generic[V]):
             LockLost: `holding` is no longer held.
             LeaseEnded: the lease has ended.
         """
-        if lease is not None or ttl is not None or holding is not None:
+        if lease is not None or ttl is not None or holding is not None or self._client.watch_starts:
             put = self._builder.put(key, value)
             operation = put if lease is None and ttl is None else attached_put(put, lease, ttl)
             done = await write(self._client, operation, holding, timeout)
@@ -439,7 +442,9 @@ class AsyncKv(Generic[V]):
             key: watch only this key.
             start: the inclusive lower bound, or None for no bound.
             end: the exclusive upper bound, or None for no bound.
-            after: start after this revision, such as one returned by `range`. None starts now.
+            after: start after this revision, such as one returned by `range`. None starts now:
+                the watch sees this handle's later writes to keys. To be sure of other writes,
+                enter it with `async with` before you cause them.
             timeout: stop iterating after this many seconds without a change. None waits forever.
 
         Raises, during iteration:
@@ -460,6 +465,8 @@ async def write(
 ) -> Any:
     """Carry out `operation`, if `holding` is None or held."""
     timeout = timeout_seconds(timeout)
+    if client.watch_starts:
+        timeout = await after_watch_starts(client, timeout)
     if type(operation) is TxnWithQueueSteps:
         return await operation.write(client, holding, timeout)
     if holding is not None:

@@ -22,6 +22,7 @@ from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.kv.watch_feed import WatchFeed
 from raycons.machines.kv.commands import Range
+from raycons.member.clock import boottime
 from raycons.member.protocol import ReadLevel
 from raycons.numeric import real_number
 from raycons.serialization.codecs import ValueCodec
@@ -77,6 +78,7 @@ class AsyncWatch(NotPicklable, Generic[V]):
         self._after = after  # None: begin at the current revision
         self._begun = False
         self._timeout = _check_timeout(timeout)
+        self._start = WatchStart.now(client) if after is None else None
 
     @property
     def revision(self) -> int:
@@ -89,22 +91,22 @@ class AsyncWatch(NotPicklable, Generic[V]):
         return len(self._feed) > 0
 
     async def begin(self) -> None:
-        """Begin the watch now, if `after` was not given.
+        """Wait until the watch has begun, as `async with` and the first iteration do.
 
-        Otherwise it begins on the first iteration. Raises FutureRevision if `after` is in the
-        future.
+        Raises FutureRevision if `after` is in the future.
         """
         if self._begun:
             return
-        key, _ = self._span
-        done, _ = await self.client.read(Range(key or b"\0"), ReadLevel.LINEARIZABLE)
+        revision = None if self._start is None else await self._start.revision()
+        if revision is None:
+            revision = await _current_revision(self.client)
         if self._after is None:
-            self._feed = WatchFeed(*self._span, done.revision)
-        elif self._after > done.revision:
+            self._feed = WatchFeed(*self._span, revision)
+        elif self._after > revision:
             raise errors.FutureRevision(
-                f"a watch cannot begin after revision {self._after}: the newest is {done.revision}"
+                f"a watch cannot begin after revision {self._after}: the newest is {revision}"
             )
-        self._begun = True
+        self._begun, self._start = True, None
 
     def __aiter__(self) -> Self:
         return self
@@ -178,6 +180,72 @@ class AsyncWatch(NotPicklable, Generic[V]):
         at: TracebackType | None,
     ) -> None:
         self._feed.clear()
+
+
+async def _current_revision(client: AsyncClient) -> int:
+    """The store's revision, which includes every acknowledged write."""
+    done, _ = await client.read(Range(b"\0"), ReadLevel.LINEARIZABLE)
+    return done.revision
+
+
+class WatchStart:
+    """Finds the revision at which watches begin "now", although `AsyncKv.watch` cannot wait.
+
+    The read starts with that call, and serves all watches that are created before it is sent. The
+    client's writes to keys wait for it: if one overtook it, the watch would begin after that write.
+    """
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+        self.task = asyncio.create_task(self._read())
+        self.task.add_done_callback(self._ended)
+        client.watch_starts.add(self.task)
+
+    @classmethod
+    def now(cls, client: AsyncClient) -> WatchStart | None:
+        """The start of a new watch; None without an event loop, which could send the read."""
+        if asyncio._get_running_loop() is None:
+            return None
+        unsent: WatchStart | None = client.companions.get(cls)
+        if unsent is None or unsent.task.get_loop() is not asyncio.get_running_loop():
+            unsent = client.companions[cls] = cls(client)
+        return unsent
+
+    async def revision(self) -> int | None:
+        """Wait for the read; None if it has failed earlier, or belongs to another event loop."""
+        task = self.task
+        if task.done():
+            return None if task.cancelled() or task.exception() else task.result()
+        if task.get_loop() is not asyncio.get_running_loop():
+            return None
+        return await asyncio.shield(task)
+
+    async def _read(self) -> int:
+        self._client.companions.pop(WatchStart, None)
+        return await _current_revision(self._client)
+
+    def _ended(self, task: asyncio.Task[int]) -> None:
+        self._client.watch_starts.discard(task)
+        if self._client.companions.get(WatchStart) is self:  # it was cancelled before it began
+            del self._client.companions[WatchStart]
+        if not task.cancelled():
+            task.exception()  # a watch that nobody iterates over reports nothing
+
+
+async def after_watch_starts(client: AsyncClient, timeout_s: float | None) -> float | None:
+    """Wait until the client's watches have begun; returns what is left of a write's timeout."""
+    loop = asyncio.get_running_loop()
+    starts = [task for task in client.watch_starts if task.get_loop() is loop]
+    if not starts or timeout_s == 0:
+        return timeout_s
+    limit_s = client.settings.timeout_s if timeout_s is None else timeout_s
+    deadline = boottime() + limit_s
+    _, waiting = await asyncio.wait(starts, timeout=limit_s)
+    if waiting or (left_s := deadline - boottime()) <= 0:
+        raise errors.Unavailable.timed_out(
+            f"the cluster did not respond within {limit_s:g} s; nothing was written"
+        )
+    return left_s
 
 
 def _check_timeout(timeout: Any) -> float | None:
