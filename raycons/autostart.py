@@ -39,6 +39,7 @@ log = logging.getLogger(__name__)
 
 ROOT = "raycons/revive/"
 OWN = "raycons/"  # begins the names of raycons' own programs
+RESOLVER = OWN + "transactions"  # see `raycons.databases.resolver`
 NAMESPACE = "raycons-programs"  # in Ray
 # Follows the pickle in a copy of another cluster. The program then starts at its first use, which
 # stores the function again.

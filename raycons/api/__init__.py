@@ -11,6 +11,7 @@ base                what these parts share
 arguments           checks the arguments of `start`
 quorums             one of them: its form as text, and the number of members that it implies
 lifecycle           starts and stops a cluster with the parts of all features
+open_transactions   finishes database transactions before a cluster is destroyed
 supervisor          the supervisor's actor, and the services that features run in it
 metrics             one of them: publishes the lengths of queues and the progress of batches
 references          what a handle takes along to another process

@@ -399,6 +399,9 @@ def stop(
     Members whose files were deleted lose their data when they stop, so back the cluster up first.
     This warns if too few stores are left to resume it.
 
+    Before it destroys a running cluster, this finishes its open database transactions. If some
+    cannot be finished, a warning lists them with their decisions.
+
     If Ray is not running, this acts on the local host, provided that no other host has any of the
     cluster's data.
 

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any
 
 from raycons.api.handle import AsyncCluster, open_handles
+from raycons.api.open_transactions import finish_transactions
 from raycons.api.supervisor import Supervisor
 from raycons.archive import lifecycle as archives
 from raycons.archive.lifecycle import FINISH_S
@@ -161,13 +162,15 @@ async def stop_cluster(
     archive: str | None = None,
 ) -> None:
     """Close this process's handles, and end all actors of the cluster; see `lifecycle.stop`."""
-    link, ending = None, Ending()
+    link, ending, abandoned = None, Ending(), ""
 
     async def before_supervisor(name: str) -> None:
-        nonlocal link
+        nonlocal link, abandoned
         for handle in open_handles(name):
             await handle.close()
-        link = await archives.stored_link(name, path) if destroy else None
+        if destroy:
+            link = await archives.stored_link(name, path)
+            abandoned = await finish_transactions(name, timeout_s / 2)
 
     async def before_members(name: str) -> None:
         nonlocal ending
@@ -183,7 +186,11 @@ async def stop_cluster(
             raise
         return
     if destroy:
-        await archives.destroy(name, archive, link, has_ray=True)
+        try:
+            await archives.destroy(name, archive, link, has_ray=True)
+        finally:
+            if abandoned:
+                warnings.warn(abandoned, RuntimeWarning, stacklevel=2)
     elif ending.is_superseded:
         warnings.warn(ending.blocked_reason, stacklevel=2)
     elif ending.blocked_reason:

@@ -24,6 +24,8 @@ def check_no_open_transactions(name: str, *, asks: bool) -> None:
 
     `asks`: there is a user to ask.
     """
+    from raycons.databases.listing import describe
+
     left = _open_transactions(name)
     if not left:
         return
@@ -32,7 +34,7 @@ def check_no_open_transactions(name: str, *, asks: bool) -> None:
         "they stay prepared and hold their locks until you resolve them manually:"
     )
     for each in left:
-        note(f"  {each.id}  decision: {each.decision}, waiting for {', '.join(each.waits_for)}")
+        note(f"  {describe(each)}")
     if asks:
         said = click.prompt(
             f"Type {CONFIRMATION_WORD!r} to delete the decisions", default="", err=True

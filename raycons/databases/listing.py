@@ -13,15 +13,17 @@ from raycons.api.blocking import Cluster
 from raycons.autostart import NAMESPACE, ray_name
 from raycons.client.claims.lease_manager import LeaseOwner
 from raycons.client.shell import AsyncClient
+from raycons.cluster.joining import open_connection
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import began_at, coordinator_of
 from raycons.consensus.commitment.recovery import OpenTransaction
 from raycons.databases.records import ABORTED, OPEN
 from raycons.databases.resolver import PROGRAM, RecoveryRounds, check_resolver_access
-from raycons.errors import Unavailable
+from raycons.errors import RayconsError, Unavailable
 from raycons.kv.handle import AsyncKv
 
 RESOLVER_S = 3.0  # for its answer
+FINISH_S = 12.0  # for `left_open`; a silent database takes 5 s for each of two looks
 
 
 class TransactionInfo(NamedTuple):
@@ -78,6 +80,27 @@ def transactions(cluster: Cluster, *, resolve: bool = False) -> TransactionListi
         )
 
     return cluster._client.run(look)
+
+
+async def left_open(cluster: str) -> tuple[TransactionInfo, ...]:
+    """What remains open after an attempt to finish it, or as far as one member knows."""
+    async with await open_connection(cluster) as connection:
+        rounds = RecoveryRounds(connection.client)
+        try:
+            async with asyncio.timeout(FINISH_S):
+                await rounds.resolve(patience_s=0.0)
+                survey = await rounds.list_open()
+                owners = await rounds.records.coordinators()
+            return tuple(_info(each, owners) for each in survey.transactions())
+        except (TimeoutError, RayconsError):  # a cluster without a majority is often destroyed
+            return await decided(rounds.records.kv, timeout_s=RESOLVER_S)
+        finally:
+            await rounds.close()
+
+
+def describe(each: TransactionInfo) -> str:
+    """An open transaction, in a line."""
+    return f"{each.id}  decision: {each.decision}, waiting for {', '.join(each.waits_for)}"
 
 
 async def _ask_resolver(cluster: str, pickled: bytes) -> str:

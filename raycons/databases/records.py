@@ -6,6 +6,8 @@ raycons/transactions/open/ID           the databases of a committed transaction,
 raycons/transactions/aborted/ID        the databases of an aborted transaction that may still hold
                                        it, because they did not answer its coordinator
 raycons/transactions/coordinators/ID   a process that coordinates; deleted soon after its death
+raycons/transactions/known/ID          the same, but kept as long as decisions; a copy of the
+                                       cluster's disks lacks those of later coordinators
 raycons/transactions/databases/ADDRESS how to reach a database: a pickled participant
 raycons/transactions/precedence/ADDRESS
                                        the `precedence` of that participant; absent means ""
@@ -45,6 +47,7 @@ DECIDED = ROOT + b"decided/"
 OPEN = ROOT + b"open/"
 ABORTED = ROOT + b"aborted/"
 COORDINATORS = ROOT + b"coordinators/"
+KNOWN = ROOT + b"known/"
 DATABASES = ROOT + b"databases/"
 PRECEDENCE = ROOT + b"precedence/"
 UNREACHED = ROOT + b"unreached/"
@@ -52,6 +55,7 @@ MARKS = ROOT + b"marks"
 FORGOTTEN = ROOT + b"forgotten"
 
 MARK_EVERY_S = 3600.0  # how often `delete_decisions` should run
+COORDINATOR_BYTES = 7  # of an id; releases that store no KNOWN key have shorter ones
 BATCH_SIZE = 500  # the most keys that one transaction deletes
 
 
@@ -178,11 +182,20 @@ class TransactionRecords:
         if old:
             await self._reject_up_to(old[-1])
             await self._delete(old)
+        if up_to:
+            await self._forget_coordinators(up_to)
         if marks and now - marks[-1].at < MARK_EVERY_S / 2:
             return  # the resolver has restarted
         kept = [mark for mark in marks if mark.revision >= up_to]
         revision = (await self.kv.range(prefix=MARKS)).revision
         await self.kv.put(MARKS, msgspec.msgpack.encode([*kept, Mark(now, revision)]))
+
+    async def _forget_coordinators(self, up_to: int) -> None:
+        kv = self.kv
+        known = kv.scan(KNOWN, keys_only=True)
+        for key in [entry.key async for entry in known if entry.mod_revision <= up_to]:
+            is_old = kv.key(key).mod_revision < up_to + 1  # a living one may just have renewed it
+            await kv.txn().when(is_old).then(kv.op.delete(key)).commit()
 
     async def _reject_up_to(self, decided: bytes) -> None:
         """Delete this decision, and accept no new one about it or about earlier transactions."""
@@ -219,6 +232,15 @@ class TransactionRecords:
         """List this process as a coordinator, for as long as the lease lasts."""
         key = COORDINATORS + id.encode()
         await self.kv.put(key, msgspec.msgpack.encode(LeaseOwner.this_process()), lease=lease)
+
+    async def remember_coordinator(self, id: CoordinatorId) -> None:
+        """Note that this cluster decides the coordinator's transactions, for `KEEP_S` from now."""
+        await self.kv.put(KNOWN + id.encode(), b"")
+
+    async def unknown(self, ids: Iterable[CoordinatorId]) -> set[CoordinatorId]:
+        """Those of the coordinators that belong to another copy of this cluster."""
+        recorded = (id for id in ids if len(id) == 2 * COORDINATOR_BYTES)
+        return {id for id in recorded if await self.kv.get(KNOWN + id.encode()) is None}
 
     async def coordinators(self) -> dict[CoordinatorId, LeaseOwner]:
         """The living coordinators."""

@@ -8,19 +8,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Sequence
 
 from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.names import CoordinatorId, TransactionId, new_transaction
+from raycons.consensus.commitment.recovery import CLOCKS_S
 from raycons.databases.participants import Participant
-from raycons.databases.records import TransactionRecords
+from raycons.databases.records import COORDINATOR_BYTES, TransactionRecords
 from raycons.databases.registry import DatabaseRegistry, ReachabilityCheck
 from raycons.errors import RayconsError
 from raycons.locks.lease import AsyncLease
+from raycons.member.clock import boottime
 
 TTL_S = 3.0  # how long a coordinator counts as alive after its whole host has become silent
+REMEMBER_EVERY_S = CLOCKS_S / 2  # the cluster must know it until its transactions are `forgotten`
 
 StartResolver = Callable[[], Awaitable[ReachabilityCheck]]
 
@@ -37,6 +41,7 @@ class CoordinatorRegistration:
         self._id: CoordinatorId = ""
         self._lease: AsyncLease | None = None
         self._last: TransactionId = ""
+        self._remembered_at = -math.inf  # when the cluster last noted `_id`
         self._databases = DatabaseRegistry(self.records)
         self._is_announced = False  # and archived, if the cluster has an archive
         self._changing = asyncio.Lock()
@@ -50,7 +55,11 @@ class CoordinatorRegistration:
         """
         databases = self._databases
         entered = self._is_announced and self._is_listed() and databases.lockouts.is_watching
-        if not entered or any([await databases.is_due(each) for each in participants]):
+        if (
+            not entered
+            or self._needs_remembering()
+            or any([await databases.is_due(each) for each in participants])
+        ):
             async with self._changing:
                 await self._announce(participants, timeout_s)
         databases.warn_of_unreachable(participants)
@@ -74,6 +83,9 @@ class CoordinatorRegistration:
     def _is_listed(self) -> bool:
         return self._lease is not None and not self._lease.lost.is_set()
 
+    def _needs_remembering(self) -> bool:
+        return boottime() - self._remembered_at > REMEMBER_EVERY_S
+
     async def _register(self, timeout_s: float) -> None:
         """Have the cluster list this process, and follow the resolver's lockouts meanwhile."""
         databases = self._databases
@@ -82,13 +94,20 @@ class CoordinatorRegistration:
             if lease is None or lease.lost.is_set():
                 databases.lockouts.stop()
                 lease = self._lease = await self._register_new_id()
+            if self._needs_remembering():
+                await self.records.remember_coordinator(self._id)
+                self._remembered_at = boottime()
             if not databases.lockouts.is_watching:
                 await databases.lockouts.start_watching(databases.offers, until=lease.lost)
 
     async def _register_new_id(self) -> AsyncLease:
         """Have the cluster list this process under a new id, for as long as the lease lasts."""
         # The cluster accepts no decision about earlier ones: begin later, even by a slow clock.
-        self._id, self._last = secrets.token_hex(6), await self.records.last_deleted()
+        self._id, self._last = (
+            secrets.token_hex(COORDINATOR_BYTES),
+            await self.records.last_deleted(),
+        )
+        self._remembered_at = -math.inf
         lease = AsyncLease(self._client.coordinator.leases, TTL_S, None)
         await lease.begin()
         try:

@@ -15,13 +15,14 @@ from collections.abc import Coroutine, Iterable, Mapping
 from functools import partial
 from typing import Any
 
-from raycons.autostart import NAMESPACE, ray_name, run_actor, start_program
+from raycons.autostart import NAMESPACE, RESOLVER, ray_name, run_actor, start_program
 from raycons.client.shell import AsyncClient
 from raycons.cluster.joining import open_connection
 from raycons.cluster.runtime.addresses import is_node_gone
 from raycons.cluster.runtime.connecting import join_ray
 from raycons.consensus.commitment.attention import Attention
 from raycons.consensus.commitment.coordinator import Outcome
+from raycons.consensus.commitment.names import coordinator_of
 from raycons.consensus.commitment.recovery import (
     PATIENCE_S,
     Close,
@@ -39,7 +40,7 @@ from raycons.forks import without_ray
 
 log = logging.getLogger(__name__)
 
-PROGRAM = "raycons/transactions"
+PROGRAM = RESOLVER
 ROUND_S = 0.5  # between two rounds
 PROMPT_S = 0.5  # a round of the resolver does not wait longer for a database
 NO_ROOM = "too many connections for"  # a role or a database, of which the program has the last one
@@ -159,7 +160,8 @@ class RecoveryRounds:
         undecided = survey.undecided()
         if undecided:
             decisions = await self.records.decisions(undecided)
-            survey.decided(decisions, await self.records.coordinators())
+            unknown = await self.records.unknown({*map(coordinator_of, undecided)})
+            survey.decided(decisions, await self.records.coordinators(), unknown)
 
     async def _execute_step(self, survey: Survey, step: Step) -> None:
         match step:

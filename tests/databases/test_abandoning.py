@@ -5,15 +5,21 @@ from __future__ import annotations
 import io
 import secrets
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
+import raycons
 from raycons.api.blocking import Cluster
 from raycons.cli.main import run
 from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.coordinator import Outcome
+from raycons.consensus.commitment.names import Name
 from raycons.databases.postgres import Postgres
 from raycons.databases.records import TransactionRecords
+from raycons.databases.resolver import check_resolver_access, start_resolver
+from raycons.serialization.pickles import dumps
+from tests.databases.bank import START, Bank, move
 from tests.databases.interventions import add_database
 from tests.waiting import eventually
 
@@ -88,3 +94,28 @@ def test_decisions_are_not_deleted_by_a_mere_yes(
     assert (code, stopped) == ((0, [cluster.name]) if stops else (1, []))
     if "--abandon-transactions" not in arguments:
         assert f"{waiting}  decision: commit, waiting for {AWAY.address}" in capsys.readouterr().err
+
+
+def test_stop_finishes_what_it_can_and_warns_of_the_rest(
+    ray_session: None, tmp_path: Path, bank: Bank
+) -> None:
+    finished, waiting = "0193ee0a1b2c-5e1f9c0a", "0193ee0a1b2d-5e1f9c0a"
+    left = Postgres(bank.servers[0].dsn)
+
+    async def commit(client: AsyncClient) -> None:
+        await start_resolver(client, "doomed")
+        assert await check_resolver_access("doomed", dumps(left)) == ""
+        records = TransactionRecords(client)
+        await records.decide(finished, Outcome.COMMIT)  # so no record makes the resolver look
+        await add_database(records, AWAY)
+        await records.decide(waiting, Outcome.COMMIT, [AWAY.address])
+        move(bank.left, +1)
+        bank.left.execute(f"PREPARE TRANSACTION '{Name(client.cluster, finished, 'a')}'".encode())
+        await add_database(records, left)
+
+    raycons.start("doomed", replicas=1, path=tmp_path)._client.run(commit)
+    with pytest.warns(RuntimeWarning, match="'doomed' was destroyed before") as caught:
+        raycons.stop("doomed", destroy=True, path=tmp_path)
+    (line,) = str(caught.pop(RuntimeWarning).message).splitlines()[1:]
+    assert line == f"  {waiting}  decision: commit, waiting for {AWAY.address}"
+    assert (bank.prepared(), bank.money_on(0)) == ([], START + 1)

@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
+import msgspec
 import pytest
 
 from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.coordinator import Outcome
-from raycons.consensus.commitment.names import Name
-from raycons.consensus.commitment.recovery import Prepared
+from raycons.consensus.commitment.names import Name, coordinator_of
+from raycons.consensus.commitment.recovery import ABANDONED_S, KEEP_S, Mark, Prepared
 from raycons.databases.participants import Participant
 from raycons.databases.postgres import Postgres
-from raycons.databases.records import TransactionRecords
+from raycons.databases.records import MARKS, TransactionRecords
+from raycons.databases.registration import CoordinatorRegistration
 from raycons.databases.resolver import RecoveryRounds
 from raycons.databases.unreachable import TTL_S, UnreachableDatabases
+from raycons.machines.contract import VERSION
+from raycons.member.clock import boottime
 from tests.client.cluster import ADDRESSES, Cluster
 from tests.databases.interventions import add_database
 
@@ -118,3 +123,63 @@ def test_a_faulty_participant_does_not_stop_the_resolver() -> None:
         await rounds.close()
 
     run(scenario)
+
+
+def test_a_copy_of_a_cluster_leaves_the_transactions_of_the_original_alone(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Both have the same UUID, as after `tar`. The original may have committed the other parts."""
+    database = Postgres("host=/nowhere dbname=orders user=app")
+    held: list[str] = []
+
+    async def prepared(self: Postgres) -> Sequence[Prepared]:
+        return [Prepared(name, 2 * ABANDONED_S) for name in held]
+
+    async def roll_back(self: Postgres, name: str) -> None:
+        held.remove(name)
+
+    async def main() -> None:
+        members = Cluster(), Cluster()
+        for each in members:
+            each.version = VERSION
+        original, copy = (AsyncClient(it.transport, ADDRESSES, cluster="6f0c") for it in members)
+        registration = CoordinatorRegistration(original, no_resolver)
+        id = await registration.begin([], 10.0)
+        held.append(str(Name("6f0c", id, "orders")))
+        for client, is_left in ((copy, True), (original, False)):
+            rounds = RecoveryRounds(client)
+            await add_database(rounds.records, database)
+            (found,) = (await rounds.resolve()).transactions()
+            assert (found.forgotten, bool(held)) == (is_left, is_left)
+            await rounds.close()
+            await client.close()
+
+    monkeypatch.setattr(Postgres, "prepared", prepared)
+    monkeypatch.setattr(Postgres, "roll_back", roll_back)
+    asyncio.run(main())
+
+
+async def no_resolver() -> Any:
+    return lambda pickled: None
+
+
+def test_a_cluster_knows_a_coordinator_for_a_week_after_its_last_transaction(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def main() -> None:
+        members = Cluster()
+        members.version = VERSION
+        client = AsyncClient(members.transport, ADDRESSES)
+        busy, idle = (CoordinatorRegistration(client, no_resolver) for _ in range(2))
+        ids = [coordinator_of(await each.begin([], 10.0)) for each in (busy, idle)]
+        records = busy.records
+        long_ago = Mark(time.time() - KEEP_S - 1, await records.kv.put("now", b""))
+        await records.kv.put(MARKS, msgspec.msgpack.encode([long_ago]))
+        monkeypatch.setattr("raycons.databases.registration.boottime", lambda: boottime() + KEEP_S)
+        assert coordinator_of(await busy.begin([], 10.0)) == ids[0]
+        await records.delete_decisions(())
+        of_an_earlier_release = "5e1f9c0a7b2d"
+        assert await records.unknown([*ids, of_an_earlier_release]) == {ids[1]}
+        await client.close()
+
+    asyncio.run(main())

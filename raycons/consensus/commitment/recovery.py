@@ -20,6 +20,8 @@ Rules of this file
   next survey finds both.
 - A living coordinator may have forgotten a transaction that the cluster holds no decision about: it
   rolled back, and then a standby took over that had only received the prepare.
+- A copy of a cluster's disks has its UUID, but not its later decisions. So the lack of a decision
+  proves nothing about a transaction whose coordinator the cluster has never known.
 """
 
 from __future__ import annotations
@@ -83,7 +85,7 @@ class OpenTransaction(msgspec.Struct, frozen=True):
     age_s: float  # of its oldest prepared part; 0 if no reachable database holds one
     outcome: Outcome | None  # None: not decided
     coordinated: bool  # whether its coordinator lives
-    forgotten: bool  # it is older than the decisions that are kept, so a person has to decide
+    forgotten: bool  # its decision may be deleted, or in a copy, so a person has to decide
     waits_for: tuple[str, ...]  # the databases in which it may not have ended
 
 
@@ -111,6 +113,7 @@ class Survey:
         self._prepared: dict[TransactionId, list[tuple[str, Name, float]]] = {}
         self._decisions: Mapping[TransactionId, Outcome] = {}
         self._living: Collection[CoordinatorId] = ()
+        self._unknown: Collection[CoordinatorId] = ()
 
     def listed(self, database: str, prepared: Iterable[Prepared]) -> None:
         """A database lists these prepared transactions, perhaps with those of other programs."""
@@ -126,11 +129,15 @@ class Survey:
         return sorted(self._prepared)
 
     def decided(
-        self, decisions: Mapping[TransactionId, Outcome], living: Collection[CoordinatorId]
+        self,
+        decisions: Mapping[TransactionId, Outcome],
+        living: Collection[CoordinatorId],
+        unknown: Collection[CoordinatorId] = (),
     ) -> None:
-        """The cluster holds these decisions, and these coordinators live."""
+        """The cluster holds these decisions, these coordinators live, and it never knew those."""
         self._decisions = decisions
         self._living = living
+        self._unknown = unknown
 
     def steps(self, patience_s: float = PATIENCE_S) -> list[Step]:
         """What to do now. A living coordinator has `patience_s` to carry out its decision."""
@@ -162,12 +169,13 @@ class Survey:
         outcome = self._decisions.get(id, Outcome.ABORT if id in self._open else None)
         if id in self._committed:
             outcome = Outcome.COMMIT
+        may_be_decided = age_s > KEEP_S - CLOCKS_S or coordinator_of(id) in self._unknown
         return OpenTransaction(
             id=id,
             age_s=age_s,
             outcome=outcome,
             coordinated=coordinator_of(id) in self._living,
-            forgotten=outcome is None and age_s > KEEP_S - CLOCKS_S,
+            forgotten=outcome is None and may_be_decided,
             waits_for=tuple(sorted({database for database, *_ in parts} | self._silent(id))),
         )
 
