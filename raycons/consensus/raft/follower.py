@@ -111,8 +111,10 @@ class Follower:
             self._matched_in = 0
         if self.reads.unasked:
             if state.timer.pace > 1:  # the request wakes the leader of an idle group
+                deadline = state.timer.deadline
                 state.timer.set_pace(1)
                 state.reset_election_timer(now)
+                state.timer.expire_by(deadline)  # asking is no sign of the leader's life
             self.reads.ask_leader(now)
 
     def forget_leader(self) -> None:
