@@ -4,6 +4,7 @@ core                the events that it takes, and its outputs
 pending             the operations that have not ended
 calls               the requests that contain them
 outbox              forms calls, and sends their attempts
+spacing             delays frames if the group has too few slots for them
 attempts            which call went to which member
 routing             selects the member, and backs off
 probing             measures the members of a group without a leader
