@@ -148,6 +148,8 @@ def renumbered(shape: Shape, voters: Collection[ReplicaId]) -> Shape:
 
     >>> str(renumbered(Rows(((1, 3), (2, 4))), {5, 6, 7, 8}))
     'grid 5 7 / 6 8'
+    >>> str(renumbered(Weights(((1, 3), (2, 1))), {5, 6})), str(renumbered(Sizes(2, 1), {5, 6}))
+    ('weights 5:3 6:1', 'prepare=2,accept=1')
     """
     if isinstance(shape, Majorities | Sizes):
         return shape
