@@ -133,6 +133,13 @@ def test_a_client_returns_to_the_replica_on_its_host() -> None:
     assert {after_a_restart(with_replicas(seed, "host-3"), EQUAL) for seed in range(6)} == {3}
 
 
+def test_a_client_does_not_return_to_a_replica_that_was_slow_until_it_restarts() -> None:
+    driver = with_replicas(home="host-2")
+    assert [write(driver, {1: 0.05, 2: 0.2, 3: 0.05}) for _ in range(40)][-1] != 2
+    assert 2 not in {write(driver, EQUAL) for _ in range(120)}
+    assert after_a_restart(driver, EQUAL, restarted=2) == 2
+
+
 def test_the_clients_of_caspaxos_stay_together() -> None:
     for seed in range(6):
         driver = opened()

@@ -259,7 +259,7 @@ class ClientCore:
         self._now = now
         self.absence = ""
         self.routing.connect(member)
-        self._prober.connected()
+        self._prober.connected(member)
         if self._holds:
             self._outbox.report(member, HeldLeases(self._settings.machine, self._holds))
 

@@ -15,7 +15,8 @@ own nearest member. So their probes name the faster members, and they move only 
 **Equally near replicas.** Clients leave a replica that fails, so after a rolling restart all would
 use the same one. Each client therefore ranks the replicas: those on its own host first, and
 otherwise at random. After it has changed its replica, or one has returned, it also moves to a
-replica of a higher rank that is just as fast.
+replica of a higher rank that is just as fast. It skips one that it has left before, until that one
+reconnects: a replica with a lossy link answers most probes in time.
 
 **Slow or down.** A CASPaxos client also probes when an answer is late. If its member reaches a
 quorum that has a slow disk, the client keeps waiting. If only other members reply, it leaves soon,
@@ -74,6 +75,7 @@ class Prober:
         self._home = home
         self._lots: dict[PeerId, float] = defaultdict(random.random)  # break ties between replicas
         self._may_be_displaced = False  # whether a replica of a higher rank may be available
+        self._left: set[PeerId] = set()  # since they last connected
         self._member = NO_MEMBER  # in use at the last turn
         self._avoided_until: dict[PeerId, float] = {}
         # The latest probe. Its request id is negative, unlike those of calls.
@@ -106,6 +108,7 @@ class Prober:
         if routing.leader != self._member:
             if routing.latency.smoothed_s:  # otherwise, the cluster may just have been starting
                 self._avoided_until[self._member] = now + AVOIDANCE_S
+                self._left.add(self._member)
                 self._may_be_displaced = True
             self._member, self._wins, self._is_survey = routing.leader, 0, False
             self._survey_at = now + MIN_SURVEY_S
@@ -118,8 +121,9 @@ class Prober:
         if now >= self.next_deadline() or self._is_survey_due(now):
             self._probe(now)
 
-    def connected(self) -> None:
+    def connected(self, member: PeerId) -> None:
         """A connection has opened. If the client was working without it, that member returns."""
+        self._left.discard(member)
         if self._routing.latency.smoothed_s:
             self._may_be_displaced = True
 
@@ -204,7 +208,7 @@ class Prober:
             return at is None or at.host != self._home, self._lots[id]
 
         ranked = sorted(routing.connected, key=rank)
-        return ranked[: ranked.index(self._member)]
+        return [id for id in ranked[: ranked.index(self._member)] if id not in self._left]
 
     def _equally_fast(self, members: list[PeerId]) -> list[PeerId]:
         """Those of `members` that were about as fast as the one in use."""
