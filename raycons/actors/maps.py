@@ -162,6 +162,7 @@ class MapCache:
         """Drop what the call has used; the next one loads its own values."""
         self._touched.clear()
         self.cleared.clear()
+        restored.clear()  # only the start needs it, but each trial load adds to it
 
     def committed(self, changes: Iterable[bytes]) -> None:
         """These changes are stored."""

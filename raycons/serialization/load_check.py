@@ -1,12 +1,14 @@
 """Finds out whether a pickle can be loaded, before a program depends on it.
 
 Many values can be pickled, but not loaded. An exception whose `__init__` has two parameters is one.
-The only test is to load the value, which takes about as long as to pickle it.
+The only test is to load the value. That runs code of its classes, and mostly takes about as long as
+to pickle it.
 """
 
 from __future__ import annotations
 
 import pickle
+import time
 from collections.abc import Callable, Set
 from functools import lru_cache
 from inspect import isfunction
@@ -16,6 +18,7 @@ from raycons.serialization.origins import is_user_file
 from raycons.serialization.pickles import loads
 
 SMALL_BYTES = 16 << 10  # loading so much takes far less time than storing it
+SLOW_S = 0.01  # loading for so long takes more time than storing
 
 # The methods that decide how an object is loaded.
 _HOOKS = (
@@ -25,11 +28,12 @@ _HOOKS = (
 
 
 class LoadCheck:
-    """Loads pickles on trial, but no large one whose classes have passed before."""
+    """Loads pickles on trial, but no large or slow one whose classes have passed before."""
 
     def __init__(self, load: Callable[[bytes], Any] = loads) -> None:
         self._load = load
         self._passed: set[type] = set()
+        self._slow_trials: dict[frozenset[type], int] = {}  # how many in a row, by their classes
 
     def check(self, data: bytes, kinds: Set[type]) -> None:
         """Raise UnpicklingError if the pickle cannot be loaded.
@@ -44,6 +48,11 @@ class LoadCheck:
         """
         if not kinds or (len(data) > SMALL_BYTES and kinds <= self._passed):
             return
+        # A `__setstate__` may read a model or connect to a server. One slow trial may be chance.
+        group = frozenset(kinds)
+        if self._slow_trials.get(group, 0) >= 2 or any(map(_has_finalizer, kinds)):
+            return
+        started = time.monotonic()
         try:
             self._load(data)
         except Exception as error:
@@ -52,6 +61,21 @@ class LoadCheck:
             ) from error
         if len(data) > SMALL_BYTES:
             self._passed.update(filter(_loads_alike, kinds))
+        before = self._slow_trials.pop(group, 0)
+        is_slow = time.monotonic() - started > SLOW_S
+        if is_slow and not any(issubclass(kind, BaseException) for kind in kinds):
+            self._slow_trials[group] = before + 1
+
+
+@lru_cache(maxsize=1024)
+def _has_finalizer(kind: type) -> bool:
+    """Whether the end of a copy may release what the original still uses, such as a file."""
+    method = getattr(kind, "__del__", None)
+    return (
+        isfunction(method)
+        and is_user_file(method.__code__.co_filename)
+        and not str(method.__module__).startswith("raycons.")
+    )
 
 
 @lru_cache(maxsize=1024)

@@ -10,6 +10,8 @@ import io
 import pickle
 import re
 import threading
+from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, ClassVar
 from urllib.error import HTTPError
 
@@ -17,6 +19,7 @@ import pytest
 
 from raycons.actors import maps
 from raycons.errors import BadArgument
+from raycons.serialization import load_check
 from tests.actors.program import Program
 from tests.actors.test_core import PREFIX
 from tests.actors.test_outcomes import Declined
@@ -194,6 +197,47 @@ def test_a_large_value_is_loaded_on_trial_only_if_its_classes_give_reason() -> N
             program.call("append", value)
 
 
+class Predictor:
+    """Its pickle lacks the model, which it reads again in one second."""
+
+    seconds = 0
+
+    def __init__(self) -> None:
+        self.path = "model"
+
+    def __setstate__(self, state: dict[str, str]) -> None:
+        Predictor.seconds += 1
+        vars(self).update(state)
+
+
+def test_classes_that_load_slowly_are_not_tried_in_each_call(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(Predictor, "seconds", 0)
+    monkeypatch.setattr(load_check, "time", SimpleNamespace(monotonic=lambda: Predictor.seconds))
+    program = Program(lambda: Box, [Predictor()])
+    for number in range(5):
+        program.call("append", number)
+    assert Predictor.seconds == 2
+    with pytest.raises(BadArgument, match="not loaded"):
+        program.call("append", Picky(0))
+
+
+class Scratch:
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        path.touch()
+
+    def __del__(self) -> None:
+        self.path.unlink(missing_ok=True)
+
+
+def test_no_trial_releases_what_a_field_still_uses(tmp_path: Path) -> None:
+    program = Program(lambda: Box, [])
+    program.call("append", Scratch(tmp_path / "file"))
+    assert (tmp_path / "file").exists()
+
+
 def test_a_call_on_a_large_field_of_plain_values_calls_no_function_for_each() -> None:
     program = Program(lambda: Box, [{"id": number} for number in range(10_000)])
     with counted_calls() as calls:
@@ -285,6 +329,13 @@ def test_a_map_that_leaves_its_actor_has_its_entries(counts: dict[str, Any]) -> 
     assert program.call("restore", snapshot.result) == (len(counts), counts)
     maps._cache = None  # as in the caller's process
     assert (len(returned.result), dict(returned.result)) == (len(counts), counts)
+
+
+def test_an_actor_does_not_remember_the_maps_that_it_has_replaced() -> None:
+    program = Program(lambda: Box)
+    for number in range(3):
+        program.call("put_in_map", number)
+    assert not maps.restored
 
 
 # --- attributes that are not stored ---------------------------------------------------------------
