@@ -213,6 +213,8 @@ class Outbox:
 
     def _send_to_leader(self, leader: PeerId, now: float) -> None:
         pending_ops = self._pending_ops
+        if pending_ops.writes.members or pending_ops.coordination.members:
+            self.spacing.emptied_at = now
         if pending_ops.writes.members and self._may_write(now):
             self._form_frames(pending_ops.writes)
         if pending_ops.coordination.members or pending_ops.questions.members:
