@@ -308,7 +308,8 @@ def settings_for_restore(before: ClusterSettings, chosen: Mapping[str, Any]) -> 
     """The settings of a cluster that is made of a backup: as before, except for those `chosen`.
 
     Other quorums than majorities, and separate roles, fit only the number of replicas for which
-    they were made. With another number, majorities of undivided replicas decide.
+    they were made. With another number, majorities of undivided replicas decide. Likewise,
+    majorities decide among another number of separate acceptors.
 
     >>> from raycons.consensus.shapes import Sizes
     >>> before = ClusterSettings(protocol="multipaxos", quorums=Sizes(2, 2))
@@ -322,6 +323,8 @@ def settings_for_restore(before: ClusterSettings, chosen: Mapping[str, Any]) -> 
     replicas = before.replicas if before.roles is None else before.roles.replicas
     if chosen.get("replicas", replicas) != replicas:
         others |= {"quorums": Majorities(), "roles": None}
+    if (roles := chosen.get("roles")) and roles.acceptors != before.voters:
+        others["quorums"] = Majorities()
     return check_settings(msgspec.structs.replace(before, **others | {**chosen}))
 
 

@@ -1,4 +1,4 @@
-"""A grid of separate acceptors on a real Ray."""
+"""A grid of separate acceptors: on a real Ray, and after a restore."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ import signal
 import pytest
 
 import raycons
+from raycons.api.arguments import settings_of_start
+from raycons.cluster.settings import settings_for_restore
 from tests.cluster.cluster_factory import ClusterFactory
 from tests.disks import lose_store
 from tests.recording import Recordings
@@ -41,3 +43,10 @@ def test_a_grid_replaces_an_acceptor_in_its_place_and_resumes(
     raycons.stop(cluster_factory.name)
     again = cluster_factory.start(**settings)
     assert [again.kv().get(key) for key in "ab"] == [b"1", b"2"]
+
+
+@pytest.mark.parametrize(("acceptors", "quorums"), [(4, "grid 1 2 / 3 4"), (3, "majority")])
+def test_a_restore_keeps_the_grid_only_for_as_many_acceptors(acceptors: int, quorums: str) -> None:
+    before, _ = settings_of_start(protocol="multipaxos", roles=ROLES, quorums=GRID)
+    restored = settings_for_restore(before, {"roles": raycons.Roles(acceptors=acceptors)})
+    assert str(restored.quorums) == quorums
