@@ -15,6 +15,7 @@ from raycons.lab.experiments.contract import BuiltInBackend, ImpossibleStep
 from raycons.member.protocol import Action, AddLearner, RemoveReplica, ReserveId
 
 POLL_S = 0.01
+REQUEST_S = 5.0  # a client never repeats a change, even if it has sent it to a paused member
 
 
 class MembershipChange:
@@ -71,7 +72,7 @@ class MembershipChange:
                         break
                     if action is not None:
                         left_s = max(POLL_S, self._deadline - backend.now)
-                        backend.change_members(action, index, left_s)
+                        backend.change_members(action, index, min(left_s, REQUEST_S))
             backend.run(POLL_S)
         else:
             raise Unavailable.timed_out(

@@ -47,3 +47,13 @@ def test_a_removed_member_that_keeps_running_loses_its_links(protocol: str, lead
         assert not any(backend.network.is_connected(gone, id) for id in backend.members)
         assert gone not in backend.members[gone].engine.configuration.ids
     assert x.check()
+
+
+@pytest.mark.slow
+def test_a_request_that_a_paused_member_holds_blocks_no_removal() -> None:
+    for seed in range(4):  # in some, the administrator connects to that member before the leader
+        with Experiment("raft", replicas=5, rtt_ms=10, rate=2, keys=2, seed=seed) as x:
+            x.pause(x.followers[0])
+            x.run(0.1)
+            x.remove(x.leader, timeout=8)
+        assert len(x.members) == 4
