@@ -22,7 +22,7 @@ from raycons.cluster.settings import (
     check_settings,
 )
 from raycons.config import WITH_A_LOG, MemberSettings, RaftSettings, Roles
-from raycons.consensus.quorum import QuorumSystem
+from raycons.consensus.quorum import Majority, QuorumSystem
 from raycons.consensus.shapes import shape_of
 from raycons.errors import BadArgument
 from raycons.etcd.hosting.service import GatewayRequest, needs_log_error
@@ -79,7 +79,8 @@ def settings_of_start(
     if hosts is not None:
         asked["hosts"] = selector_of(hosts)
     settings = check_settings(ClusterSettings(**{"raft": _default_timing(transport)} | asked))
-    if quorums is not None and quorums.acceptors != frozenset(range(1, settings.voters + 1)):
+    fits_any = roles is not None and type(quorums) is Majority
+    if quorums and not fits_any and quorums.acceptors != frozenset(range(1, settings.voters + 1)):
         name = "replicas" if roles is None else "roles.acceptors"
         raise BadArgument(
             f"quorums={type(quorums).__name__} has members {sorted(quorums.acceptors)}, but "

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from raycons import Flexible, Grid, QuorumSystem, Roles, Weighted
+from raycons import Flexible, Grid, Majority, QuorumSystem, Roles, Weighted
 from raycons.errors import BadArgument
 from raycons.lab import Experiment, load, sweep
 
@@ -54,6 +54,12 @@ def test_a_saved_experiment_knows_the_acceptors_that_the_quorums_implied(tmp_pat
         assert writes(x)
     x.save(tmp_path / "x.raycons")
     assert load(tmp_path / "x.raycons").acceptors == ["m3", "m4", "m5", "m6"]
+
+
+@pytest.mark.parametrize(("roles", "size"), [(Roles(acceptors=5), 3), (Roles(replicas=5), 5)])
+def test_a_majority_leaves_the_number_of_acceptors_to_the_roles(roles: Roles, size: int) -> None:
+    with Experiment("multipaxos", roles=roles, quorums=Majority(size)) as x:
+        assert len(x.acceptors) == roles.acceptors
 
 
 def test_a_number_of_acceptors_may_come_from_numpy() -> None:
