@@ -41,9 +41,10 @@ class Caller:
             return not runner.is_alive()
         return runner is None or runner.done()
 
-    def acted_for(self, other: Caller) -> bool:
-        """Whether it has ended and left its claims to `other`, as the task of a `wait_for` does."""
-        return self._parent is not None and self._parent() is other and self.has_ended
+    @property
+    def heir(self) -> Caller | None:
+        """The caller that it acted for, once it has ended, as the task of a `wait_for` does."""
+        return self._parent() if self._parent is not None and self.has_ended else None
 
 
 # The present caller, if it has acquired anything, followed by those that it acts for.
@@ -99,7 +100,7 @@ class ClaimsByCaller:
         for caller in _callers.get():
             for holder in self.held[::-1]:
                 owner = holder.owner
-                if owner is caller or (owner is not None and owner.acted_for(caller)):
+                if owner is caller or (owner is not None and owner.heir is caller):
                     return holder
             for holder in self._lost.get(caller, [])[-1:] if self._lost else ():
                 return holder
@@ -122,6 +123,13 @@ class ClaimsByCaller:
             for reference in self._lost.keyrefs():
                 if (caller := reference()) and caller.runner() is holder.owner.runner():
                     self._lost.pop(caller, None)
+
+    def pass_to_heir(self, holder: ClaimHandle) -> None:
+        """Give a claim that is ending to its owner's heir; it replaces those that the heir lost."""
+        if holder.owner is not None and (heir := holder.owner.heir) is not None:
+            holder.owner = heir
+            if self._lost:
+                self._lost.pop(heir, None)
 
     def lost(self, holder: ClaimHandle) -> None:
         """A claim was lost."""
@@ -150,6 +158,7 @@ class ClaimsByCaller:
 
     def drop_held(self, holder: ClaimHandle) -> None:
         """Forget that a claim is held, if it is."""
+        self.pass_to_heir(holder)
         with suppress(ValueError):
             self.held.remove(holder)
 

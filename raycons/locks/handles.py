@@ -189,6 +189,7 @@ class AsyncLock(LoopBound):
     async def give_up(self, holder: ClaimHandle, *, timeout: float | None = None) -> None:
         """Release what `claim_one` returned; raises LockLost, or OutcomeUnknown."""
         self.check_loop()
+        self._claims.pass_to_heir(holder)
         self._claims.held.remove(holder)
         await self._give_up(holder, timeout)
 
@@ -327,6 +328,7 @@ class AsyncLock(LoopBound):
 
     def _handle_loss(self, holder: ClaimHandle, reason: str) -> None:
         if holder in self._claims.held:
+            self._claims.pass_to_heir(holder)
             owner, self._reason = holder.owner, reason
             self._claims.lost(holder)
             self._lost.set()

@@ -164,20 +164,22 @@ def test_on_lost_cannot_release_the_next_claim(cluster: Cluster, in_other_thread
 
 
 def test_on_lost_acquires_the_lock_again_for_its_owner(cluster: Cluster) -> None:
-    is_free, threads = threading.Event(), queue.Queue[threading.Thread]()
+    is_free, threads = threading.Semaphore(0), queue.Queue[threading.Thread]()
 
     def acquire(reason: str) -> None:
         threads.put(threading.current_thread())
-        is_free.wait(SOON_S)
+        is_free.acquire(timeout=SOON_S)
         lock.acquire()
 
     lock = cluster.lock("one", on_lost=acquire)
     lock.acquire()
-    lose(cluster)
-    is_free.set()
-    threads.get(timeout=SOON_S).join(SOON_S)
-    cluster.kv().put("a", b"1", holding=lock)
+    for _ in range(3):
+        lose(cluster)
+        is_free.release()
+        threads.get(timeout=SOON_S).join(SOON_S)
+        cluster.kv().put("a", b"1", holding=lock)
     lock.release()
+    assert not lock.locked() and not lock.lost.is_set()
 
 
 def test_the_lost_claim_of_a_thread_ends_with_the_thread(cluster: Cluster) -> None:
@@ -279,5 +281,22 @@ async def test_a_repeated_release_does_not_end_the_next_claim() -> None:
         await unrelated(lock.acquire())
         await lock.release()
         assert await lock.locked()
+
+    await local_cluster.until(work())
+
+
+@on_a_loop
+async def test_a_lock_that_was_acquired_again_and_released_is_no_longer_lost() -> None:
+    local_cluster = LocalCluster()
+    lock = limited(local_cluster, 1.0)
+
+    async def work() -> None:
+        await lock.acquire()
+        await lock.lost.wait()
+        await asyncio.wait_for(lock.acquire(), SOON_S)
+        await lock.release()
+        assert not lock.lost.is_set()
+        await unrelated(lock.acquire())
+        await lock.release()  # for the other task
 
     await local_cluster.until(work())
