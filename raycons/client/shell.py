@@ -79,8 +79,9 @@ class AsyncClient(ClientDriver):
         self.companions: dict[type, Any] = {}  # what higher layers keep as long as this client
         # Called while operations still work, with the reason if there is no cluster any more.
         self.before_close: list[Callable[[errors.ClusterLost | None], Awaitable[None]]] = []
-        # The reads that tell new watches where they begin; see `kv.watch.WatchStart`.
-        self.watch_starts: set[asyncio.Task[int]] = set()
+        # The reads that tell new watches where they begin; see `kv.watch.WatchStart`. Each counts
+        # itself until it ends, and the writes that wait for it.
+        self.watch_starts: dict[asyncio.Task[int], int] = {}
         self._changes: SharedLongPolls[GetChanges] = SharedLongPolls(
             partial(self.ask, timeout_s=QUESTION_S)
         )

@@ -199,7 +199,7 @@ class WatchStart:
         self._client = client
         self.task = asyncio.create_task(self._read())
         self.task.add_done_callback(self._ended)
-        client.watch_starts.add(self.task)
+        client.watch_starts[self.task] = 1
 
     @classmethod
     def now(cls, client: AsyncClient) -> WatchStart | None:
@@ -225,7 +225,7 @@ class WatchStart:
         return await _current_revision(self._client)
 
     def _ended(self, task: asyncio.Task[int]) -> None:
-        self._client.watch_starts.discard(task)
+        _count_down(self._client, task)
         if self._client.companions.get(WatchStart) is self:  # it was cancelled before it began
             del self._client.companions[WatchStart]
         if not task.cancelled():
@@ -240,12 +240,24 @@ async def after_watch_starts(client: AsyncClient, timeout_s: float | None) -> fl
         return timeout_s
     limit_s = client.settings.timeout_s if timeout_s is None else timeout_s
     deadline = boottime() + limit_s
-    _, waiting = await asyncio.wait(starts, timeout=limit_s)
+    for task in starts:  # it stays listed, so that a later write cannot overtake this one
+        client.watch_starts[task] += 1
+    try:
+        _, waiting = await asyncio.wait(starts, timeout=limit_s)
+    finally:
+        for task in starts:
+            _count_down(client, task)
     if waiting or (left_s := deadline - boottime()) <= 0:
         raise errors.Unavailable.timed_out(
             f"the cluster did not respond within {limit_s:g} s; nothing was written"
         )
     return left_s
+
+
+def _count_down(client: AsyncClient, start: asyncio.Task[int]) -> None:
+    client.watch_starts[start] -= 1
+    if not client.watch_starts[start]:
+        del client.watch_starts[start]
 
 
 def _check_timeout(timeout: Any) -> float | None:

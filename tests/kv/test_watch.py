@@ -69,3 +69,18 @@ def test_a_write_waits_for_the_start_of_a_watch_only_within_its_timeout() -> Non
         await client.close()
 
     asyncio.run(watch())
+
+
+def test_a_write_does_not_overtake_one_that_waits_for_the_start_of_a_watch() -> None:
+    async def watch() -> None:
+        _, client, kv = await connected()
+        kv.watch("a")
+        puts = []
+        for _ in range(50):  # one per turn of the loop, until after the watch has begun
+            puts.append(asyncio.create_task(kv.put("a", b"")))
+            await asyncio.sleep(0)
+        revisions = await asyncio.gather(*puts)
+        assert revisions == sorted(revisions) and not client.watch_starts
+        await client.close()
+
+    asyncio.run(watch())
