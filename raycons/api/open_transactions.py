@@ -26,7 +26,8 @@ async def finish_transactions(name: str, timeout_s: float) -> str:
     if not left:
         return ""
     return (
-        f"cluster {name!r} was destroyed before these transactions had finished in every database. "
-        "They hold their locks until you end them with COMMIT PREPARED if the decision is commit, "
-        "or with ROLLBACK PREPARED if it is abort or none yet:\n  " + "\n  ".join(left)
+        f"cluster {name!r} was destroyed before every database had confirmed the end of these "
+        "transactions. If pg_prepared_xacts still lists a part, it holds its locks until you end "
+        "it with COMMIT PREPARED if the decision is commit, or with ROLLBACK PREPARED if it is "
+        "abort or none yet:\n  " + "\n  ".join(left)
     )
