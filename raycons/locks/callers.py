@@ -15,7 +15,7 @@ import threading
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import Any, Generic, TypeVar, cast
 
@@ -49,6 +49,8 @@ class Caller:
 
 # The present caller, if it has acquired anything, followed by those that it acts for.
 _callers: ContextVar[tuple[Caller, ...]] = ContextVar("raycons_lock_callers", default=())
+# Whether this is `on_lost`, which runs beside the owner that it acts for.
+_is_callback = ContextVar("raycons_lock_callback", default=False)
 
 
 def present_caller() -> Caller:
@@ -69,12 +71,11 @@ def acts_for(caller: Caller | None) -> bool:
 
 
 def call_as(caller: Caller | None, function: Callable[[], object]) -> None:
-    """Call the function so that it, and the tasks that it creates, act for `caller`."""
-    token = _callers.set(() if caller is None else (caller,))
-    try:
-        function()
-    finally:
-        _callers.reset(token)
+    """Call a callback so that it, and the tasks that it creates, act for `caller`."""
+    context = copy_context()
+    context.run(_callers.set, () if caller is None else (caller,))
+    context.run(_is_callback.set, True)
+    context.run(function)
 
 
 def as_present_caller(function: Callable[[], object]) -> Callable[[], None]:
@@ -155,6 +156,10 @@ class ClaimsByCaller:
             return None
         self._lost[owner] = [it for it in self._lost.get(owner, ()) if it is not holder]
         return owner
+
+    def release_lost(self, holder: ClaimHandle) -> Caller | None:
+        """`drop_lost`, except in `on_lost`: the owner may still be at work, unaware of the loss."""
+        return self._owner_of_lost(holder) if _is_callback.get() else self.drop_lost(holder)
 
     def drop_held(self, holder: ClaimHandle) -> None:
         """Forget that a claim is held, if it is."""

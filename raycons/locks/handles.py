@@ -160,7 +160,7 @@ class AsyncLock(LoopBound):
         elif holder is None or holder in self._claims.held:
             await self.give_up(self._held(), timeout=timeout)
         else:
-            owner = self._claims.drop_lost(holder)
+            owner = self._claims.release_lost(holder)
             ending = asyncio.ensure_future(self._release_lost(holder))
             await self._await_release(ending, owner, timeout)
 

@@ -160,6 +160,10 @@ def test_on_lost_cannot_release_the_next_claim(cluster: Cluster, in_other_thread
     in_other_thread(lock.acquire)
     is_taken.set()
     assert isinstance(raised.get(timeout=SOON_S), LockLost)
+    with pytest.raises(LockLost):  # nor does its attempt hide the loss from the owner
+        cluster.kv().put("a", b"stale", holding=lock)
+    with pytest.raises(LockLost):
+        lock.release()
     in_other_thread(lock.release)
 
 
