@@ -13,6 +13,7 @@ from tests.notebooks.test_notebooks import code_cells
 
 SIMULATES = re.compile(r"\b(Experiment|PaxosByHand)\b|lab\b.*\b(check|Node)\b|\bsimulate\w*\(")
 NEEDS_RAY = re.compile(r"\b(import ray\b|raycons\.(start|connect|stop)\(|sweep\()")
+KILLS_ACTORS = re.compile(r"\bray\.kill\(")  # such a program cannot become a simulation
 BACKEND = re.compile(r'(Experiment\((?:[^()]|\([^()]*\))*backend=)[\w"]+')
 
 Cells = list[str]
@@ -22,7 +23,11 @@ def simulations(tree: Path, *patterns: str) -> dict[str, Cells]:
     """The code that runs in virtual time, by file. Experiments on Ray become simulated ones."""
     paths = sorted(path for pattern in patterns for path in tree.glob(pattern))
     found = {str(path.relative_to(tree)): _simulated(_cells(path)) for path in paths}
-    return {name: cells for name, cells in found.items() if any(map(SIMULATES.search, cells))}
+    return {
+        name: cells
+        for name, cells in found.items()
+        if any(map(SIMULATES.search, cells)) and not any(map(KILLS_ACTORS.search, cells))
+    }
 
 
 def _cells(path: Path) -> Cells:
