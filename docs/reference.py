@@ -18,6 +18,7 @@ import pdoc.doc
 
 import raycons
 import raycons.aio
+import raycons.charts
 import raycons.lab
 import raycons.trace
 
@@ -59,6 +60,7 @@ def write(folder: Path) -> None:
                 kind.__qualname__ = kind.__name__  # pickles use the former name, and so would pdoc
                 del exports[name]
         vars(module).update(exports, __all__=sorted(exports, key=_rank))
+    vars(raycons.charts).update(Chart=raycons.charts.Chart)
     vars(raycons.trace).update(simulate=raycons.trace.simulate)
     pdoc.render.configure(docformat="google", footer_text=f"raycons {raycons.__version__}")
     with warnings.catch_warnings():
