@@ -65,9 +65,7 @@ def fit_members(
     size = len(quorums.acceptors)
     if size == DEFAULT_REPLICAS or quorums.acceptors != frozenset(range(1, size + 1)):
         return replicas, roles
-    if roles is None:
-        return size if replicas is None else replicas, None
-    is_default = isinstance(roles, Roles) and roles.acceptors == Roles().acceptors
-    if is_default and type(quorums) is not Majority:  # which fits any number of acceptors
-        return replicas, replace(roles, acceptors=size)
-    return replicas, roles
+    if isinstance(roles, Roles) and roles.acceptors == Roles().acceptors:
+        fits_any = type(quorums) is Majority
+        return replicas, roles if fits_any else replace(roles, acceptors=size)
+    return size if replicas is None and roles is None else replicas, roles
