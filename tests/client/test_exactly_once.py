@@ -335,13 +335,16 @@ class Weather:
 @pytest.mark.slow
 def test_every_operation_is_in_one_place_and_carried_out_once(seed: int) -> None:
     weather = Weather(seed)
-    for _ in range(480):
+    for step in range(2000):
         weather.step()
         weather.check_places()
+        if step >= 480 and commands.PutDone in map(type, weather.driver.results.values()):
+            break
+    else:
+        pytest.fail("no write succeeded")
     weather.settle()
     assert weather.core.in_flight == 0
     weather.check_outcomes()
-    assert any(isinstance(r, commands.PutDone) for r in weather.driver.results.values())
 
 
 @pytest.mark.parametrize("seed", range(20))

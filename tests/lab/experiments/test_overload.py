@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from raycons import RaftSettings
 from raycons.lab import Experiment
 from raycons.lab.experiments import ray_base, workload
 from raycons.lab.experiments.node_backends import simulated
@@ -29,11 +30,12 @@ def assert_accounts_for(x: Experiment, offered: float, margin: float = 1) -> dic
 
 @pytest.mark.slow
 def test_a_backlog_is_listed() -> None:
+    narrow = RaftSettings(max_inflight_messages=1, max_append_bytes=1000)
     x = Experiment(
-        "multipaxos", rtt_ms=300, election_timeout_ms=1500, rate=800, clients=64, read_share=0
+        rtt_ms=300, election_timeout_ms=3000, raft=narrow, rate=100, clients=8, read_share=0
     )
     x.run(4)
-    summary = assert_accounts_for(x, 3200)
+    summary = assert_accounts_for(x, 400)
     assert summary["unanswered"] > 0 == summary["failed"] == summary["dropped"]
     assert x.outages().empty
 

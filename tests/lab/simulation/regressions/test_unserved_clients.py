@@ -17,7 +17,7 @@ def put_after_every_member_was_replaced() -> object:
     group.isolate_client()
     for member in [*group.members.values()]:
         group.replace(member)
-    group.wait(1.0)
+        group.wait(0.4)  # for the promotion, which would outdate the next change
     group.heal()
     assert set(group.client.core.routing.connected) == {1, 2, 3}
     return group.put(b"k", b"second")
