@@ -42,7 +42,8 @@ def test_a_grid_replaces_an_acceptor_in_its_place_and_resumes(
     cluster.close()
     raycons.stop(cluster_factory.name)
     again = cluster_factory.start(**settings)
-    assert [again.kv().get(key) for key in "ab"] == [b"1", b"2"]
+    kv = recordings.wrap(again.kv())
+    assert [kv.get(key) for key in "ab"] == [b"1", b"2"]
 
 
 @pytest.mark.parametrize(("acceptors", "quorums"), [(4, "grid 1 2 / 3 4"), (3, "majority")])

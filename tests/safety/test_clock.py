@@ -68,17 +68,20 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
     after a week, and shown to people. The ticks of schedules are dates. So are the time of an
     archive, and the start and the end of a unit, whose age another host shows or measures, and the
     expiry of a cloud's credentials. Replaced results are kept for a week, across hosts and runs.
+    Two restores know nothing of each other, so only the date can order their revisions.
     """
     files = [file for file in sorted(PACKAGE.rglob("*.py")) if [*names_of_wall_clocks(file)]]
     allowed = (
         "actors/handles.py",
         "actors/runner.py",
         "shards/output/__init__.py",
+        "archive/running/hosts.py",
         "archive/running/process.py",
         "archive/running/tasks.py",
         "clouds/aws.py",
         "backups/from_store.py",
         "backups/saving.py",
+        "backups/source.py",
         "batches/running/monitor.py",
         "batches/running/scheduler.py",
         "batches/running_units.py",

@@ -117,6 +117,8 @@ UNRECORDED = {
     "limiters/test_handles.py": "the same",
     "kv": "the same",
     "locks/test_coroutines.py": "the same",
+    "locks/test_shared_objects.py": "the same",
+    "steps/test_steps.py::test_a_large_result_that_is_stored_again_stays_readable": "the same",
     "shards/test_jobs.py": "the same",
     "serialization": "the same",
     "queues/test_work_queues.py": "the same",
