@@ -28,7 +28,7 @@ from tools import lower_bounds
 FOR_AN_IMAGE = re.findall(r"^!(.*)", read(".dockerignore"), re.MULTILINE)
 BESIDE = {*FOR_AN_IMAGE, "CHANGELOG.md", "MANIFEST.in"} - {"raycons"}
 MADE = {"PKG-INFO", "setup.cfg", "raycons.egg-info"}  # by setuptools
-TUTORIAL = "docs/tutorial.md"
+TUTORIAL = "docs/job-tutorial.md"
 SQUARES = """
 import raycons
 

@@ -36,15 +36,16 @@ ONE_PROGRAM = ("docs/guides/clusters.md",)  # destroys the cluster at its end
 JOB_PAGES = (
     *(
         f"docs/guides/{name}.md"
-        for name in ("files", "maps", "paid-api", "gpu", "sweeps", "changes", "stuck", "tables")
+        for name in ("files", "maps", "paid-api", "gpu", "stuck", "tables", "annotate")
     ),
-    "docs/guides/annotate.md",
+    "docs/guides/hyperparameter-sweep.md",
+    "docs/guides/change-inputs-or-code.md",
     "docs/reference/maps.md",
 )
 OTHER_PAGES = {
     "README.md": "tests/test_distribution.py",
     "docs/consensus-tutorial.md": "tests/docs/test_consensus.py",
-    "docs/tutorial.md": "tests/docs/test_tutorial.py",
+    "docs/job-tutorial.md": "tests/docs/test_job_tutorial.py",
     "docs/guides/archive.md": "tests/archive/test_programs.py",
     "docs/reference/archive.md": "tests/archive/test_programs.py",
     "docs/guides/slurm.md": "tests/docs/test_slurm_guide.py",

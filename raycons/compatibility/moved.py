@@ -3,7 +3,7 @@
 A path is "module" or "module:name", without "raycons.". `importing` applies the table.
 
 A module or a whole package that moves costs one line. Inner names get no new entries, because they
-are not promised (docs/reference/promises.md); those below stay, and follow their targets.
+are not promised (docs/reference/api-stability.md); those below stay, and follow their targets.
 """
 
 MOVED: dict[str, str] = {

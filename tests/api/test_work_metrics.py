@@ -28,7 +28,7 @@ RULES = [
     for group in yaml.safe_load(read("deploy/prometheus-rules.yaml"))["groups"]
     for rule in group["rules"]
 ]
-MANUAL = "docs/reference/monitoring.md"
+MANUAL = "docs/reference/status-metrics-logs.md"
 
 
 def test_later_names_share_a_series_on_which_alarms_still_work() -> None:

@@ -105,7 +105,7 @@ def test_the_table_keeps_its_names_and_gets_no_more_inner_ones() -> None:
     offered = set(re.findall(r"raycons\.([\w.]+:\w+)", INTERFACE.read_text())) | set(PICKLED)
     inner = sorted(former for former in MOVED if ":" in former and former not in offered)
     digest = hashlib.sha256(" ".join(inner).encode()).hexdigest()[:16]
-    assert (len(inner), digest) == INNER_NAMES, "see docs/reference/promises.md"
+    assert (len(inner), digest) == INNER_NAMES, "see docs/reference/api-stability.md"
 
 
 def test_no_present_module_is_hidden_by_a_former_one() -> None:

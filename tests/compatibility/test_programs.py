@@ -58,7 +58,7 @@ class Release:
         return {
             name: [cell.replace(*CONFLICTS.get((self.commit, name), ("", ""))) for cell in cells]
             for name, cells in found.items()
-            if (cells != present.get(name)) == self.changed
+            if (cells not in present.values()) == self.changed  # under any name
         }
 
 
@@ -116,6 +116,6 @@ def test_the_examples_keep_their_results(release: Release) -> None:
 
 
 def test_the_manual_lists_each_conflict() -> None:
-    listed = section("docs/reference/promises.md", "Conflicts between versions")
+    listed = section("docs/reference/api-stability.md", "Conflicts between versions")
     for before, after in CONFLICTS.values():
         assert before in listed and after in listed

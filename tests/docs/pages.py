@@ -11,7 +11,7 @@ AT_THE_TOP = ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
 PAGES = (*AT_THE_TOP, *sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/**/*.md")))
 # The pages whose commands need several hosts, or a cluster that runs.
 OPERATIONS = (
-    *(f"docs/reference/{name}.md" for name in ("deployment", "monitoring")),
+    *(f"docs/reference/{name}.md" for name in ("hosts-disks-ports", "status-metrics-logs")),
     *(
         f"docs/guides/{name}.md"
         for name in ("deployment", "monitoring", "failures", "upgrading", "backup")

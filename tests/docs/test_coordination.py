@@ -17,7 +17,7 @@ import raycons
 from .first_job import blocks
 
 PAGES = (
-    "docs/guides/actors.md",
+    "docs/guides/durable-actors.md",
     "docs/guides/assumptions.md",
     "docs/guides/asyncio.md",
     "docs/guides/consistency.md",

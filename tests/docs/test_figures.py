@@ -28,7 +28,7 @@ from tools.figures.tables import TABLES
 
 from .pages import PAGES, prose, quoted, read, rows
 
-MEASURING = "docs/reference/measuring.md"
+MEASURING = "docs/reference/benchmark-results.md"
 BENCHMARKS = "docs/guides/benchmarks.md"
 # As in "12,000 writes per second", or "| writes a second | 12,000 |".
 RATE = re.compile(r"\d,\d{3} (?:\w+ )?(?:a|per) second|(?:a|per) second \| \d+,\d{3}")

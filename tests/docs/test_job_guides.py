@@ -116,7 +116,7 @@ def reader(
     "page",
     [
         "docs/guides/maps.md",
-        "docs/guides/changes.md",
+        "docs/guides/change-inputs-or-code.md",
         "docs/guides/tables.md",
         "docs/reference/maps.md",
     ],
@@ -192,7 +192,7 @@ def test_the_model_gets_the_gpu(reader: Reader) -> None:
 
 
 def test_a_sweep_finds_the_best_settings(reader: Reader) -> None:
-    slow, fast = reader.run("docs/guides/sweeps.md", slice(2))["losses"]
+    slow, fast = reader.run("docs/guides/hyperparameter-sweep.md", slice(2))["losses"]
     assert fast < 0.01 < slow
 
 
@@ -201,7 +201,7 @@ def test_optuna_goes_on_after_a_kill_and_repeats_no_finished_trial(
 ) -> None:
     import ray
 
-    page, last = "docs/guides/sweeps.md", slice(-1, None)
+    page, last = "docs/guides/hyperparameter-sweep.md", slice(-1, None)
     trials, hanging = tmp_path / "trials", tmp_path / "hanging"
     objective = OBJECTIVE.format(trials=str(trials), hanging=str(hanging))
     edits = {"def objective(params):\n": objective}

@@ -14,7 +14,7 @@ from raycons import errors
 from .pages import compare, quoted, read, rows, section
 
 API = "docs/reference/api.md"
-PROMISES = "docs/reference/promises.md"
+PROMISES = "docs/reference/api-stability.md"
 MODULES = {quoted(first)[0]: quoted(listed) for first, listed in rows(read(PROMISES), "module")}
 
 

@@ -1,4 +1,4 @@
-"""Executes the notebooks in place: `make notebooks`, or `python -m tests.notebooks.refresh 4 5`."""
+"""Executes the notebooks in place: `make notebooks`, or `python -m tests.notebooks.refresh 04`."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ PICTURE = re.compile(r"data:image/[^\"]+")
 TRACES = re.compile(
     r"\d+\.\d+\.\d+\.\d+|localhost|[\s'\"(]/(home|root|tmp|usr|var)/|at 0x[0-9a-f]+"
 )
-PURE = "3-paxos-by-hand"  # gives the same each time
+PURE = "03-paxos-by-hand"  # gives the same each time
 
 
 def by_name(path: Path) -> str:
@@ -51,7 +51,12 @@ def test_what_is_kept_is_whole_and_clean(path: Path) -> None:
     assert {output.output_type for output in outputs} <= {"execute_result", "stream"}
     assert not TRACES.search(PICTURE.sub("", nbformat.writes(notebook)))
     assert path.stat().st_size < 1_000_000
-    assert f"]({path.name})" in README
+
+
+def test_the_files_sort_in_the_order_of_the_readme() -> None:
+    assert re.findall(r"^- \[.*\]\((\d\d-.*\.ipynb)\)", README, re.MULTILINE) == [
+        path.name for path in NOTEBOOKS
+    ]
 
 
 @pytest.mark.parametrize("path", NOTEBOOKS, ids=by_name)

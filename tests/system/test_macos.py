@@ -42,7 +42,7 @@ def python(mac: Mac, program: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.usefixtures("processes")
 def test_the_job_of_the_tutorial_runs_and_its_log_reaches_the_disk(mac: Mac) -> None:
-    source, _ = blocks("docs/tutorial.md", "python")
+    source, _ = blocks("docs/job-tutorial.md", "python")
     assert "4000 rows are in words/" in Job(source, mac.root, mac.environment).run()
     logs = re.findall(r"/replica-(\d)/db/wal/", "\n".join(mac.noted("full sync of")))
     assert {*logs} == {"1", "2", "3"}

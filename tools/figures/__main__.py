@@ -15,7 +15,7 @@ from tools.figures.tables import TABLES, WITH_ETCD
 names = [name for name in sys.argv[1:] or TABLES if name != "readme"]
 if unknown := [name for name in names if name not in TABLES]:
     raise SystemExit(f"there is no table {unknown[0]!r}, only {', '.join(TABLES)}")
-manual, readme = ROOT / "docs/reference/measuring.md", ROOT / "README.md"
+manual, readme = ROOT / "docs/reference/benchmark-results.md", ROOT / "README.md"
 if names:
     etcd = f"etcd {etcd_version()}" if WITH_ETCD.intersection(names) else ""
     benches = Benches(etcd)

@@ -29,7 +29,7 @@ def test_each_program_is_short_public_and_in_the_manual() -> None:
         text = path.read_text()
         assert len(text.splitlines()) < 30, path
         assert not re.search(r"\._[a-z]|raycons\.(?!lab import)", text), path
-        assert f"`{path.name}`" in read("docs/reference/papers.md")
+        assert f"`{path.name}`" in read("docs/reference/published-results.md")
 
 
 def test_election_times() -> None:

@@ -1,4 +1,4 @@
-"""A reader's way through docs/tutorial.md: its programs and commands, and the kills between."""
+"""A reader's way through docs/job-tutorial.md: its programs and commands, and the kills between."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.waiting import eventually
 from .first_job import NO_LIMIT, Job, blocks, is_shown
 from .pages import prose, read
 
-PAGE = "docs/tutorial.md"
+PAGE = "docs/job-tutorial.md"
 
 
 def type_in(sandbox: Sandbox, block: str) -> None:
