@@ -127,16 +127,16 @@ newest-ray: setup ## run the getting-started tests with the latest Ray release
 	@$(NEWEST)/bin/python $(INSTALL) \
 	-c $(NEWEST)/constraints.txt --no-build-isolation -e '.[dev]'
 	@$(NEWEST)/bin/python -c 'import ray; print("With Ray", ray.__version__)'
-	$(NEWEST)/bin/pytest -n auto --fresh-workers tests/member/test_broken_calls.py \
-	tests/test_promises.py tests/cli/test_commands.py tests/cluster/test_addresses.py tests/ray_internals
+	$(NEWEST)/bin/pytest -n auto --fresh-workers tests/runtime/member/test_broken_calls.py \
+	tests/test_promises.py tests/cli/test_commands.py tests/runtime/cluster/test_addresses.py tests/runtime/ray_internals
 
 # Together these use each feature, and so each dependency, at least once.
 FEATURES := tests/test_promises.py tests/test_readme.py::test_the_python_blocks_run \
 	tests/test_protocols.py tests/cli/test_commands.py tests/cli/test_main.py tests/cli/test_output.py \
-	tests/cli/test_etcd.py tests/queues/test_rules.py tests/store tests/databases/test_docs.py \
-	tests/cluster/test_metrics.py tests/dashboard/on_ray/test_browser.py \
-	tests/archive/test_stores.py tests/sources tests/system/test_both.py tests/ray_internals \
-	tests/shards/test_jobs.py tests/shards/test_stores.py tests/member/test_broken_calls.py \
+	tests/cli/test_etcd.py tests/features/queues/test_rules.py tests/runtime/store tests/features/transactions/test_docs.py \
+	tests/runtime/cluster/test_metrics.py tests/dashboard/on_ray/test_browser.py \
+	tests/features/archive/test_stores.py tests/features/jobs/input_files tests/runtime/system/test_both.py tests/runtime/ray_internals \
+	tests/features/jobs/map_batches/test_jobs.py tests/features/jobs/map_batches/test_stores.py tests/runtime/member/test_broken_calls.py \
 	tests/cli/test_batch_programs.py::test_a_notebook_shows_the_progress_in_the_cell_that_waits \
 	tests/lab/bench/test_peers.py::test_a_peer_answers_what_was_written_and_is_measured
 

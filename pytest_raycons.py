@@ -16,7 +16,7 @@ import pytest
 
 if TYPE_CHECKING:
     from raycons import Cluster
-    from raycons.api.testing import TemporaryCluster
+    from raycons.features.api.testing import TemporaryCluster
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -40,8 +40,8 @@ def pytest_runtest_makereport(call: pytest.CallInfo[None]) -> None:
 def _raycons_temporary(
     pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[TemporaryCluster]:
-    from raycons.api.testing import TemporaryCluster
-    from raycons.cluster.runtime.isolation import isolated
+    from raycons.features.api.testing import TemporaryCluster
+    from raycons.runtime.cluster.ray_connection.isolation import isolated
 
     with isolated(tmp_path_factory.mktemp("raycons")):
         temporary = TemporaryCluster(pytestconfig.getini("raycons_name"))

@@ -30,14 +30,14 @@ import uvloop
 
 from benchmarks.delayed_link import FAR, NEAR, delayed_link
 from raycons.config import KIB, MIB
-from raycons.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv
+from raycons.features.locks.handles import AsyncLock, lock_claim_request
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.suite.peers import etcd
 from raycons.lab.bench.suite.peers.installed import find_program
 from raycons.lab.bench.suite.peers.processes import ProcessGroup
-from raycons.locks.handles import AsyncLock, lock_claim_request
-from raycons.machines.contract import VERSION
-from raycons.transport.contract import Address
+from raycons.runtime.state_machines.contract import VERSION
+from raycons.runtime.transport.contract import Address
 from tests.safety.process_cluster import Process, connect, found, introduce
 
 VALUE_BYTES = 4 * KIB

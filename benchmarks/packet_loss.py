@@ -24,10 +24,10 @@ import msgspec
 import uvloop
 
 from raycons.errors import OutcomeUnknown, Unavailable
-from raycons.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.chaos.namespaces import Namespaces, missing_requirement
-from raycons.machines.contract import VERSION
+from raycons.runtime.state_machines.contract import VERSION
 from tests.safety.process_cluster import Process, connect, found
 
 LINKS = "leader", "all"

@@ -24,7 +24,7 @@ import uvloop
 
 from raycons.aio import AsyncCluster
 from raycons.config import Roles
-from raycons.etcd.schema import message_class
+from raycons.features.etcd.schema import message_class
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.harness.connections import open_connections
 from raycons.lab.bench.harness.costs import costs_per_commit, read_usage
@@ -41,7 +41,7 @@ from raycons.lab.bench.suite.peers.processes import ProcessGroup
 from raycons.lab.bench.suite.peers.serving import worker_niceness
 from raycons.lab.bench.suite.setups import Setup
 from raycons.lab.chaos.hosts import LocalHosts
-from raycons.transport.contract import Address
+from raycons.runtime.transport.contract import Address
 
 SHAPES = {
     "Raft": Shape(),

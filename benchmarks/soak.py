@@ -21,7 +21,7 @@ import pytest
 from raycons import aio
 from raycons.config import MIB, WITH_A_LOG, MemberSettings
 from raycons.errors import Compacted
-from raycons.machines.kv.settings import KeyValueSettings
+from raycons.runtime.state_machines.kv.settings import KeyValueSettings
 
 Protocol = Literal["raft", "multipaxos"]
 

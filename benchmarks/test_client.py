@@ -9,10 +9,11 @@ from typing import Any
 import msgspec
 from pytest_benchmark.fixture import BenchmarkFixture
 
-from raycons.client.shell import AsyncClient
-from raycons.kv.handle import AsyncKv
-from raycons.machines.kv.commands import PutDone
-from raycons.machines.sessions import (
+from raycons.features.kv.handle import AsyncKv
+from raycons.runtime.client.shell import AsyncClient
+from raycons.runtime.member.protocol import Answer, Submit
+from raycons.runtime.state_machines.kv.commands import PutDone
+from raycons.runtime.state_machines.sessions import (
     Execute,
     Executed,
     OpenSession,
@@ -20,8 +21,7 @@ from raycons.machines.sessions import (
     SessionOk,
     SessionOpened,
 )
-from raycons.member.protocol import Answer, Submit
-from raycons.transport.contract import Address, ClientHandler, PeerId
+from raycons.runtime.transport.contract import Address, ClientHandler, PeerId
 
 WRITERS, ROUNDS = 256, 20
 MEMBER: PeerId = 1

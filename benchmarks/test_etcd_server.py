@@ -9,9 +9,9 @@ import hpack
 import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
-from raycons.etcd.server.calls import CallContext
-from raycons.etcd.server.contract import Peer, Routes
-from raycons.etcd.server.frames import (
+from raycons.features.etcd.server.calls import CallContext
+from raycons.features.etcd.server.contract import Peer, Routes
+from raycons.features.etcd.server.frames import (
     DATA,
     END_HEADERS,
     END_STREAM,
@@ -20,9 +20,9 @@ from raycons.etcd.server.frames import (
     WINDOW_UPDATE,
     encode_frame,
 )
-from raycons.etcd.server.http2 import Http2
-from raycons.etcd.server.limits import ServerLimits
-from raycons.etcd.server.routing import route
+from raycons.features.etcd.server.http2 import Http2
+from raycons.features.etcd.server.limits import ServerLimits
+from raycons.features.etcd.server.routing import route
 
 CALLS, TOGETHER = 1024, 16
 PATH = "/etcdserverpb.KV/Put"

@@ -9,13 +9,19 @@ import msgspec
 import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
-from raycons.machines.contract import Command, Machine
-from raycons.machines.kv import KeyValueMachine
-from raycons.machines.kv.commands import CompareAndSwap, Put, Range, Results, SwapDone
-from raycons.machines.kv.coordination import Push
-from raycons.machines.sessions import Execute, Executed, OpenSession, SessionAnswer, SessionTable
-from raycons.member.storage.state import WriteBehindState
-from raycons.store.memory import MemoryStore
+from raycons.runtime.member.storage.state import WriteBehindState
+from raycons.runtime.state_machines.contract import Command, Machine
+from raycons.runtime.state_machines.kv import KeyValueMachine
+from raycons.runtime.state_machines.kv.commands import CompareAndSwap, Put, Range, Results, SwapDone
+from raycons.runtime.state_machines.kv.coordination import Push
+from raycons.runtime.state_machines.sessions import (
+    Execute,
+    Executed,
+    OpenSession,
+    SessionAnswer,
+    SessionTable,
+)
+from raycons.runtime.store.memory import MemoryStore
 
 FRAME = 128  # operations that a client sends together at most
 VALUE = b"v" * 64

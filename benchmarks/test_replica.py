@@ -12,9 +12,9 @@ from pytest_benchmark.fixture import BenchmarkFixture
 from raycons.config import MemberSettings, RaftSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.contract import Apply, EntryId, Persist, PersistAccepted, Replica, Send
-from raycons.member.opening import bootstrap
-from raycons.member.protocols import PROTOCOLS
-from raycons.store.memory import MemoryStore
+from raycons.runtime.member.opening import bootstrap
+from raycons.runtime.member.protocols import PROTOCOLS
+from raycons.runtime.store.memory import MemoryStore
 
 GROUP = 1
 COMMAND_BYTES = 100

@@ -11,11 +11,11 @@ from pytest_benchmark.fixture import BenchmarkFixture
 from raycons.config import MemberSettings
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import SnapshotMeta
-from raycons.member.serving.snapshots import SnapshotStream
-from raycons.member.storage.regions import state_prefix
-from raycons.member.storage.state_view import SnapshotInstaller, StateView
-from raycons.store.contract import Batch, Space, Store
-from raycons.store.rocks import RocksStore
+from raycons.runtime.member.serving.snapshots import SnapshotStream
+from raycons.runtime.member.storage.regions import state_prefix
+from raycons.runtime.member.storage.state_view import SnapshotInstaller, StateView
+from raycons.runtime.store.contract import Batch, Space, Store
+from raycons.runtime.store.rocks import RocksStore
 
 GROUP, GENERATION = 1, 1
 KEYS, VALUE = 10_000, b"v" * 1_000

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
-from raycons.store.contract import Batch, Space, Store
-from raycons.store.memory import MemoryStore
-from raycons.store.rocks import RocksStore
+from raycons.runtime.store.contract import Batch, Space, Store
+from raycons.runtime.store.memory import MemoryStore
+from raycons.runtime.store.rocks import RocksStore
 
 VALUE = b"v" * 100
 

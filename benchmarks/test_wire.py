@@ -10,12 +10,12 @@ from pytest_benchmark.fixture import BenchmarkFixture
 
 from raycons.consensus.contract import Entry, EntryKind
 from raycons.consensus.raft.messages import Append, Appended
-from raycons.machines.kv.commands import Put
-from raycons.machines.sessions import Execute
-from raycons.member.codec import MemberCodec
-from raycons.member.protocol import Submit
-from raycons.transport.contract import PROTOCOL_VERSION
-from raycons.transport.wire import FrameParser, encode_frame
+from raycons.runtime.member.codec import MemberCodec
+from raycons.runtime.member.protocol import Submit
+from raycons.runtime.state_machines.kv.commands import Put
+from raycons.runtime.state_machines.sessions import Execute
+from raycons.runtime.transport.contract import PROTOCOL_VERSION
+from raycons.runtime.transport.wire import FrameParser, encode_frame
 
 GROUP, INCARNATION = 1, 1
 MAX_BODY_BYTES = 16 * 1024 * 1024

@@ -19,7 +19,7 @@ from pathlib import Path
 import ray
 
 import raycons
-from raycons.actors.listing import actors
+from raycons.features.durable_actors.listing import actors
 
 PROGRAM = Path(__file__).with_name("orders.py")
 

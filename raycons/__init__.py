@@ -56,8 +56,8 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING, Any
 
-import raycons.exit_hooks
-import raycons.forks  # noqa: F401 - sees each fork from now on
+import raycons.runtime.exit_hooks
+import raycons.runtime.forks  # noqa: F401 - sees each fork from now on
 from raycons import errors
 from raycons.compatibility import importing
 from raycons.compatibility.moved import MOVED
@@ -137,54 +137,54 @@ if TYPE_CHECKING:
     from raycons import aio as aio
     from raycons import lab as lab
     from raycons import trace
-    from raycons.actors.handles import DurableActor, DurableClass, durable
-    from raycons.actors.listing import restart_actor
-    from raycons.actors.maps import Map
-    from raycons.api.blocking import Cluster, clusters, connect, restore, start, stop
-    from raycons.archive.settings import ArchiveSettings
-    from raycons.backups.saving import Backup
-    from raycons.batches.blocking import Batch, Job
-    from raycons.batches.core.durations import Durations
-    from raycons.batches.errors import UnitError
-    from raycons.batches.handle import FailedUnit
-    from raycons.batches.progress import Progress
-    from raycons.batches.running.checkpoints import Unit, current_unit
-    from raycons.batches.running_units import RunningUnit
-    from raycons.client.settings import ClientSettings
-    from raycons.cluster.listing import ClusterSummary
-    from raycons.cluster.status import ArchiveStatus, ClusterStatus, ReplicaStatus
     from raycons.config import MemberSettings, RaftSettings, Roles
     from raycons.consensus.commitment.recovery import Prepared
     from raycons.consensus.quorum import Flexible, Grid, Majority, QuorumSystem, Weighted
-    from raycons.databases.interface import transact, transaction
-    from raycons.databases.participants import Away, Participant
-    from raycons.databases.passwords import WithPassword
-    from raycons.databases.transaction import Transaction as Transaction
-    from raycons.decree.blocking import Acceptor, Learner, Proposer, Synod, synod
-    from raycons.decree.spec import AcceptorStatus
-    from raycons.error_groups import ErrorGroup
-    from raycons.etcd.settings import EtcdSettings
-    from raycons.kv.blocking import Kv, Txn, Watch
-    from raycons.kv.entries import Entries, Entry, Outcome
-    from raycons.kv.transactions import Condition, KeyOf, Step, Steps
-    from raycons.kv.watch import Change
-    from raycons.limiters.handles import Limiter, Reservation
-    from raycons.limiters.stats import LimitPage, LimitStats
-    from raycons.locks.blocking import Election, Lease, Lock, RwLock
-    from raycons.locks.claimants import Claimant
-    from raycons.member.monitoring.report import ElectionWon, RoleChange
-    from raycons.queues import FailedItem, Length, Queued, Schedule
-    from raycons.queues.blocking import Item, Items, Queue, Ticket
-    from raycons.queues.stats import QueueConsumer, QueuePage, QueueStats
-    from raycons.queues.steps import QueueSteps
-    from raycons.serialization.codecs import ValueCodec
-    from raycons.serialization.unreadable import Unreadable
-    from raycons.shards.blocking import FileBatch, FileJob
-    from raycons.shards.core.format import FailedRow
-    from raycons.shards.preview import preview
-    from raycons.sources.file import File
-    from raycons.sources.listing import Files, files
-    from raycons.steps.blocking import Once
+    from raycons.features.api.blocking import Cluster, clusters, connect, restore, start, stop
+    from raycons.features.archive.settings import ArchiveSettings
+    from raycons.features.backups.saving import Backup
+    from raycons.features.durable_actors.handles import DurableActor, DurableClass, durable
+    from raycons.features.durable_actors.listing import restart_actor
+    from raycons.features.durable_actors.maps import Map
+    from raycons.features.etcd.settings import EtcdSettings
+    from raycons.features.jobs.input_files.file import File
+    from raycons.features.jobs.input_files.listing import Files, files
+    from raycons.features.jobs.map_batches.blocking import FileBatch, FileJob
+    from raycons.features.jobs.map_batches.core.format import FailedRow
+    from raycons.features.jobs.map_batches.preview import preview
+    from raycons.features.jobs.maps.blocking import Batch, Job
+    from raycons.features.jobs.maps.core.durations import Durations
+    from raycons.features.jobs.maps.errors import UnitError
+    from raycons.features.jobs.maps.handle import FailedUnit
+    from raycons.features.jobs.maps.progress import Progress
+    from raycons.features.jobs.maps.running.checkpoints import Unit, current_unit
+    from raycons.features.jobs.maps.running_units import RunningUnit
+    from raycons.features.kv.blocking import Kv, Txn, Watch
+    from raycons.features.kv.entries import Entries, Entry, Outcome
+    from raycons.features.kv.transactions import Condition, KeyOf, Step, Steps
+    from raycons.features.kv.watch import Change
+    from raycons.features.locks.blocking import Election, Lease, Lock, RwLock
+    from raycons.features.locks.claimants import Claimant
+    from raycons.features.once.blocking import Once
+    from raycons.features.queues import FailedItem, Length, Queued, Schedule
+    from raycons.features.queues.blocking import Item, Items, Queue, Ticket
+    from raycons.features.queues.stats import QueueConsumer, QueuePage, QueueStats
+    from raycons.features.queues.steps import QueueSteps
+    from raycons.features.rate_limits.handles import Limiter, Reservation
+    from raycons.features.rate_limits.stats import LimitPage, LimitStats
+    from raycons.features.transactions.interface import transact, transaction
+    from raycons.features.transactions.participants import Away, Participant
+    from raycons.features.transactions.passwords import WithPassword
+    from raycons.features.transactions.transaction import Transaction as Transaction
+    from raycons.runtime.client.settings import ClientSettings
+    from raycons.runtime.cluster.listing import ClusterSummary
+    from raycons.runtime.cluster.status import ArchiveStatus, ClusterStatus, ReplicaStatus
+    from raycons.runtime.member.monitoring.report import ElectionWon, RoleChange
+    from raycons.runtime.serialization.codecs import ValueCodec
+    from raycons.runtime.serialization.unreadable import Unreadable
+    from raycons.runtime.single_paxos.blocking import Acceptor, Learner, Proposer, Synod, synod
+    from raycons.runtime.single_paxos.spec import AcceptorStatus
+    from raycons.util.error_groups import ErrorGroup
 
 # `Transaction` needs psycopg, which `from raycons import *` must not.
 __all__ = [
@@ -356,54 +356,54 @@ __all__ = [
 # simulator do not wait for the import of Ray, which takes most of a second, and a job without
 # raycons's dependencies can import this package.
 _LATE = {
-    "raycons.archive.settings": ("ArchiveSettings",),
-    "raycons.batches.progress": ("Progress",),
-    "raycons.kv.blocking": ("Kv", "Txn", "Watch"),
-    "raycons.locks.blocking": ("Election", "Lease", "Lock", "RwLock"),
-    "raycons.queues.blocking": ("Item", "Items", "Queue", "Ticket"),
-    "raycons.locks.claimants": ("Claimant",),
-    "raycons.serialization.codecs": ("ValueCodec",),
-    "raycons.kv.entries": ("Entries", "Entry", "Outcome"),
-    "raycons.serialization.unreadable": ("Unreadable",),
-    "raycons.queues": ("FailedItem", "Length", "Queued", "Schedule"),
-    "raycons.queues.steps": ("QueueSteps",),
-    "raycons.client.settings": ("ClientSettings",),
-    "raycons.kv.transactions": ("Condition", "KeyOf", "Step", "Steps"),
-    "raycons.kv.watch": ("Change",),
-    "raycons.backups.saving": ("Backup",),
-    "raycons.batches.core.durations": ("Durations",),
-    "raycons.batches.running.checkpoints": ("Unit", "current_unit"),
-    "raycons.batches.running_units": ("RunningUnit",),
-    "raycons.batches.errors": ("UnitError",),
-    "raycons.member.monitoring.report": ("ElectionWon", "RoleChange"),
-    "raycons.batches.handle": ("FailedUnit",),
-    "raycons.api.blocking": ("Cluster", "clusters", "connect", "restore", "start", "stop"),
-    "raycons.batches.blocking": ("Batch", "Job"),
-    "raycons.shards.blocking": ("FileBatch", "FileJob"),
-    "raycons.shards.core.format": ("FailedRow",),
-    "raycons.shards.preview": ("preview",),
-    "raycons.sources.file": ("File",),
-    "raycons.sources.listing": ("Files", "files"),
-    "raycons.steps.blocking": ("Once",),
-    "raycons.limiters.handles": ("Limiter", "Reservation"),
-    "raycons.cluster.listing": ("ClusterSummary",),
-    "raycons.cluster.status": ("ArchiveStatus", "ClusterStatus", "ReplicaStatus"),
+    "raycons.features.archive.settings": ("ArchiveSettings",),
+    "raycons.features.jobs.maps.progress": ("Progress",),
+    "raycons.features.kv.blocking": ("Kv", "Txn", "Watch"),
+    "raycons.features.locks.blocking": ("Election", "Lease", "Lock", "RwLock"),
+    "raycons.features.queues.blocking": ("Item", "Items", "Queue", "Ticket"),
+    "raycons.features.locks.claimants": ("Claimant",),
+    "raycons.runtime.serialization.codecs": ("ValueCodec",),
+    "raycons.features.kv.entries": ("Entries", "Entry", "Outcome"),
+    "raycons.runtime.serialization.unreadable": ("Unreadable",),
+    "raycons.features.queues": ("FailedItem", "Length", "Queued", "Schedule"),
+    "raycons.features.queues.steps": ("QueueSteps",),
+    "raycons.runtime.client.settings": ("ClientSettings",),
+    "raycons.features.kv.transactions": ("Condition", "KeyOf", "Step", "Steps"),
+    "raycons.features.kv.watch": ("Change",),
+    "raycons.features.backups.saving": ("Backup",),
+    "raycons.features.jobs.maps.core.durations": ("Durations",),
+    "raycons.features.jobs.maps.running.checkpoints": ("Unit", "current_unit"),
+    "raycons.features.jobs.maps.running_units": ("RunningUnit",),
+    "raycons.features.jobs.maps.errors": ("UnitError",),
+    "raycons.runtime.member.monitoring.report": ("ElectionWon", "RoleChange"),
+    "raycons.features.jobs.maps.handle": ("FailedUnit",),
+    "raycons.features.api.blocking": ("Cluster", "clusters", "connect", "restore", "start", "stop"),
+    "raycons.features.jobs.maps.blocking": ("Batch", "Job"),
+    "raycons.features.jobs.map_batches.blocking": ("FileBatch", "FileJob"),
+    "raycons.features.jobs.map_batches.core.format": ("FailedRow",),
+    "raycons.features.jobs.map_batches.preview": ("preview",),
+    "raycons.features.jobs.input_files.file": ("File",),
+    "raycons.features.jobs.input_files.listing": ("Files", "files"),
+    "raycons.features.once.blocking": ("Once",),
+    "raycons.features.rate_limits.handles": ("Limiter", "Reservation"),
+    "raycons.runtime.cluster.listing": ("ClusterSummary",),
+    "raycons.runtime.cluster.status": ("ArchiveStatus", "ClusterStatus", "ReplicaStatus"),
     "raycons.config": ("MemberSettings", "RaftSettings", "Roles"),
     "raycons.consensus.commitment.recovery": ("Prepared",),
     "raycons.consensus.quorum": ("Flexible", "Grid", "Majority", "QuorumSystem", "Weighted"),
-    "raycons.databases.interface": ("transact", "transaction"),
-    "raycons.databases.participants": ("Away", "Participant"),
-    "raycons.databases.passwords": ("WithPassword",),
-    "raycons.databases.transaction": ("Transaction",),
-    "raycons.decree.blocking": ("Acceptor", "Learner", "Proposer", "Synod", "synod"),
-    "raycons.decree.spec": ("AcceptorStatus",),
-    "raycons.error_groups": ("ErrorGroup",),
-    "raycons.etcd.settings": ("EtcdSettings",),
-    "raycons.actors.handles": ("DurableActor", "DurableClass", "durable"),
-    "raycons.actors.listing": ("restart_actor",),
-    "raycons.actors.maps": ("Map",),
-    "raycons.queues.stats": ("QueueConsumer", "QueuePage", "QueueStats"),
-    "raycons.limiters.stats": ("LimitPage", "LimitStats"),
+    "raycons.features.transactions.interface": ("transact", "transaction"),
+    "raycons.features.transactions.participants": ("Away", "Participant"),
+    "raycons.features.transactions.passwords": ("WithPassword",),
+    "raycons.features.transactions.transaction": ("Transaction",),
+    "raycons.runtime.single_paxos.blocking": ("Acceptor", "Learner", "Proposer", "Synod", "synod"),
+    "raycons.runtime.single_paxos.spec": ("AcceptorStatus",),
+    "raycons.util.error_groups": ("ErrorGroup",),
+    "raycons.features.etcd.settings": ("EtcdSettings",),
+    "raycons.features.durable_actors.handles": ("DurableActor", "DurableClass", "durable"),
+    "raycons.features.durable_actors.listing": ("restart_actor",),
+    "raycons.features.durable_actors.maps": ("Map",),
+    "raycons.features.queues.stats": ("QueueConsumer", "QueuePage", "QueueStats"),
+    "raycons.features.rate_limits.stats": ("LimitPage", "LimitStats"),
 }
 _MODULE_OF = {name: module for module, names in _LATE.items() for name in names}
 _LATE_MODULES = ("aio", "charts", "lab", "trace", "verify")

@@ -19,49 +19,63 @@ import os
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
-from raycons.api.arguments import (
-    absolute_root,
+from raycons.config import MemberSettings, RaftSettings, Roles
+from raycons.consensus.quorum import QuorumSystem
+from raycons.errors import Conflict
+from raycons.features.api.arguments import (
     check_start,
     parse_etcd_argument,
     restore_overrides,
     settings_of_start,
 )
-from raycons.api.handle import AsyncCluster, connect_cluster
-from raycons.api.lifecycle import restore_backup, start_cluster, stop_cluster, stop_without_ray
-from raycons.archive.settings import ArchiveSettings, archive_to_destroy, check_archive
-from raycons.backups.saving import Progress
-from raycons.client.settings import ClientSettings
-from raycons.cluster.eligibility import Hosts
-from raycons.cluster.host_count import check_machines
-from raycons.cluster.listing import ClusterSummary, list_with_timeout, try_join_ray
-from raycons.cluster.naming import check_name
-from raycons.cluster.runtime.connecting import check_not_in_worker, join_or_start_ray, join_ray
-from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
-from raycons.cluster.start_notice import StartNotice
-from raycons.config import MemberSettings, RaftSettings, Roles
-from raycons.consensus.quorum import QuorumSystem
-from raycons.databases.interface import TIMEOUT_S, backoff_delays, check_psycopg
-from raycons.decree.arguments import check_timeout, settings_of_synod
-from raycons.decree.handle import AsyncAcceptor, AsyncLearner, AsyncProposer, AsyncSynod
-from raycons.decree.lifecycle import start_synod
-from raycons.errors import Conflict
-from raycons.etcd.settings import EtcdSettings
-from raycons.forks import refuse_fork
-from raycons.kv.handle import AsyncKv, AsyncTxn
-from raycons.kv.watch import AsyncWatch
-from raycons.limiters.handles import AsyncLimiter, AsyncReservation
-from raycons.locks.handles import AsyncElection, AsyncLock, AsyncRwLock
-from raycons.locks.lease import AsyncLease
-from raycons.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
-from raycons.serialization.codecs import codec_named
-from raycons.steps.handle import AsyncOnce
+from raycons.features.api.handle import AsyncCluster, connect_cluster
+from raycons.features.api.lifecycle import (
+    restore_backup,
+    start_cluster,
+    stop_cluster,
+    stop_without_ray,
+)
+from raycons.features.archive.settings import ArchiveSettings, archive_to_destroy, check_archive
+from raycons.features.backups.saving import Progress
+from raycons.features.etcd.settings import EtcdSettings
+from raycons.features.kv.handle import AsyncKv, AsyncTxn
+from raycons.features.kv.watch import AsyncWatch
+from raycons.features.locks.handles import AsyncElection, AsyncLock, AsyncRwLock
+from raycons.features.locks.lease import AsyncLease
+from raycons.features.once.handle import AsyncOnce
+from raycons.features.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
+from raycons.features.rate_limits.handles import AsyncLimiter, AsyncReservation
+from raycons.features.transactions.interface import TIMEOUT_S, backoff_delays, check_psycopg
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.cluster.eligibility import Hosts
+from raycons.runtime.cluster.host_count import check_machines
+from raycons.runtime.cluster.listing import ClusterSummary, list_with_timeout, try_join_ray
+from raycons.runtime.cluster.naming import check_name
+from raycons.runtime.cluster.ray_connection.connecting import (
+    check_not_in_worker,
+    join_or_start_ray,
+    join_ray,
+)
+from raycons.runtime.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
+from raycons.runtime.cluster.start_notice import StartNotice
+from raycons.runtime.forks import refuse_fork
+from raycons.runtime.serialization.codecs import codec_named
+from raycons.runtime.single_paxos.arguments import check_timeout, settings_of_synod
+from raycons.runtime.single_paxos.handle import (
+    AsyncAcceptor,
+    AsyncLearner,
+    AsyncProposer,
+    AsyncSynod,
+)
+from raycons.runtime.single_paxos.lifecycle import start_synod
+from raycons.runtime.store.host import absolute_root
 
 if TYPE_CHECKING:
-    from raycons.batches.handle import AsyncBatch, AsyncJob
-    from raycons.batches.running.checkpoints import AsyncUnit
-    from raycons.databases.transaction import AsyncTransaction as AsyncTransaction  # noqa: PLC0414
-    from raycons.shards.handle import AsyncFileBatch, AsyncFileJob
-    from raycons.sources.listing import Compare, Files, Source
+    from raycons.features.jobs.input_files.listing import Compare, Files, Source
+    from raycons.features.jobs.map_batches.handle import AsyncFileBatch, AsyncFileJob
+    from raycons.features.jobs.maps.handle import AsyncBatch, AsyncJob
+    from raycons.features.jobs.maps.running.checkpoints import AsyncUnit
+    from raycons.features.transactions.transaction import AsyncTransaction as AsyncTransaction  # noqa: PLC0414
 
 T = TypeVar("T")
 
@@ -106,12 +120,12 @@ __all__ = [
 
 # These names are imported at their first use, since only some programs need their modules.
 _MODULE_OF = {
-    "AsyncBatch": "raycons.batches.handle",
-    "AsyncFileBatch": "raycons.shards.handle",
-    "AsyncJob": "raycons.batches.handle",
-    "AsyncFileJob": "raycons.shards.handle",
-    "AsyncUnit": "raycons.batches.running.checkpoints",
-    "AsyncTransaction": "raycons.databases.transaction",
+    "AsyncBatch": "raycons.features.jobs.maps.handle",
+    "AsyncFileBatch": "raycons.features.jobs.map_batches.handle",
+    "AsyncJob": "raycons.features.jobs.maps.handle",
+    "AsyncFileJob": "raycons.features.jobs.map_batches.handle",
+    "AsyncUnit": "raycons.features.jobs.maps.running.checkpoints",
+    "AsyncTransaction": "raycons.features.transactions.transaction",
 }
 
 
@@ -295,7 +309,7 @@ async def files(
     source: Source, *, compare: Compare = "metadata", timeout: float | None = None
 ) -> Files:
     """List files in a thread, as the inputs of `cluster.map`; see `raycons.files`."""
-    from raycons.sources import listing
+    from raycons.features.jobs.input_files import listing
 
     return await asyncio.to_thread(listing.files, source, timeout=timeout, compare=compare)
 
@@ -309,14 +323,14 @@ async def preview(
     **options: Any,
 ) -> Any:
     """Try a function on the first rows, in a thread; see `raycons.preview`."""
-    from raycons.shards.preview import preview
+    from raycons.features.jobs.map_batches.preview import preview
 
     return await asyncio.to_thread(preview, function, inputs, rows, timeout=timeout, **options)
 
 
 def current_unit() -> AsyncUnit:
     """Return the current unit from inside a job's coroutine; see `raycons.current_unit`."""
-    from raycons.batches.running.checkpoints import AsyncUnit, current_call
+    from raycons.features.jobs.maps.running.checkpoints import AsyncUnit, current_call
 
     return AsyncUnit(*current_call())
 
@@ -330,6 +344,6 @@ def transaction(
     the commit finishes.
     """
     check_psycopg()
-    from raycons.databases.transaction import AsyncTransaction
+    from raycons.features.transactions.transaction import AsyncTransaction
 
     return AsyncTransaction(cluster, databases, timeout)

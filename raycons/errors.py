@@ -22,8 +22,8 @@ from typing import Any, Self, cast
 
 from raycons.compatibility.classes import Relocated
 from raycons.compatibility.constructors import LateConstructor, former_class
-from raycons.formatting import brief, shortened
-from raycons.numeric import real_number
+from raycons.util.formatting import brief, shortened
+from raycons.util.numeric import real_number
 
 LONGEST_MESSAGE = 2000  # characters
 

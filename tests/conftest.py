@@ -17,11 +17,11 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-from raycons.cluster.runtime.connecting import ENVIRONMENT
-from raycons.cluster.settings import TransportKind
+from raycons.runtime.cluster.ray_connection.connecting import ENVIRONMENT
+from raycons.runtime.cluster.settings import TransportKind
 from tests.cli.sandbox import Sandbox
-from tests.cluster.cluster_factory import ClusterFactory
 from tests.recording import Recordings
+from tests.runtime.cluster.cluster_factory import ClusterFactory
 
 # Examples take milliseconds, and much longer while the machine has other work.
 settings.register_profile("busy", deadline=None)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-# More than `raycons.cluster.runtime.isolation` hides: the tests expect all defaults.
+# More than `raycons.runtime.cluster.ray_connection.isolation` hides: the tests expect all defaults.
 _HIDDEN = (
     "AWS_", "AZURE_", "CLOUDSDK_", "ETCD", "GOOGLE_", "KUBE", "MINIO_", "PATRONI_", "PG", "RAY_",
     "RAYCONS_", "SLURM_", "XDG_",

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from xdist.scheduler import LoadScopeScheduling
 
-from raycons.system.own import cores
+from raycons.runtime.system.own import cores
 from tests.kinds import kind
 
 # So many processes may a long test start that only computes.

@@ -30,7 +30,9 @@ def test_the_public_modules_need_no_import_of_their_own() -> None:
 
 
 def loaded_by(*statements: str) -> set[str]:
-    program = "\n".join([*statements, "import sys", "print(*sys.modules)"])
+    """The names of the loaded modules, without the former names of those that have moved."""
+    names = "print(*(getattr(it, '__name__', name) for name, it in [*sys.modules.items()]))"
+    program = "\n".join([*statements, "import sys", names])
     printed = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=120)
     return set(printed.splitlines()[-1].split())
 
@@ -39,20 +41,25 @@ def loaded_by(*statements: str) -> set[str]:
 def test_clients_load_no_engine() -> None:
     """It takes as long to import as all the rest of theirs."""
     loaded = loaded_by("from raycons import *", "from raycons.aio import *")
-    assert "raycons.api.blocking" in loaded
-    assert not loaded & {"raycons.member.process.lifecycle", "raycons.member.shell"}
+    assert "raycons.features.api.blocking" in loaded
+    assert not loaded & {"raycons.runtime.member.process.lifecycle", "raycons.runtime.member.shell"}
 
 
 @pytest.mark.usefixtures("processes")
 def test_only_the_process_of_a_gateway_loads_the_gateway() -> None:
     loaded = loaded_by(
-        "import raycons.aio, raycons.actors.handles, raycons.lab.chaos.run",
-        "import raycons.cluster.supervision.supervising, raycons.member.process.lifecycle",
+        "import raycons.aio, raycons.features.durable_actors.handles, raycons.lab.chaos.run",
+        "import raycons.runtime.cluster.supervision.supervising",
+        "import raycons.runtime.member.process.lifecycle",
         ALL_COMMANDS,
     )
-    of_etcd = {name for name in loaded if name.startswith(("raycons.etcd.", "h11", "hpack"))}
-    assert {name for name in of_etcd if ".hosting" not in name} == {"raycons.etcd.settings"}
-    assert "raycons.etcd.hosting.process" not in loaded
+    of_etcd = {
+        name for name in loaded if name.startswith(("raycons.features.etcd.", "h11", "hpack"))
+    }
+    assert {name for name in of_etcd if ".hosting" not in name} == {
+        "raycons.features.etcd.settings"
+    }
+    assert "raycons.features.etcd.hosting.process" not in loaded
 
 
 @pytest.mark.quick
@@ -66,8 +73,10 @@ def test_the_help_loads_no_command() -> None:
 @pytest.mark.quick
 @pytest.mark.usefixtures("processes")
 def test_a_member_loads_only_what_it_runs() -> None:
-    loaded = loaded_by("import raycons.lab.experiments.actor, raycons.member.process.lifecycle")
-    unused = {"client", "trace", "verify", "member.caspaxos"}
+    loaded = loaded_by(
+        "import raycons.lab.experiments.actor, raycons.runtime.member.process.lifecycle"
+    )
+    unused = {"runtime.client", "trace", "verify", "runtime.member.caspaxos"}
     assert not loaded & {"numpy", *(f"raycons.{name}" for name in unused)}
     assert sum(name.startswith("raycons") for name in loaded) <= 300
 

@@ -15,11 +15,11 @@ import pytest
 
 import raycons
 from raycons import aio, errors
-from raycons.batches.arguments import build_batch_spec
-from raycons.batches.core.planner import NEVER
-from raycons.queues import SetAside
-from raycons.queues.builder import QueueOperationBuilder
-from raycons.serialization.codecs import plain
+from raycons.features.jobs.maps.arguments import build_batch_spec
+from raycons.features.jobs.maps.core.planner import NEVER
+from raycons.features.queues import SetAside
+from raycons.features.queues.builder import QueueOperationBuilder
+from raycons.runtime.serialization.codecs import plain
 
 KINDS = ("Unavailable", "OutcomeUnknown", "Overloaded", "ClusterError", "MembersMissing")
 

@@ -1,4 +1,4 @@
-"""Fails if code outside `raycons/ray_internals` uses a private name of Ray.
+"""Fails if code outside `raycons/runtime/ray_internals` uses a private name of Ray.
 
 Ruff bans imports of Ray's private modules, but does not know who owns an attribute. So this reports
 every private attribute that raycons does not define, unless it is listed as another library's.
@@ -55,8 +55,8 @@ def main() -> None:
     if found := list(violations(sources)):
         print(*found, sep="\n")
         sys.exit(
-            "Use Ray's private names through raycons/ray_internals. Add those of other libraries "
-            "to ALLOWED in tools/private_names.py."
+            "Use Ray's private names through raycons/runtime/ray_internals. Add those of other "
+            "libraries to ALLOWED in tools/private_names.py."
         )
 
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from raycons.charts.events import Kind
 from raycons.charts.layout import Arrow, Layout, Mark
 from raycons.charts.saving import BACKGROUND, FONT
-from raycons.formatting import printable
+from raycons.util.formatting import printable
 
 LEFT, TOP, ROW, FOOT = 92, 74, 26, 26  # pixels: for the times, the names, a row, and the bottom
 CHARACTER_WIDTH = 6.3  # the approximate width of a letter in a message

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from raycons.charts.events import Kind
 from raycons.charts.layout import Arrow, Layout, Mark
-from raycons.formatting import printable
+from raycons.util.formatting import printable
 
 MARGIN = 9  # characters for the times
 MIN_LANE = 7

@@ -14,7 +14,7 @@ from raycons.cli.output import Format, emit, format_option
 from raycons.cli.session import connected, running_option
 
 if TYPE_CHECKING:
-    from raycons.actors.listing import DurableActorInfo
+    from raycons.features.durable_actors.listing import DurableActorInfo
 
 
 class ActorJson(msgspec.Struct, frozen=True):
@@ -52,7 +52,7 @@ def actors(context: click.Context, name: str | None, form: Format) -> None:
     context.obj = name
     if context.invoked_subcommand is not None:
         return
-    from raycons.actors.listing import actors as all_actors
+    from raycons.features.durable_actors.listing import actors as all_actors
 
     with connected(name) as cluster:
         found = all_actors(cluster)
@@ -66,7 +66,7 @@ def actors(context: click.Context, name: str | None, form: Format) -> None:
 @click.pass_context
 def delete(context: click.Context, actor: str, name: str | None, form: Format) -> int:
     """Stop the durable actor ACTOR and delete its state."""
-    from raycons.actors.listing import delete as delete_actor
+    from raycons.features.durable_actors.listing import delete as delete_actor
 
     with connected(name or context.obj) as cluster:
         deleted = delete_actor(cluster, actor)
@@ -85,7 +85,7 @@ def restart(context: click.Context, actor: str, name: str | None, form: Format) 
 
     If the actor is stuck in a method, that call fails and the actor continues with the next one.
     """
-    from raycons.actors.listing import restart_actor
+    from raycons.features.durable_actors.listing import restart_actor
 
     with connected(name or context.obj) as cluster:
         restarted = restart_actor(actor, cluster=cluster.name)

@@ -15,10 +15,10 @@ from rich.table import Table
 
 from raycons.cli.output import Format, Text, emit, note, stdout
 from raycons.errors import ArchiveError
-from raycons.formatting import format_bytes, format_job_state, printable
+from raycons.util.formatting import format_bytes, format_job_state, printable
 
 if TYPE_CHECKING:
-    from raycons.archive.core.status import StoredStatus
+    from raycons.features.archive.core.status import StoredStatus
 
 WATCH_S = 5.0  # each look lists the bucket, and the summary changes no more often
 
@@ -68,12 +68,12 @@ def _looks(
 
 
 def _read(url: str, name: str | None, timeout_s: float) -> StoredStatus:
-    from raycons.archive.core.status import read_status
-    from raycons.archive.running.liveness import has_died_here
-    from raycons.archive.running.tasks import Tasks
-    from raycons.archive.settings import address
-    from raycons.archive.stores import reach_bucket
-    from raycons.cluster.settings import check_seconds
+    from raycons.features.archive.core.status import read_status
+    from raycons.features.archive.running.liveness import has_died_here
+    from raycons.features.archive.running.tasks import Tasks
+    from raycons.features.archive.settings import address
+    from raycons.features.archive.stores import reach_bucket
+    from raycons.runtime.cluster.settings import check_seconds
 
     async def read() -> StoredStatus:
         async with asyncio.timeout(check_seconds("--timeout", timeout_s)) as limit:

@@ -49,7 +49,7 @@ def backup(file: Path, name: str | None, folder: Path | None, form: Format) -> N
         with connected(name) as cluster, _progress_bar("copied") as progress:
             made = cluster.backup(file, progress=progress)
     else:
-        from raycons.backups.from_store import save_store
+        from raycons.features.backups.from_store import save_store
 
         with _progress_bar("copied") as progress:
             made = save_store(folder, file, name, progress)
@@ -104,8 +104,8 @@ def restore(
     it, and it runs until `raycons down`.
     """
     import raycons
-    from raycons.archive.settings import is_archive
-    from raycons.backups.file import read_header
+    from raycons.features.archive.settings import is_archive
+    from raycons.features.backups.file import read_header
 
     configure_ray()
     if is_archive(file) and name is None:

@@ -16,14 +16,14 @@ from raycons.cli.batch_export import export_batch
 from raycons.cli.error_groups import group_table, retry_lines
 from raycons.cli.output import Format, Text, emit, format_option
 from raycons.cli.session import connected, running_option
-from raycons.error_groups import ErrorGroup
 from raycons.errors import BadArgument, OutputUnreachable
-from raycons.formatting import format_job_state, printable
+from raycons.util.error_groups import ErrorGroup
+from raycons.util.formatting import format_job_state, printable
 
 if TYPE_CHECKING:
-    from raycons.api.blocking import Cluster
-    from raycons.batches.blocking import Job
-    from raycons.shards.blocking import FileJob
+    from raycons.features.api.blocking import Cluster
+    from raycons.features.jobs.map_batches.blocking import FileJob
+    from raycons.features.jobs.maps.blocking import Job
 
 
 class BatchJson(msgspec.Struct, frozen=True):
@@ -161,7 +161,7 @@ def command(
 
 
 def _run_action(batch: Job[Any], action: str, choice: _Choice, form: Format) -> int:
-    from raycons.shards.blocking import FileJob
+    from raycons.features.jobs.map_batches.blocking import FileJob
 
     named, noun, kept = f"job {batch.name!r}", "units", ""
     if isinstance(batch, FileJob):
@@ -230,8 +230,8 @@ def _to_json(batch: Job[Any]) -> BatchJson:
 
 
 def _table(found: Sequence[BatchJson]) -> RenderableType:
-    from raycons.batches.bar import format_rate
-    from raycons.batches.progress import format_duration
+    from raycons.features.jobs.maps.bar import format_rate
+    from raycons.features.jobs.maps.progress import format_duration
 
     if not found:
         return "there are no jobs: start one with cluster.map(name, function, inputs)"
@@ -259,7 +259,7 @@ def _table(found: Sequence[BatchJson]) -> RenderableType:
 
 
 def _failures(batch: Job[Any], choice: _Choice) -> list[FailedUnitJson]:
-    from raycons.batches.storage.outcomes import describe_failure
+    from raycons.features.jobs.maps.storage.outcomes import describe_failure
 
     if choice.after is not None and not choice.after.isdecimal():
         raise click.UsageError("--after needs the number of a unit")
@@ -311,8 +311,8 @@ def _shortened(value: object) -> str:
 
 
 def _running(batch: Job[Any]) -> list[Running]:
-    from raycons.shards.blocking import FileJob
-    from raycons.sources.tables.shards import describe_shard
+    from raycons.features.jobs.input_files.tables.shards import describe_shard
+    from raycons.features.jobs.map_batches.blocking import FileJob
 
     def describe(given: Any) -> str:
         if not isinstance(batch, FileJob) or not hasattr(given, "shard"):  # it needs pyarrow
@@ -324,7 +324,7 @@ def _running(batch: Job[Any]) -> list[Running]:
 
 
 def _running_list(units: Sequence[Running]) -> RenderableType:
-    from raycons.batches.progress import format_duration
+    from raycons.features.jobs.maps.progress import format_duration
 
     if not units:
         return "no units are running"

@@ -9,7 +9,7 @@ import msgspec
 
 from raycons.cli.output import Format, emit, note
 from raycons.cli.session import connected
-from raycons.formatting import printable
+from raycons.util.formatting import printable
 
 
 class ExportJson(msgspec.Struct, frozen=True):
@@ -25,8 +25,8 @@ class ExportJson(msgspec.Struct, frozen=True):
 
 def export_batch(cluster: str | None, name: str, file: str, form: Format, *, watch: bool) -> int:
     """Write the units that have ended; returns the exit code."""
-    from raycons.batches.tables.destinations import Destination
-    from raycons.batches.tables.methods import export_file
+    from raycons.features.jobs.maps.tables.destinations import Destination
+    from raycons.features.jobs.maps.tables.methods import export_file
 
     Destination(file)  # so a wrong suffix shows without a cluster
     with connected(cluster) as found:

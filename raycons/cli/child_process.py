@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from raycons.errors import BadArgument
-from raycons.system import processes, reaper
+from raycons.runtime.system import processes, reaper
 
 POLL_INTERVAL_S = 0.05  # how often to check the command and the lock
 TERMINATE_TIMEOUT_S = reaper.GRACE_S  # how long a command may take to end after SIGTERM

@@ -16,7 +16,6 @@ from rich.console import Group
 from rich.live import Live
 from rich.table import Table
 
-from raycons.api.quorums import parse_quorums
 from raycons.cli import local_ray, open_transactions
 from raycons.cli.archive_status import show_archive
 from raycons.cli.etcd import gateway_options
@@ -31,17 +30,18 @@ from raycons.cli.session import (
     running_option,
     timeout_option,
 )
-from raycons.cluster.runtime.ray_record import read_ray_record
 from raycons.config import PROTOCOLS
 from raycons.errors import ArchiveError, ClusterNotFound, RayconsError
+from raycons.features.api.quorums import parse_quorums
+from raycons.runtime.cluster.ray_connection.ray_record import read_ray_record
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from raycons.archive.settings import ArchiveSettings
-    from raycons.cluster.listing import ClusterSummary
-    from raycons.cluster.status import ArchiveStatus, ClusterStatus
-    from raycons.etcd.settings import EtcdSettings
+    from raycons.features.archive.settings import ArchiveSettings
+    from raycons.features.etcd.settings import EtcdSettings
+    from raycons.runtime.cluster.listing import ClusterSummary
+    from raycons.runtime.cluster.status import ArchiveStatus, ClusterStatus
 
 WATCH_S = 1.0
 
@@ -186,8 +186,8 @@ def up(
     If Ray is not running on this host, this command starts it, and it runs until `raycons down`.
     """
     import raycons
-    from raycons.api.arguments import check_start
-    from raycons.cluster.host_count import check_machines
+    from raycons.features.api.arguments import check_start
+    from raycons.runtime.cluster.host_count import check_machines
 
     if etcd is not None and no_etcd:
         raise click.UsageError("--etcd and --no-etcd contradict each other")
@@ -223,7 +223,7 @@ def _archive_settings(
     url: str | None, max_lag: float | None, moved: bool, protocol: str | None
 ) -> ArchiveSettings | None:
     """The archive that the options describe. Raises BadArgument."""
-    from raycons.archive.settings import VARIABLE, ArchiveSettings, check_archive
+    from raycons.features.archive.settings import VARIABLE, ArchiveSettings, check_archive
 
     url = os.environ.get(VARIABLE) or None if url is None else url
     if url is not None:
@@ -239,8 +239,8 @@ def join_or_start_ray(name: str) -> Iterator[None]:
 
     Raises ClusterHeld if the cluster runs in the Ray of a program, and so would end with that.
     """
-    from raycons.cluster.runtime.connecting import join_ray
-    from raycons.cluster.store_holders import check_not_held
+    from raycons.runtime.cluster.ray_connection.connecting import join_ray
+    from raycons.runtime.cluster.store_holders import check_not_held
 
     starts_ray = False
     try:
@@ -261,8 +261,8 @@ def join_or_start_ray(name: str) -> Iterator[None]:
 
 def _check(name: str, asked: dict[str, Any], etcd: EtcdSettings | None) -> None:
     """Reject invalid arguments before a Ray is started. Raises BadArgument."""
-    from raycons.api.arguments import parse_etcd_argument, settings_of_start
-    from raycons.cluster.naming import check_name
+    from raycons.features.api.arguments import parse_etcd_argument, settings_of_start
+    from raycons.runtime.cluster.naming import check_name
 
     check_name(name)
     with warnings.catch_warnings():
@@ -302,7 +302,7 @@ def down(
     If `up` started Ray and no other cluster needs it, this also stops Ray.
     """
     import raycons
-    from raycons.cluster.lost_quorum import DataLostWarning
+    from raycons.runtime.cluster.lost_quorum import DataLostWarning
 
     if destroy and not yes:
         _confirm(name)
@@ -349,7 +349,7 @@ def _end_unused_ray(beside: str | None = None) -> bool:
     """
     import ray
 
-    from raycons.cluster.naming import running_clusters
+    from raycons.runtime.cluster.naming import running_clusters
 
     record = read_ray_record()
     if record is None or not ray.is_initialized():
@@ -436,7 +436,7 @@ def clusters(timeout: float, form: Format) -> None:
 
 
 def _clusters_table(found: Sequence[ClusterSummary]) -> Table:
-    from raycons.cluster.store_holders import format_time
+    from raycons.runtime.cluster.store_holders import format_time
 
     table = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), pad_edge=False, show_edge=False)
     for column in ("name", "state", "replicas", "size", "since", "data"):
@@ -455,8 +455,8 @@ def _clusters_table(found: Sequence[ClusterSummary]) -> Table:
 
 def status_table(status: ClusterStatus) -> Group:
     """A cluster's status for a terminal."""
-    from raycons.cluster.status import format_machines, term_or_ballot
     from raycons.consensus.paxos.multipaxos.ballots import ballot_text
+    from raycons.runtime.cluster.status import format_machines, term_or_ballot
 
     losses = "no quorum"
     if status.tolerates >= 0:

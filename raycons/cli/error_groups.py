@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from rich.console import RenderableType
 from rich.table import Table
 
-from raycons.error_groups import ErrorGroup, example_of
-from raycons.formatting import printable
+from raycons.util.error_groups import ErrorGroup, example_of
+from raycons.util.formatting import printable
 
 MAX_LINES = 5  # of recent errors, for one batch or queue
 

@@ -13,7 +13,7 @@ import click
 
 from raycons.cli.output import Format, emit, format_option
 from raycons.cli.session import connected, running_option
-from raycons.etcd.settings import EtcdSettings, check_etcd_settings
+from raycons.features.etcd.settings import EtcdSettings, check_etcd_settings
 
 _DEFAULTS = EtcdSettings()
 
@@ -125,9 +125,14 @@ def command(name: str | None, etcd: EtcdSettings, form: Format) -> None:
 
 
 def _serve(name: str | None, settings: EtcdSettings, form: Format) -> NoReturn:
-    from raycons.api.arguments import with_absolute_paths
-    from raycons.client.background import background
-    from raycons.etcd.hosting.process import POLL_S, ClusterMonitor, fetch_cluster_spec, listen
+    from raycons.features.api.arguments import with_absolute_paths
+    from raycons.features.etcd.hosting.process import (
+        POLL_S,
+        ClusterMonitor,
+        fetch_cluster_spec,
+        listen,
+    )
+    from raycons.runtime.client.background import background
 
     settings = with_absolute_paths(settings)
     with connected(name) as cluster:

@@ -15,8 +15,8 @@ from raycons.cli.output import Format, Text, emit
 from raycons.cli.session import CONNECT_TIMEOUT_S, connected
 
 if TYPE_CHECKING:
-    from raycons.cluster.integrity import IntegrityReport
-    from raycons.cluster.status import ClusterStatus
+    from raycons.runtime.cluster.integrity import IntegrityReport
+    from raycons.runtime.cluster.status import ClusterStatus
 
 DEFAULT_TIMEOUT_S = 3600.0
 
@@ -25,9 +25,9 @@ def show_integrity(
     name: str | None, form: Format, timeout: float, status_table: Callable[[ClusterStatus], Group]
 ) -> int:
     """Check the cluster's data, and print the result below its status; returns the exit code."""
-    from raycons.client.background import background
-    from raycons.cluster.integrity_check import check_integrity
-    from raycons.cluster.settings import check_seconds
+    from raycons.runtime.client.background import background
+    from raycons.runtime.cluster.integrity_check import check_integrity
+    from raycons.runtime.cluster.settings import check_seconds
 
     if click.get_current_context().get_parameter_source("timeout") is ParameterSource.DEFAULT:
         timeout = DEFAULT_TIMEOUT_S

@@ -13,11 +13,11 @@ from rich.table import Table
 from raycons.cli.hints import AliasGroup, TextCommand
 from raycons.cli.output import Format, emit, format_option, note
 from raycons.cli.session import connected, running_option, timeout_option
-from raycons.formatting import printable_lines
+from raycons.util.formatting import printable_lines
 
 if TYPE_CHECKING:
-    from raycons.kv.blocking import Kv
-    from raycons.kv.entries import Entry
+    from raycons.features.kv.blocking import Kv
+    from raycons.features.kv.entries import Entry
 
 
 def argument_bytes(text: str) -> bytes:
@@ -103,7 +103,7 @@ def to_json(entry: Any) -> EntryJson:
 
 def value_bytes(value: str) -> bytes:
     """The value of an argument: its bytes, or all of stdin for "-"."""
-    from raycons.cluster.settings import MAX_FRAME_BYTES
+    from raycons.runtime.cluster.settings import MAX_FRAME_BYTES
 
     # No value is as long as a frame, so the client refuses one that is cut here.
     return sys.stdin.buffer.read(MAX_FRAME_BYTES) if value == "-" else argument_bytes(value)

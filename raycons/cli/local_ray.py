@@ -20,16 +20,16 @@ from pathlib import Path
 
 import msgspec
 
-from raycons.cluster.runtime.connecting import ENVIRONMENT
-from raycons.cluster.runtime.ray_record import RECORD, LocalRay, remove_ray_record
-from raycons.cluster.runtime.tokens import MODE, make_token
 from raycons.errors import ClusterError
-from raycons.ray_internals.host import address_file, ray_command
-from raycons.store.host import default_root, make_directory, replace_file
-from raycons.store.permissions import FILE, restrict_root
-from raycons.system.processes import start_time
-from raycons.transport.contract import Address
-from raycons.transport.files import raise_file_limit
+from raycons.runtime.cluster.ray_connection.connecting import ENVIRONMENT
+from raycons.runtime.cluster.ray_connection.ray_record import RECORD, LocalRay, remove_ray_record
+from raycons.runtime.cluster.ray_connection.tokens import MODE, make_token
+from raycons.runtime.ray_internals.host import address_file, ray_command
+from raycons.runtime.store.host import default_root, make_directory, replace_file
+from raycons.runtime.store.permissions import FILE, restrict_root
+from raycons.runtime.system.processes import start_time
+from raycons.runtime.transport.contract import Address
+from raycons.runtime.transport.files import raise_file_limit
 
 LOG = "local-ray.log"
 START_TIMEOUT_S = 90.0  # Ray itself gives up after some 60 s

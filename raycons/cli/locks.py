@@ -13,11 +13,11 @@ from rich.table import Table
 from raycons.cli import child_process
 from raycons.cli.output import Format, emit, format_option
 from raycons.cli.session import connected, running_option
-from raycons.formatting import printable
+from raycons.util.formatting import printable
 
 if TYPE_CHECKING:
-    from raycons.locks.blocking import Lock
-    from raycons.locks.claimants import Claimant
+    from raycons.features.locks.blocking import Lock
+    from raycons.features.locks.claimants import Claimant
 
 F = Callable[..., Any]
 

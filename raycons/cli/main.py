@@ -23,7 +23,7 @@ import click
 from raycons.cli.catalog import COMMANDS, SECTIONS
 from raycons.cli.hints import AliasGroup
 from raycons.errors import BadArgument, RayconsError
-from raycons.formatting import printable, printable_lines
+from raycons.util.formatting import printable, printable_lines
 from raycons.version import __version__
 
 DEBUG_VARIABLE = "RAYCONS_DEBUG"
@@ -122,8 +122,8 @@ def leave_ray() -> None:
     if "ray" in sys.modules:
         import ray
 
-        from raycons.cluster.runtime.connecting import is_head_lost
-        from raycons.exit_hooks import skip_ray_shutdown
+        from raycons.runtime.cluster.ray_connection.connecting import is_head_lost
+        from raycons.runtime.exit_hooks import skip_ray_shutdown
 
         if is_head_lost():
             skip_ray_shutdown()

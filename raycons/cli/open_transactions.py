@@ -12,7 +12,7 @@ from raycons.errors import ClusterNotFound, OutcomeUnknown, RayconsError, Unavai
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from raycons.databases.listing import TransactionInfo
+    from raycons.features.transactions.listing import TransactionInfo
 
 ANSWER_TIMEOUT_S = 10.0
 CONFIRMATION_WORD = "abandon"
@@ -24,7 +24,7 @@ def check_no_open_transactions(name: str, *, asks: bool) -> None:
 
     `asks`: there is a user to ask.
     """
-    from raycons.databases.listing import describe
+    from raycons.features.transactions.listing import describe
 
     left = _open_transactions(name)
     if not left:
@@ -51,7 +51,7 @@ def check_no_open_transactions(name: str, *, asks: bool) -> None:
 def _open_transactions(name: str) -> Sequence[TransactionInfo]:
     """What remains open after an attempt to finish it; nothing if the cluster cannot say."""
     import raycons
-    from raycons.databases.listing import last_known_transactions, transactions
+    from raycons.features.transactions.listing import last_known_transactions, transactions
 
     try:
         with raycons.connect(name, timeout=ANSWER_TIMEOUT_S) as cluster:

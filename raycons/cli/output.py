@@ -19,7 +19,7 @@ from rich.console import Console, RenderableType
 from rich.table import Table
 
 from raycons.errors import BadArgument
-from raycons.formatting import printable_lines
+from raycons.util.formatting import printable_lines
 
 Format = Literal["table", "json"]
 F = TypeVar("F", bound=Callable[..., Any])

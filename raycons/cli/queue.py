@@ -16,12 +16,12 @@ from raycons.cli.keyvalue import value_bytes
 from raycons.cli.output import Format, Text, emit, format_option, note
 from raycons.cli.queue_work import CODECS, as_bytes, encode_text, run_worker
 from raycons.cli.session import connected, running_option
-from raycons.error_groups import ErrorGroup, most_varied
-from raycons.formatting import printable, shortened
+from raycons.util.error_groups import ErrorGroup, most_varied
+from raycons.util.formatting import printable, shortened
 
 if TYPE_CHECKING:
-    from raycons.api.blocking import Cluster
-    from raycons.queues.blocking import Queue
+    from raycons.features.api.blocking import Cluster
+    from raycons.features.queues.blocking import Queue
 
 MAX_VALUE_CHARACTERS = 200  # characters of a value in a table
 
@@ -229,7 +229,7 @@ def _change(
 
 def _overview(cluster: Cluster) -> Overview:
     from raycons.errors import Unsupported
-    from raycons.machines.kv.stats.messages import MAX_ROWS
+    from raycons.runtime.state_machines.kv.stats.messages import MAX_ROWS
 
     retries: dict[str, tuple[int, tuple[ErrorGroup, ...]]] = {}
     start: str | None = ""

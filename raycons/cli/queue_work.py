@@ -27,7 +27,7 @@ from raycons.cli.output import note
 from raycons.errors import BadArgument, LockLost, QueueEmpty, Unsupported
 
 if TYPE_CHECKING:
-    from raycons.queues.blocking import Item, Queue
+    from raycons.features.queues.blocking import Item, Queue
 
 CODECS = ("cloudpickle", "json", "msgpack", "bytes")
 RESULT_BYTES = 64 * 1024  # the end of the output that becomes the result
@@ -78,7 +78,7 @@ def _for_json(value: Any) -> Any:
 
 def encode_text(data: bytes, codec: str) -> bytes:
     """The stored form of text from the command line; programs get a `str`, except with "bytes"."""
-    from raycons.serialization.codecs import codec_named
+    from raycons.runtime.serialization.codecs import codec_named
 
     if codec == "bytes":
         return data

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from raycons.api.quorums import FORMS, SYNTAX
 from raycons.config import Roles
 from raycons.errors import ClusterNotFound, Unavailable
+from raycons.features.api.quorums import FORMS, SYNTAX
 
 if TYPE_CHECKING:
-    from raycons.api.blocking import Cluster
-    from raycons.api.without_ray import LocalCluster
+    from raycons.features.api.blocking import Cluster
+    from raycons.features.api.without_ray import LocalCluster
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -93,7 +93,7 @@ def configure_ray() -> None:
 
     Ray sends usage statistics only if the user wants them.
     """
-    from raycons.cluster.runtime.connecting import hide_output
+    from raycons.runtime.cluster.ray_connection.connecting import hide_output
 
     hide_output()
     os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
@@ -134,7 +134,7 @@ def connected(name: str | None) -> Iterator[Cluster]:
 @contextlib.contextmanager
 def connected_read_only(name: str | None) -> Iterator[Cluster | LocalCluster]:
     """As `connected`, but on a host with a member this also works while Ray's head is away."""
-    from raycons.api.without_ray import running_local_clusters
+    from raycons.features.api.without_ray import running_local_clusters
 
     found = running_local_clusters()
     one = next(iter(found.values())) if name is None and len(found) == 1 else None
@@ -152,8 +152,8 @@ def _running_clusters() -> list[str]:
     """
     import ray
 
-    from raycons.cluster.listing import local_clusters, summaries
-    from raycons.cluster.naming import running_clusters
+    from raycons.runtime.cluster.listing import local_clusters, summaries
+    from raycons.runtime.cluster.naming import running_clusters
 
     if ray.is_initialized():
         return running_clusters()
@@ -162,7 +162,7 @@ def _running_clusters() -> list[str]:
 
 def _with_archive_advice(error: ClusterNotFound) -> ClusterNotFound:
     """The error's own advice, a start, would take over the archive that the environment names."""
-    from raycons.archive.settings import VARIABLE
+    from raycons.features.archive.settings import VARIABLE
 
     if not os.environ.get(VARIABLE):
         return error

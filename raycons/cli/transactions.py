@@ -72,7 +72,7 @@ def resolve(context: click.Context, name: str | None, form: Format) -> None:
 @click.pass_context
 def forget(context: click.Context, database: str, name: str | None, form: Format) -> int:
     """Stop waiting for DATABASE, a listed address that is permanently gone."""
-    from raycons.databases.listing import forget_database
+    from raycons.features.transactions.listing import forget_database
 
     with connected(name or context.obj) as cluster:
         known = forget_database(cluster, database)
@@ -82,8 +82,8 @@ def forget(context: click.Context, database: str, name: str | None, form: Format
 
 
 def _show(name: str | None, form: Format, *, resolve: bool) -> None:
-    from raycons.databases.listing import transactions as open_transactions
-    from raycons.databases.unreachable import unreachable_warning
+    from raycons.features.transactions.listing import transactions as open_transactions
+    from raycons.features.transactions.unreachable import unreachable_warning
 
     with connected(name) as cluster:
         found = open_transactions(cluster, resolve=resolve)

@@ -11,10 +11,10 @@ import msgspec
 from raycons.cli.hints import TextCommand
 from raycons.cli.output import Format, format_option, json_line
 from raycons.cli.session import connected, running_option
-from raycons.formatting import printable
+from raycons.util.formatting import printable
 
 if TYPE_CHECKING:
-    from raycons.kv.watch import Change
+    from raycons.features.kv.watch import Change
 
 
 class ChangeJson(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Sequence
+from functools import cache
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import CodeType, FunctionType, ModuleType
@@ -20,6 +21,7 @@ from raycons.compatibility.moved import MOVED, PICKLED
 _PREFIX = "raycons."
 
 
+@cache
 def present_path(former: str) -> str:
     """Where a released "module" or "module:name" is today; both without "raycons.".
 
@@ -27,11 +29,18 @@ def present_path(former: str) -> str:
     'errors:Closed'
     >>> present_path("chaos.run:ChaosPlan")
     'lab.chaos.run:ChaosPlan'
+    >>> present_path("client.blocking:Kv")  # by way of "kv.blocking"
+    'features.kv.blocking:Kv'
     """
-    if former in MOVED:
-        return MOVED[former]
-    owner, separator, name = former.rpartition(":" if ":" in former else ".")
-    return present_path(owner) + separator + name if owner else former
+    moved = _after_one_move(former)
+    return former if moved == former else present_path(moved)
+
+
+def _after_one_move(path: str) -> str:
+    if path in MOVED:
+        return MOVED[path]
+    owner, separator, name = path.rpartition(":" if ":" in path else ".")
+    return _after_one_move(owner) + separator + name if owner else path
 
 
 def resolve(former: str) -> Any:

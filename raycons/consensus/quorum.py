@@ -17,7 +17,7 @@ from itertools import combinations
 from typing import Protocol
 
 from raycons.errors import BadArgument
-from raycons.numeric import whole_number
+from raycons.util.numeric import whole_number
 
 ReplicaId = int
 AcceptorId = ReplicaId  # its name in Paxos

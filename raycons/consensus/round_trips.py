@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Container
 
 from raycons.consensus.quorum import ReplicaId
-from raycons.rtt import RttEstimator
+from raycons.util.rtt import RttEstimator
 
 MIN_ROUND_TRIPS = 4  # in an election timeout; with fewer, candidates often interrupt each other
 LASTING_S = 2.0  # a peer that answers late for less time than this was only busy or paused

@@ -13,8 +13,8 @@ from raycons.aio import AsyncCluster, AsyncJob
 from raycons.dashboard.formatting import counted
 from raycons.dashboard.parameters import Missing, Query
 from raycons.errors import BadArgument, ClusterError
-from raycons.shards.handle import AsyncFileJob
-from raycons.system.python import PYTHON, with_path
+from raycons.features.jobs.map_batches.handle import AsyncFileJob
+from raycons.runtime.system.python import PYTHON, with_path
 
 Action = Callable[[AsyncCluster, Query], Awaitable[str]]
 

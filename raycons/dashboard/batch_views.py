@@ -7,8 +7,6 @@ import time
 from typing import Any
 
 from raycons.aio import AsyncJob
-from raycons.batches.handle import retry_until_timeout
-from raycons.batches.units import UnitReader
 from raycons.dashboard import documents as doc
 from raycons.dashboard import listings, units
 from raycons.dashboard.cache import CostlyReading
@@ -18,8 +16,10 @@ from raycons.dashboard.listings import ROWS, SLOW_S, TIMEOUT_S, converted
 from raycons.dashboard.parameters import Missing, Query
 from raycons.dashboard.values import without_passwords
 from raycons.errors import Unavailable
-from raycons.formatting import brief
-from raycons.shards.handle import AsyncFileJob
+from raycons.features.jobs.map_batches.handle import AsyncFileJob
+from raycons.features.jobs.maps.handle import retry_until_timeout
+from raycons.features.jobs.maps.units import UnitReader
+from raycons.util.formatting import brief
 
 MAX_RUNNING = 20  # units that are shown
 MAX_LATEST = 10  # results

@@ -9,11 +9,11 @@ import time
 
 from raycons import aio
 from raycons.aio import AsyncCluster
-from raycons.cluster.status import ClusterStatus
-from raycons.cluster.troubles import CUT_OFF
 from raycons.config import WITH_A_LOG
 from raycons.dashboard.documents import Health, State
 from raycons.errors import ClusterNotFound, RayconsError, Unavailable
+from raycons.runtime.cluster.status import ClusterStatus
+from raycons.runtime.cluster.troubles import CUT_OFF
 
 STATUS_S = 5.0
 ELECTION_S = 3.0  # a cluster that has had no leader for longer has no quorum

@@ -159,7 +159,7 @@ class Failures(Document, frozen=True, kw_only=True):
 
 
 class UnitDetails(Document, frozen=True, kw_only=True):
-    """A unit; the fields are those of `batches.units.StoredUnit`."""
+    """A unit; the fields are those of `maps.units.StoredUnit`."""
 
     batch: str
     number: int

@@ -11,7 +11,6 @@ from collections import defaultdict
 from typing import Any
 
 from raycons.aio import AsyncJob
-from raycons.batches.errors import UnitError
 from raycons.dashboard import documents as doc
 from raycons.dashboard.cache import CostlyReading
 from raycons.dashboard.listings import (
@@ -24,10 +23,11 @@ from raycons.dashboard.listings import (
     input_text,
 )
 from raycons.dashboard.values import plain_text, shard_of
-from raycons.error_groups import ErrorGroup, group_id, most_varied
 from raycons.errors import RowsFailed
-from raycons.shards.core.format import FailedRow
-from raycons.sources.tables.formats import require_pyarrow
+from raycons.features.jobs.input_files.tables.formats import require_pyarrow
+from raycons.features.jobs.map_batches.core.format import FailedRow
+from raycons.features.jobs.maps.errors import UnitError
+from raycons.util.error_groups import ErrorGroup, group_id, most_varied
 
 MAX_EXAMPLES = 5  # of a group
 WITH_EXAMPLES = 10  # the largest groups; the others show one
@@ -113,7 +113,7 @@ class FailedRows(FailedUnits):
 
 
 def _by_group(output: str, shards: list[FailedRow]) -> dict[str, list[FailedRow]]:
-    from raycons.shards.failures import first_failed_rows
+    from raycons.features.jobs.map_batches.failures import first_failed_rows
 
     found: defaultdict[str, list[FailedRow]] = defaultdict(list)
     for row in (*shards, *first_failed_rows(output, None)):

@@ -11,10 +11,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from raycons.actors.listing import actor_page
 from raycons.aio import AsyncKv
-from raycons.client.names import INTERNAL, decode_name, text_bytes
-from raycons.cluster.deadline import with_deadline
 from raycons.dashboard import documents as doc
 from raycons.dashboard.connection import Connection
 from raycons.dashboard.parameters import Missing, Query
@@ -26,13 +23,16 @@ from raycons.dashboard.values import (
     shard_of,
     without_passwords,
 )
-from raycons.databases.listing import decided
-from raycons.error_groups import ErrorGroup
 from raycons.errors import Unsupported
-from raycons.formatting import shortened
-from raycons.kv.entries import Entry
-from raycons.queues.stats import QueueStats
-from raycons.sources.tables.shards import describe_shard
+from raycons.features.durable_actors.listing import actor_page
+from raycons.features.jobs.input_files.tables.shards import describe_shard
+from raycons.features.kv.entries import Entry
+from raycons.features.queues.stats import QueueStats
+from raycons.features.transactions.listing import decided
+from raycons.runtime.client.names import INTERNAL, decode_name, text_bytes
+from raycons.runtime.cluster.deadline import with_deadline
+from raycons.util.error_groups import ErrorGroup
+from raycons.util.formatting import shortened
 
 D = TypeVar("D")
 Read = Callable[[Connection, Query], Awaitable[Any]]

@@ -13,13 +13,13 @@ import msgspec
 from markupsafe import Markup
 
 from raycons.charts.style import COLOURS, PLOTS
-from raycons.cluster.status import format_machines
 from raycons.dashboard import charts
 from raycons.dashboard.attention import lacks_workers
 from raycons.dashboard.documents import Page
 from raycons.dashboard.formatting import counted, duration, url
-from raycons.formatting import format_bytes, format_job_state, format_number, printable_lines
-from raycons.member.monitoring.message_text import format_term
+from raycons.runtime.cluster.status import format_machines
+from raycons.runtime.member.monitoring.message_text import format_term
+from raycons.util.formatting import format_bytes, format_job_state, format_number, printable_lines
 
 ASSETS = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "image/svg+xml"}
 

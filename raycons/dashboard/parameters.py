@@ -5,7 +5,7 @@ from __future__ import annotations
 from urllib.parse import parse_qsl
 
 from raycons.errors import BadArgument
-from raycons.formatting import brief
+from raycons.util.formatting import brief
 
 
 class Missing(LookupError):

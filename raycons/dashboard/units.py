@@ -6,13 +6,13 @@ import ast
 import time
 from contextlib import suppress
 
-from raycons.batches.inputs.digests import key_digest
-from raycons.batches.units import StoredUnit, UnitReader
 from raycons.dashboard import documents as doc
 from raycons.dashboard.listings import ALONE, IN_A_ROW, shard_text, traceback_text
 from raycons.dashboard.values import as_text, plain_text
 from raycons.errors import BadArgument
-from raycons.shards.handle import AsyncFileJob
+from raycons.features.jobs.map_batches.handle import AsyncFileJob
+from raycons.features.jobs.maps.inputs.digests import key_digest
+from raycons.features.jobs.maps.units import StoredUnit, UnitReader
 
 MAX_LITERAL = 1000  # characters
 

@@ -15,8 +15,6 @@ from typing import Any, NamedTuple
 import msgspec
 
 from raycons.aio import AsyncJob
-from raycons.batches.units import UnitReader
-from raycons.cluster.status import ClusterStatus
 from raycons.dashboard import attention, listings
 from raycons.dashboard import documents as doc
 from raycons.dashboard.batch_views import BatchViews
@@ -27,8 +25,10 @@ from raycons.dashboard.listings import ROWS, SLOW_S, TIMEOUT_S, converted, queue
 from raycons.dashboard.parameters import Missing, Query
 from raycons.dashboard.sampling import BatchSampler
 from raycons.dashboard.values import without_passwords
-from raycons.error_groups import ErrorGroup, most_varied
-from raycons.queues.stats import QueuePage
+from raycons.features.jobs.maps.units import UnitReader
+from raycons.features.queues.stats import QueuePage
+from raycons.runtime.cluster.status import ClusterStatus
+from raycons.util.error_groups import ErrorGroup, most_varied
 
 PROMPT_S = 0.2  # a view that was read before waits no longer for a new reading
 FIRST_S = 3.0  # and this long for its first

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from raycons.charts.events import Event, Kind, term_noun
 from raycons.charts.style import LIGHT
-from raycons.member.monitoring.message_text import HEARTBEAT
+from raycons.runtime.member.monitoring.message_text import HEARTBEAT
 from raycons.trace import timeline
 from raycons.trace.links import link_spans
 from raycons.trace.logs import decode_runs

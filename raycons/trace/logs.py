@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from raycons.member.monitoring.message_text import format_term
+from raycons.runtime.member.monitoring.message_text import format_term
 
 
 def encode_runs(runs: Iterable[tuple[int, int]]) -> str:

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Self
 from msgspec.structs import replace
 
 from raycons.charts.events import Event, Kind
-from raycons.client.background import background
-from raycons.member.clock import time_of_day
-from raycons.member.monitoring.trace_recorder import (
+from raycons.runtime.client.background import background
+from raycons.runtime.member.clock import time_of_day
+from raycons.runtime.member.monitoring.trace_recorder import (
     MAX_MESSAGES_PER_POLL,
     member_label,
     separate_roles,
@@ -25,10 +25,10 @@ from raycons.trace.pairing import merge_histories
 from raycons.trace.trace import Trace
 
 if TYPE_CHECKING:
-    from raycons.api.blocking import Cluster
-    from raycons.api.handle import AsyncCluster
-    from raycons.member.spec import TraceEvents
-    from raycons.transport.contract import PeerId
+    from raycons.features.api.blocking import Cluster
+    from raycons.features.api.handle import AsyncCluster
+    from raycons.runtime.member.spec import TraceEvents
+    from raycons.runtime.transport.contract import PeerId
 
 POLL_INTERVAL_S = 0.2  # between two requests
 ANSWER_TIMEOUT_S = 2.0
@@ -112,8 +112,8 @@ class Recording(Trace):
 
     async def _poll(self) -> None:
         """Ask all current members."""
-        from raycons.cluster.naming import running_members
-        from raycons.member.runtime.rediscovery import find_members
+        from raycons.runtime.cluster.naming import running_members
+        from raycons.runtime.member.ray_support.rediscovery import find_members
 
         ids = await asyncio.to_thread(running_members, self._name)
         unknown = [id for id in ids if id not in self._members]

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 import msgspec
 
 from raycons.charts.events import Event, Kind, with_fixed_roles
-from raycons.formatting import printable
+from raycons.util.formatting import printable
 
 PARSER = r"(?<host>\S*) (?<clock>{.*})\n(?<event>.*)"
 Clock = dict[str, int]

@@ -12,7 +12,7 @@ from raycons.charts.chart import Chart
 from raycons.charts.events import Event, Kind
 from raycons.charts.saving import check_file_name, save_picture
 from raycons.errors import BadArgument
-from raycons.member.monitoring.message_text import HEARTBEAT
+from raycons.runtime.member.monitoring.message_text import HEARTBEAT
 from raycons.trace import chrome, elections, page, shiviz, timeline
 from raycons.trace.pairing import drop_partial_messages
 from raycons.trace.spans import state_at

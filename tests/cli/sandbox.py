@@ -89,7 +89,7 @@ class Sandbox(Runner):
         At once: asked to end, Ray would wait for the members that are still in it.
         """
         if (self.root / "data" / "local-ray.json").exists():
-            from raycons.cluster.runtime.ray_record import read_ray_record
+            from raycons.runtime.cluster.ray_connection.ray_record import read_ray_record
 
             with pytest.MonkeyPatch.context() as patch:
                 patch.setenv("RAYCONS_HOME", str(self.root / "data"))

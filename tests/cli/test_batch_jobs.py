@@ -11,7 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raycons.batches.progress import NO_WAITER
+from raycons.features.jobs.maps.progress import NO_WAITER
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 from tests.cli.test_batch_programs import eventually
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.timeout(300)
 FIRST = "import raycons; raycons.connect('prod').map('first', abs, [])"
 COORDINATORS = """
 import raycons
-from raycons.autostart import running_programs
+from raycons.features.autostart import running_programs
 
 raycons.connect("prod")
 print(len(running_programs("prod")["raycons/batches"]))

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import io
 
-from raycons.batches.bar import LogDisplay, ProgressBar
-from raycons.batches.progress import Progress
 from raycons.cli.batch import BatchJson, _table
 from raycons.cli.output import Terminal
+from raycons.features.jobs.maps.bar import LogDisplay, ProgressBar
+from raycons.features.jobs.maps.progress import Progress
 
 
 def test_a_newline_in_a_name_is_escaped() -> None:

@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from raycons.system.processes import start_time
+from raycons.runtime.system.processes import start_time
 from tests.cli.console import Console
 from tests.cli.sandbox import TIMEOUT_S, Sandbox, without_route_warning
 from tests.recording import Recordings

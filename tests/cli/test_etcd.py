@@ -12,8 +12,8 @@ import pytest
 
 from raycons.cli.main import run
 from tests.cli.sandbox import TIMEOUT_S, Sandbox, without_route_warning
-from tests.cluster.etcd_http import free_port, listens, post, value_at
-from tests.etcd.clients.programs import Etcdctl
+from tests.features.etcd.clients.programs import Etcdctl
+from tests.runtime.cluster.etcd_http import free_port, listens, post, value_at
 from tests.waiting import eventually
 
 

@@ -12,9 +12,9 @@ import pytest
 
 import raycons
 from raycons.cli import clusters, keyvalue, main, members, session
-from raycons.cluster.listing import ClusterSummary
 from raycons.errors import ClusterNotFound
-from raycons.kv.entries import Entry
+from raycons.features.kv.entries import Entry
+from raycons.runtime.cluster.listing import ClusterSummary
 
 
 class Store:
@@ -134,8 +134,8 @@ def test_without_a_ray_the_clusters_of_programs_count(monkeypatch: pytest.Monkey
         ClusterSummary(name="prod", state="stopped", replicas=3),
     ]
     monkeypatch.setattr("ray.is_initialized", lambda: False)
-    monkeypatch.setattr("raycons.cluster.listing.local_clusters", list)
-    monkeypatch.setattr("raycons.cluster.listing.summaries", lambda *_: known)
+    monkeypatch.setattr("raycons.runtime.cluster.listing.local_clusters", list)
+    monkeypatch.setattr("raycons.runtime.cluster.listing.summaries", lambda *_: known)
     assert session._running_clusters() == ["nb"]
 
 

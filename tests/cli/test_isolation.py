@@ -14,11 +14,11 @@ from raycons import aio
 from raycons.cli import main
 from raycons.cli.bench import bench
 from raycons.cli.tools import chaos, chaos_losses, chaos_transactions, demo
-from raycons.cluster.runtime import connecting
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness import arena
 from raycons.lab.bench.suite.bare_hosts import JOB_CONFIG_VARIABLE
 from raycons.lab.chaos.transactions.children import private_environment
+from raycons.runtime.cluster.ray_connection import connecting
 from tests.lab.bench.test_arena import without_ray
 
 Seen = Callable[[str], dict[str, str]]

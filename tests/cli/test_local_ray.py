@@ -14,9 +14,9 @@ import msgspec
 import pytest
 
 from raycons.cli import local_ray, main
-from raycons.cluster.runtime.ray_record import RECORD, LocalRay, read_ray_record
 from raycons.errors import ClusterError, ClusterHeld
-from raycons.system.processes import start_time
+from raycons.runtime.cluster.ray_connection.ray_record import RECORD, LocalRay, read_ray_record
+from raycons.runtime.system.processes import start_time
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 
 
@@ -144,7 +144,7 @@ def test_no_ray_is_started_for_a_cluster_that_a_program_runs(
     def refuse(name: str) -> None:
         raise ClusterHeld("a notebook runs it")
 
-    monkeypatch.setattr("raycons.cluster.store_holders.check_not_held", refuse)
+    monkeypatch.setattr("raycons.runtime.cluster.store_holders.check_not_held", refuse)
     assert main.run(["up"]) == 1
 
 

@@ -16,12 +16,12 @@ import click
 import pytest
 import ray
 
-from raycons.api import members
 from raycons.cli import main
-from raycons.cluster import connection, joining
-from raycons.cluster.runtime import connecting
 from raycons.errors import BadArgument, ClusterNotFound, NoSuchMember, Unavailable
-from raycons.store import filesystem
+from raycons.features.api import members
+from raycons.runtime.cluster import connection, joining
+from raycons.runtime.cluster.ray_connection import connecting
+from raycons.runtime.store import filesystem
 
 
 @pytest.fixture
@@ -187,8 +187,8 @@ def test_data_is_removed_only_after_a_yes(
 def test_down_says_whether_the_data_is_kept(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], lost: str, says: str
 ) -> None:
-    monkeypatch.setattr("raycons.api.blocking.stop_without_ray", lambda *_, **__: False)
-    monkeypatch.setattr("raycons.cluster.lifecycle.stop", AsyncMock(return_value=lost))
+    monkeypatch.setattr("raycons.features.api.blocking.stop_without_ray", lambda *_, **__: False)
+    monkeypatch.setattr("raycons.runtime.cluster.lifecycle.stop", AsyncMock(return_value=lost))
     monkeypatch.setattr("raycons.cli.clusters.configure_ray", lambda: None)
     monkeypatch.setattr("raycons.cli.clusters._end_unused_ray", lambda: False)
     assert main.run(["down", "--format", "table"]) == 0

@@ -15,7 +15,6 @@ from rich.console import Console
 
 from raycons.cli import clusters, main, output
 from raycons.cli.tools import demo, mutants, proofs, simulate
-from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.lab.bench.availability.failover import Milliseconds
 from raycons.lab.bench.demo import run
 from raycons.lab.bench.demo.run import DemoReport
@@ -24,6 +23,7 @@ from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.chaos.proofs import Proof
 from raycons.lab.simulation.campaign import SeedFailure
 from raycons.lab.simulation.mutants.detection import MutantResult, MutationReport
+from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus
 from tests.cli.sandbox import Sandbox
 from tests.lab.report.suites import fill
 

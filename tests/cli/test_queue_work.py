@@ -23,11 +23,11 @@ from raycons.cli import child_process, locks, queue
 from raycons.cli.output import Terminal
 from raycons.cli.queue_work import MAX_SAMPLED, RESULT_BYTES, as_bytes, run_worker
 from raycons.errors import BadArgument
-from raycons.locks.claimants import Claimant
-from raycons.machines.contract import Table
-from raycons.machines.kv.queues import schedules
-from raycons.system import processes
-from tests.queues.test_workers import Program, _without_a_handler, program  # noqa: F401
+from raycons.features.locks.claimants import Claimant
+from raycons.runtime.state_machines.contract import Table
+from raycons.runtime.state_machines.kv.queues import schedules
+from raycons.runtime.system import processes
+from tests.features.queues.test_workers import Program, _without_a_handler, program  # noqa: F401
 from tests.waiting import eventually
 
 # ruff: noqa: F811 - fixtures

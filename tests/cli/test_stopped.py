@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raycons.cluster.markers import MARKER
-from raycons.store import directory
+from raycons.runtime.cluster.markers import MARKER
+from raycons.runtime.store import directory
 from tests.cli.sandbox import Sandbox
 
 

@@ -16,14 +16,14 @@ import click
 import msgspec
 import pytest
 
-from raycons.actors.listing import DurableActorInfo
 from raycons.cli import actors, clusters, keyvalue, locks, main, output, transactions, watch
 from raycons.cli.tools import proofs
-from raycons.cluster.listing import ClusterSummary
 from raycons.errors import RayconsError
-from raycons.kv.watch import Change
+from raycons.features.durable_actors.listing import DurableActorInfo
+from raycons.features.kv.watch import Change
+from raycons.features.locks.claimants import Claimant
 from raycons.lab.chaos.proofs import Proof
-from raycons.locks.claimants import Claimant
+from raycons.runtime.cluster.listing import ClusterSummary
 
 # Clear the screen in two ways (the second is one character, a C1 control), write backwards, go to
 # the beginning of the line, and a byte that is not UTF-8.

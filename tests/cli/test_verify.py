@@ -16,15 +16,15 @@ from typing import Any
 import pytest
 
 import raycons
-from raycons.api.blocking import Cluster
 from raycons.cli.main import run
 from raycons.config import MIB
-from raycons.store.contract import Batch, Space
-from raycons.store.rocks import RocksStore
+from raycons.features.api.blocking import Cluster
+from raycons.runtime.store.contract import Batch, Space
+from raycons.runtime.store.rocks import RocksStore
 from tests import releases
 from tests.cli import user_programs
 from tests.cli.sandbox import Sandbox
-from tests.cluster.cluster_factory import ClusterFactory, is_healthy
+from tests.runtime.cluster.cluster_factory import ClusterFactory, is_healthy
 from tests.test_upgrade import RESTART
 from tests.waiting import eventually
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from raycons.consensus.configuration import Configuration
-from raycons.kv.handle import AsyncKv
-from raycons.member.protocol import AddLearner, ReserveId
+from raycons.features.kv.handle import AsyncKv
+from raycons.runtime.member.protocol import AddLearner, ReserveId
 from tests import releases
 from tests.safety.process_cluster import Process, connect, found, introduce, until
 

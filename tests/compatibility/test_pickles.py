@@ -13,8 +13,8 @@ import pytest
 import ray
 from ray import cloudpickle
 
-from raycons.batches.running import coordinator as batch_coordinator
-from raycons.batches.running import tasks
+from raycons.features.jobs.maps.running import coordinator as batch_coordinator
+from raycons.features.jobs.maps.running import tasks
 from tests import releases
 from tests.compatibility import pickles
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from raycons.consensus.configuration import Duty
-from raycons.kv.handle import AsyncKv
-from raycons.machines.sessions.commands import SHARED_FORMAT
+from raycons.features.kv.handle import AsyncKv
+from raycons.runtime.state_machines.sessions.commands import SHARED_FORMAT
 from tests import releases
 from tests.recording import Recordings
 from tests.safety.process_cluster import Process, connect, found

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raycons.config import MIB
-from raycons.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv
 from tests import releases
 from tests.safety.process_cluster import Process, connect, found, until
 

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 import raycons
 from raycons.dashboard.values import as_text
-from raycons.serialization.pickles import dumps_with_references
+from raycons.runtime.serialization.pickles import dumps_with_references
 
 
 @dataclass

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from raycons.lab.chaos.namespaces import Namespaces
-from raycons.system import processes
+from raycons.runtime.system import processes
 from tests.waiting import eventually
 
 PROJECT = Path(__file__).parents[2]

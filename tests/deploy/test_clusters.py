@@ -11,9 +11,9 @@ import pytest
 import yaml
 from ray.autoscaler._private.util import prepare_config, validate_config
 
-from raycons.cluster.eligibility import MARKET
 from raycons.errors import BadArgument
-from raycons.store.directory import replica_path
+from raycons.runtime.cluster.eligibility import MARKET
+from raycons.runtime.store.directory import replica_path
 from tests.deploy.commands import check, mentioned
 
 ROOT = Path(__file__).parents[2]

@@ -21,11 +21,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from raycons.cluster.runtime.heads import accepts_connections
 from raycons.lab.bench.suite.peers.processes import free_ports
+from raycons.runtime.cluster.ray_connection.heads import accepts_connections
 from tests.cli.sandbox import Sandbox
 from tests.deploy.test_archived_jobs import running, wait_for
-from tests.etcd.certificates import Authority
+from tests.features.etcd.certificates import Authority
 from tests.waiting import eventually
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]

@@ -15,7 +15,7 @@ import kubernetes_validate
 import msgspec
 import yaml
 
-from raycons.archive.settings import VARIABLE, address, is_in_cloud
+from raycons.features.archive.settings import VARIABLE, address, is_in_cloud
 from tests.deploy.commands import check
 
 ROOT = Path(__file__).parents[2]

@@ -13,12 +13,12 @@ from typing import Any
 import pytest
 
 import raycons
-from raycons.api.blocking import Cluster
-from raycons.member.engine import Engine
-from raycons.member.monitoring.metrics import TOTALS
-from raycons.member.serving.archiving import Archiving
-from raycons.member.spec import MemberState
-from raycons.transport.counters import NAMES
+from raycons.features.api.blocking import Cluster
+from raycons.runtime.member.engine import Engine
+from raycons.runtime.member.monitoring.metrics import TOTALS
+from raycons.runtime.member.serving.archiving import Archiving
+from raycons.runtime.member.spec import MemberState
+from raycons.runtime.transport.counters import NAMES
 from tests.cli.sandbox import Sandbox
 from tests.deploy.commands import check
 from tests.docs.pages import OPERATIONS, read, section

@@ -239,7 +239,7 @@ def test_a_time_limit_finds_the_unit_that_hangs(reader: Reader, cluster: raycons
 
 
 def test_the_reasons_to_wait_are_those_of_the_code() -> None:
-    code = "".join(path.read_text() for path in (ROOT / "raycons" / "batches").rglob("*.py"))
+    code = "".join(path.read_text() for path in (ROOT / "raycons/features/jobs/maps").rglob("*.py"))
     table = rows(read("docs/guides/stuck.md"), "the reason")
     reasons = {quoted(row[0])[0].removesuffix(" ...") for row in table}
     assert {reason for reason in reasons if reason not in code} == {"No module named"}  # Python's

@@ -16,14 +16,14 @@ import pytest
 
 import raycons
 from raycons import errors
-from raycons.api.blocking import Cluster
 from raycons.cli.main import cli
+from raycons.features.api.blocking import Cluster
 from raycons.lab.chaos import kinds
 from raycons.lab.chaos.transactions import run as transactions
 from raycons.lab.simulation.mutants import all_mutants, choose
-from raycons.machines.contract import VERSION
-from raycons.machines.kv import formats
-from raycons.transport.contract import SUPPORTED_VERSIONS
+from raycons.runtime.state_machines.contract import VERSION
+from raycons.runtime.state_machines.kv import formats
+from raycons.runtime.transport.contract import SUPPORTED_VERSIONS
 from raycons.verify.models import BUILT_IN
 
 from .pages import PAGES, ROOT, compare, names, prose, quoted, read, rows, section
@@ -160,7 +160,8 @@ def test_the_layers_are_listed_in_their_order() -> None:
     contracts = PROJECT["tool"]["importlinter"]["contracts"]
     [layers] = [each["layers"] for each in contracts if each.get("containers") == ["raycons"]]
     depth = {name: at for at, layer in enumerate(layers) for name in re.findall(r"[\w.]+", layer)}
-    listed = [name for row in rows(read(CONTRIBUTING), "layer") for name in quoted(row[1])]
+    del depth["__main__"]
+    listed = [name for row in rows(read(CONTRIBUTING), "package") for name in quoted(row[0])]
     compare(f"'The layers' in {CONTRIBUTING}", listed, depth)
     assert listed == sorted(listed, key=depth.get), f"reorder 'The layers' in {CONTRIBUTING}"
 
@@ -169,7 +170,7 @@ def test_the_formats_of_commands_are_listed() -> None:
     real = [str(number) for number in range(1, VERSION + 1)]
     compare(f"the table in {FORMATS}", (row[0] for row in rows(read(FORMATS), "format")), real)
     in_docstring = re.findall(r"^ +format (\d+) ", formats.__doc__, re.MULTILINE)
-    compare("the docstring of raycons/machines/kv/formats.py", in_docstring, real)
+    compare("the docstring of raycons/runtime/state_machines/kv/formats.py", in_docstring, real)
 
 
 def test_connections_have_one_version_as_long_as_the_page_says_so() -> None:
@@ -260,12 +261,9 @@ def test_each_group_of_planted_bugs_has_its_count_and_an_example() -> None:
         assert example in [one.description for one in choose(quoted(group))], f"mend {BUGS}"
 
 
-FEATURES = "actors archive backups batches databases etcd kv limiters locks queues steps"
-LAYERS = "api serialization cluster client member machines store decree"
-PROTOCOLS = "consensus/raft consensus/paxos/multipaxos"
-
-
-@pytest.mark.parametrize("package", [*FEATURES.split(), *LAYERS.split(), *PROTOCOLS.split()])
+@pytest.mark.parametrize(
+    "package", ["features", "util", "consensus/raft", "consensus/paxos/multipaxos"]
+)
 def test_the_head_of_a_folder_names_its_files(package: str) -> None:
     for head in (ROOT / "raycons" / package).rglob("__init__.py"):
         text = ast.get_docstring(ast.parse(head.read_text())) or ""

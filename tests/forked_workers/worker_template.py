@@ -33,10 +33,10 @@ IMPORTED = (
 NO_THREADS = {"OPENBLAS_NUM_THREADS": "1", "JE_ARROW_MALLOC_CONF": "background_thread:false"}
 # Only if they come from this clone: tests replace other installations while their Ray runs.
 OF_RAYCONS = (
-    "raycons.cluster.supervision.supervising",
-    "raycons.member.caspaxos.engine",
-    "raycons.member.process.actor",
-    "raycons.member.process.lifecycle",
+    "raycons.runtime.cluster.supervision.supervising",
+    "raycons.runtime.member.caspaxos.engine",
+    "raycons.runtime.member.actor",
+    "raycons.runtime.member.process.lifecycle",
 )
 # Variables that differ between programs. Each child sets its own, so no import may keep them.
 PER_WORKER = frozenset(

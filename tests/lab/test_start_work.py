@@ -15,7 +15,7 @@ from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.suite.loads.processes import ClientProcessPool
 from raycons.lab.experiments import ray_base
 from raycons.lab.experiments.ray_member import RayMember
-from raycons.member.runtime.lookup import actor_names
+from raycons.runtime.member.ray_support.lookup import actor_names
 
 pytestmark = pytest.mark.usefixtures("ray_session")
 

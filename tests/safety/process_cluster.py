@@ -12,12 +12,12 @@ from typing import Any
 
 import msgspec
 
-from raycons.client.settings import ClientSettings
-from raycons.client.shell import AsyncClient
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role
-from raycons.member.codec import MemberCodec
-from raycons.transport.contract import Address
-from raycons.transport.tcp_client import TcpClientTransport
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.client.shell import AsyncClient
+from raycons.runtime.member.codec import MemberCodec
+from raycons.runtime.transport.contract import Address
+from raycons.runtime.transport.tcp_client import TcpClientTransport
 
 from .local_cluster import SECRET, client_greeting
 

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from raycons.consensus.configuration import Configuration, Peer, Role
-from raycons.kv.handle import AsyncKv
-from raycons.member.process import lifecycle
-from raycons.member.process.lifecycle import MemberProcess
-from raycons.member.spec import MemberState
+from raycons.features.kv.handle import AsyncKv
+from raycons.runtime.member.process import lifecycle
+from raycons.runtime.member.process.lifecycle import MemberProcess
+from raycons.runtime.member.spec import MemberState
 from tests.recording import Recordings
 from tests.waiting import wait_until
 

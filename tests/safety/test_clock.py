@@ -12,10 +12,10 @@ import msgspec
 import pytest
 
 import raycons
-from raycons.kv.handle import AsyncKv
-from raycons.machines.sessions import SessionTable
-from raycons.member.clock import boottime
-from raycons.store.contract import Space
+from raycons.features.kv.handle import AsyncKv
+from raycons.runtime.member.clock import boottime
+from raycons.runtime.state_machines.sessions import SessionTable
+from raycons.runtime.store.contract import Space
 from tests.recording import Recordings
 from tests.waiting import wait_until
 
@@ -72,40 +72,42 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
     """
     files = [file for file in sorted(PACKAGE.rglob("*.py")) if [*names_of_wall_clocks(file)]]
     allowed = (
-        "actors/handles.py",
-        "actors/runner.py",
-        "shards/output/__init__.py",
-        "archive/running/hosts.py",
-        "archive/running/process.py",
-        "archive/running/tasks.py",
-        "clouds/aws.py",
-        "backups/from_store.py",
-        "backups/saving.py",
-        "backups/source.py",
-        "batches/running/monitor.py",
-        "batches/running/scheduler.py",
-        "batches/running_units.py",
+        "features/durable_actors/handles.py",
+        "features/durable_actors/runner.py",
+        "features/jobs/map_batches/output/__init__.py",
+        "features/archive/running/hosts.py",
+        "features/archive/running/process.py",
+        "features/archive/running/tasks.py",
+        "features/buckets/aws.py",
+        "features/backups/from_store.py",
+        "features/backups/saving.py",
+        "features/backups/source.py",
+        "features/jobs/maps/running/monitor.py",
+        "features/jobs/maps/running/scheduler.py",
+        "features/jobs/maps/running_units.py",
         "lab/bench/work/map_jobs.py",
         "lab/nodes/inspection.py",  # only names them, to find them in a user's code
         "cli/archive_status.py",
         "cli/transactions.py",
-        "cluster/store_holders.py",
+        "runtime/cluster/store_holders.py",
         "dashboard/listings.py",
         "dashboard/units.py",
-        "databases/other_clusters.py",
-        "databases/records.py",
-        "databases/registration.py",
-        "member/clock.py",
-        "queues/items.py",
-        "queues/rules.py",
+        "features/transactions/other_clusters.py",
+        "features/transactions/records.py",
+        "features/transactions/registration.py",
+        "runtime/member/clock.py",
+        "features/queues/items.py",
+        "features/queues/rules.py",
     )
     assert {str(file.relative_to(PACKAGE)) for file in files} == {*allowed}
 
 
 def test_members_and_clients_ask_one_clock_only() -> None:
-    files = [*PACKAGE.joinpath("member").rglob("*.py"), *PACKAGE.joinpath("client").rglob("*.py")]
+    files = [*PACKAGE.glob("runtime/member/**/*.py"), *PACKAGE.glob("runtime/client/**/*.py")]
     found = [name for file in sorted(files) for name in names_of_clocks(file)]
-    assert found == [name for name in found if name.startswith(str(PACKAGE / "member/clock.py"))]
+    assert found == [
+        name for name in found if name.startswith(str(PACKAGE / "runtime/member/clock.py"))
+    ]
     assert len(found) == 2  # the clock itself, and the time of day for pictures
 
 
@@ -168,7 +170,9 @@ def test_a_wall_clock_that_jumps_expires_nobody(
     run_async(story)
     # One clock for all: it knows of suspension, and nobody can set it.
     assert {clock for _, clock in asked} == {getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)}
-    assert {"raycons.member.shell", "raycons.client.driver"} <= {module for module, _ in asked}
+    assert {"raycons.runtime.member.shell", "raycons.runtime.client.driver"} <= {
+        module for module, _ in asked
+    }
 
 
 def times_us(members: LocalCluster, id: int) -> list[int]:

@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 
 from raycons.errors import StoreFull
-from raycons.member.process import lifecycle
-from raycons.member.process.lifecycle import MemberProcess
-from raycons.member.spec import MemberState
-from raycons.member.storage.syncer import ThreadSyncer
-from raycons.store import directory
-from raycons.store.memory import MemoryStore
+from raycons.runtime.member.process import lifecycle
+from raycons.runtime.member.process.lifecycle import MemberProcess
+from raycons.runtime.member.spec import MemberState
+from raycons.runtime.member.storage.syncer import ThreadSyncer
+from raycons.runtime.store import directory
+from raycons.runtime.store.memory import MemoryStore
 from tests.waiting import wait_until
 
 from .local_cluster import local_cluster, member_spec, run_async
@@ -61,7 +61,7 @@ ENDS = """
     import pytest
     sys.path.insert(0, sys.argv[1])
     from safety import local_cluster
-    from raycons.kv.handle import AsyncKv
+    from raycons.features.kv.handle import AsyncKv
     from raycons.errors import StoreFull
 
     class Full:

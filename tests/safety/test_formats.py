@@ -16,16 +16,21 @@ from raycons.config import RaftSettings
 from raycons.consensus.contract import EntryKind
 from raycons.consensus.messages import TimeoutNow
 from raycons.consensus.raft import messages as raft
-from raycons.kv.handle import AsyncKv
-from raycons.machines.contract import VERSION
-from raycons.member.codec import MemberCodec
-from raycons.member.protocol import LeaderHint, Submit
-from raycons.store.contract import Space
-from raycons.store.directory import FORMAT
-from raycons.transport.contract import PROTOCOL_VERSION, SUPPORTED_VERSIONS, Address, Greeting
-from raycons.transport.frame_receiver import FrameReceiver
-from raycons.transport.handshake import MAGIC
-from raycons.transport.tcp import TcpMemberTransport
+from raycons.features.kv.handle import AsyncKv
+from raycons.runtime.member.codec import MemberCodec
+from raycons.runtime.member.protocol import LeaderHint, Submit
+from raycons.runtime.state_machines.contract import VERSION
+from raycons.runtime.store.contract import Space
+from raycons.runtime.store.directory import FORMAT
+from raycons.runtime.transport.contract import (
+    PROTOCOL_VERSION,
+    SUPPORTED_VERSIONS,
+    Address,
+    Greeting,
+)
+from raycons.runtime.transport.frame_receiver import FrameReceiver
+from raycons.runtime.transport.handshake import MAGIC
+from raycons.runtime.transport.tcp import TcpMemberTransport
 from tests.waiting import wait_until
 
 from .local_cluster import SECRET, UUID, LocalCluster, local_cluster, run_async

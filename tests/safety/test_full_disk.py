@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raycons.actors.storage import ActorMetadata, ActorStorage, WriteBatch
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import TransactionId
-from raycons.databases.records import TransactionRecords
 from raycons.errors import NoRoom
-from raycons.kv.handle import AsyncKv
-from raycons.store.free_space import MIB, SpaceLevel, SpaceReserve
+from raycons.features.durable_actors.storage import ActorMetadata, ActorStorage, WriteBatch
+from raycons.features.kv.handle import AsyncKv
+from raycons.features.transactions.records import TransactionRecords
+from raycons.runtime.store.free_space import MIB, SpaceLevel, SpaceReserve
 from tests.conftest import mounted
 from tests.waiting import wait_until
 

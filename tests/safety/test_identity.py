@@ -14,19 +14,19 @@ from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import Entry, EntryId, EntryKind
 from raycons.consensus.raft.messages import Append
 from raycons.errors import StoreCorrupt, StoreError
-from raycons.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv
 from raycons.lab.simulation.mutants.patch import Patch
-from raycons.member.process.lifecycle import MemberProcess
-from raycons.member.process.local_store import LocalStore
-from raycons.member.protocol import GROUP
-from raycons.member.spec import MemberState
-from raycons.member.storage.peers import PeerTable
-from raycons.store import directory, incarnations
-from raycons.store.contract import Batch, FileSyncable, Space
-from raycons.store.memory import MemoryStore
-from raycons.store.rocks import RocksStore
-from raycons.transport.contract import SUPPORTED_VERSIONS, Greeting
-from raycons.transport.handshake import MAX_GREETING_BYTES, encode_greeting
+from raycons.runtime.member.process.lifecycle import MemberProcess
+from raycons.runtime.member.process.local_store import LocalStore
+from raycons.runtime.member.protocol import GROUP
+from raycons.runtime.member.spec import MemberState
+from raycons.runtime.member.storage.peers import PeerTable
+from raycons.runtime.store import directory, incarnations
+from raycons.runtime.store.contract import Batch, FileSyncable, Space
+from raycons.runtime.store.memory import MemoryStore
+from raycons.runtime.store.rocks import RocksStore
+from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, Greeting
+from raycons.runtime.transport.handshake import MAX_GREETING_BYTES, encode_greeting
 from tests.waiting import wait_until
 
 from .local_cluster import CLUSTER, LocalCluster, local_cluster, member_spec, run_async

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.transport.network_filter import CLIENTS
+from raycons.runtime.transport.network_filter import CLIENTS
 
 from .local_cluster import local_cluster, run_async
 

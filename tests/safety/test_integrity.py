@@ -12,17 +12,17 @@ from typing import Any
 import psutil
 import pytest
 
-from raycons.client.shell import AsyncClient
-from raycons.cluster import integrity_check
-from raycons.cluster.integrity import IntegrityReport
-from raycons.cluster.integrity_check import IntegrityCheck
-from raycons.cluster.member_actors import ClusterSpec
-from raycons.cluster.settings import WINDOW, ClusterSettings
-from raycons.cluster.status import summarize
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role
-from raycons.kv.handle import AsyncKv
-from raycons.machines.contract import VERSION
-from raycons.member.protocol import CheckStore
+from raycons.features.kv.handle import AsyncKv
+from raycons.runtime.client.shell import AsyncClient
+from raycons.runtime.cluster import integrity_check
+from raycons.runtime.cluster.integrity import IntegrityReport
+from raycons.runtime.cluster.integrity_check import IntegrityCheck
+from raycons.runtime.cluster.member_actors import ClusterSpec
+from raycons.runtime.cluster.settings import WINDOW, ClusterSettings
+from raycons.runtime.cluster.status import summarize
+from raycons.runtime.member.protocol import CheckStore
+from raycons.runtime.state_machines.contract import VERSION
 from tests import releases
 from tests.waiting import wait_until
 

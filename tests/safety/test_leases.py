@@ -10,8 +10,8 @@ from pathlib import Path
 
 from raycons.config import RaftSettings
 from raycons.consensus.raft.replica import RaftReplica
-from raycons.kv.handle import AsyncKv
-from raycons.member.clock import boottime
+from raycons.features.kv.handle import AsyncKv
+from raycons.runtime.member.clock import boottime
 from tests.recording import Recordings
 from tests.waiting import wait_until
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raycons.config import KIB, MIB
-from raycons.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv
 from raycons.lab.bench.harness.scratch import scratch_directory
 
 from .test_million_keys import Process, connect, found

@@ -22,7 +22,7 @@ import numpy as np
 import pytest
 
 from raycons.config import MIB, MemberSettings
-from raycons.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv
 from raycons.lab.bench.harness.scratch import scratch_directory
 
 from .process_cluster import Process, connect, found, introduce, until

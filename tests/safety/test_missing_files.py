@@ -10,9 +10,9 @@ import pytest
 
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.errors import NotApplied, OutcomeUnknown
-from raycons.kv.handle import AsyncKv
-from raycons.member.process import disk_watch
-from raycons.store.rocks import RocksStore
+from raycons.features.kv.handle import AsyncKv
+from raycons.runtime.member.process import disk_watch
+from raycons.runtime.store.rocks import RocksStore
 from tests.disks import lose_store
 from tests.recording import Recordings
 from tests.waiting import wait_until

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from raycons.cluster.hosts import look_here
 from raycons.errors import StoreError
 from raycons.lab.bench.harness.scratch import file_system
-from raycons.store import directory, filesystem
+from raycons.runtime.cluster.hosts import look_here
+from raycons.runtime.store import directory, filesystem
 
 from .local_cluster import local_cluster, run_async
 

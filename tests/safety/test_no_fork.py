@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from raycons.cluster import hosts
-from raycons.cluster.hosts import HostReport
-from raycons.cluster.markers import ClusterMarker, read_marker, remove_marker, write_marker
-from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.supervision import membership, opening
 from raycons.errors import ClusterExists, MembersMissing
-from raycons.member.clock import boottime
-from raycons.store import directory
+from raycons.runtime.cluster import hosts
+from raycons.runtime.cluster.hosts import HostReport
+from raycons.runtime.cluster.markers import ClusterMarker, read_marker, remove_marker, write_marker
+from raycons.runtime.cluster.settings import ClusterSettings
+from raycons.runtime.cluster.supervision import membership, opening
+from raycons.runtime.member.clock import boottime
+from raycons.runtime.store import directory
 
 SEEN = HostReport(host="h1", node="n1", hostname="one", root="/data")
 

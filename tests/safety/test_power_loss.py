@@ -11,19 +11,19 @@ from typing import Any
 
 import pytest
 
-from raycons.cluster.hosts import encode_settings, look_here
-from raycons.cluster.markers import ClusterMarker, read_marker, write_marker
-from raycons.cluster.settings import BOUND_TO_DATA, ClusterSettings, differences
-from raycons.cluster.supervision.lost_settings import origins_here, settings_from_origin
 from raycons.config import Roles
 from raycons.consensus.configuration import Configuration, Peer, Role, duties
 from raycons.consensus.shapes import Rows, Shape, Sizes, renumbered
-from raycons.kv.handle import AsyncKv
-from raycons.member.opening import bootstrap
-from raycons.member.origin import StoreOrigin, read_origin
-from raycons.member.protocol import GROUP
-from raycons.store.directory import DATABASE, SETTINGS
-from raycons.store.memory import MemoryStore
+from raycons.features.kv.handle import AsyncKv
+from raycons.runtime.cluster.hosts import encode_settings, look_here
+from raycons.runtime.cluster.markers import ClusterMarker, read_marker, write_marker
+from raycons.runtime.cluster.settings import BOUND_TO_DATA, ClusterSettings, differences
+from raycons.runtime.cluster.supervision.lost_settings import origins_here, settings_from_origin
+from raycons.runtime.member.opening import bootstrap
+from raycons.runtime.member.origin import StoreOrigin, read_origin
+from raycons.runtime.member.protocol import GROUP
+from raycons.runtime.store.directory import DATABASE, SETTINGS
+from raycons.runtime.store.memory import MemoryStore
 
 from .local_cluster import CLUSTER, UUID, local_cluster, run_async
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv
 from tests.recording import Recordings
 
 from .local_cluster import LocalCluster, local_cluster, run_async
@@ -110,46 +110,50 @@ ALLOWED = re.compile(
 
 # Who gets a handle that does not record, and why.
 UNRECORDED = {
-    "client": "one machine that plays the members",
-    "archive": "the same, or clusters that lose their last writes with all their disks",
+    "runtime/client": "one machine that plays the members",
+    "features/archive": "the same, or clusters that lose their last writes with all their disks",
     "lab/bench/test_demo_run.py::Handle": "the same",
-    "batches": "the same",
-    "limiters/test_handles.py": "the same",
-    "kv": "the same",
-    "locks/test_coroutines.py": "the same",
-    "locks/test_shared_objects.py": "the same",
-    "steps/test_steps.py::test_a_large_result_that_is_stored_again_stays_readable": "the same",
-    "shards/test_jobs.py": "the same",
-    "serialization": "the same",
-    "queues/test_work_queues.py": "the same",
-    "api/test_deadlines.py": "the same",
-    "api/test_dropped_handles.py": "the same",
+    "features/jobs/maps": "the same",
+    "features/rate_limits/test_handles.py": "the same",
+    "features/kv": "the same",
+    "features/locks/test_coroutines.py": "the same",
+    "features/locks/test_shared_objects.py": "the same",
+    "features/once/test_steps.py::test_a_large_result_that_is_stored_again_stays_readable": (
+        "the same"
+    ),
+    "features/jobs/map_batches/test_jobs.py": "the same",
+    "runtime/serialization": "the same",
+    "features/queues/test_work_queues.py": "the same",
+    "features/api/test_deadlines.py": "the same",
+    "features/api/test_dropped_handles.py": "the same",
     "cli/test_commands.py::test_a_program_joins_without_any_setting": "a program of a user's own",
     "cli/test_ray_jobs.py::test_a_job_of_a_users_own_gets_raycons": "a program of a user's own",
-    "cluster/test_autoscaler.py::FIXED": "a program of a user's own",
-    "api/test_green_threads.py::WORKERS": "a program of a user's own",
-    "cluster/test_ipv6.py::PROGRAM": "a program of a user's own",
+    "runtime/cluster/test_autoscaler.py::FIXED": "a program of a user's own",
+    "features/api/test_green_threads.py::WORKERS": "a program of a user's own",
+    "runtime/cluster/test_ipv6.py::PROGRAM": "a program of a user's own",
     "cli/test_killed_programs.py::PROGRAM": "a program of a user's own",
-    "api/test_pytest_plugin.py": "programs of a user's own",
-    "system/test_macos.py::FORKS": "a program of a user's own",
+    "features/api/test_pytest_plugin.py": "programs of a user's own",
+    "runtime/system/test_macos.py::FORKS": "a program of a user's own",
     "dashboard/on_ray/test_views.py::test_keys_come_in_pages_without_those_of_raycons": (
         "the page reads ranges, which no history holds"
     ),
     "test_promises.py": "programs of a user's own",
     "test_upgrade.py": "programs of a user's own",
-    "api/test_frameworks.py": "programs of a user's own",
-    "api/test_processes.py": "programs of a user's own",
-    "cluster/test_two_programs.py::PROGRAM": "a program of a user's own",
-    "backups/on_ray/test_backup.py": "a restored key has a history that no recorder saw",
-    "backups/on_ray/test_survivor.py": "the same",
-    "backups/crashed_member.py": "the same",
-    "locks/on_ray/test_locks.py": "leases end keys, which no history holds",
-    "queues/on_ray/test_queues.py::test_an_item_that_is_taken_away_guards_its_writes": (
+    "features/api/test_frameworks.py": "programs of a user's own",
+    "features/api/test_processes.py": "programs of a user's own",
+    "runtime/cluster/test_two_programs.py::PROGRAM": "a program of a user's own",
+    "features/backups/on_ray/test_backup.py": "a restored key has a history that no recorder saw",
+    "features/backups/on_ray/test_survivor.py": "the same",
+    "features/backups/crashed_member.py": "the same",
+    "features/locks/on_ray/test_locks.py": "leases end keys, which no history holds",
+    "features/queues/on_ray/test_queues.py::test_an_item_that_is_taken_away_guards_its_writes": (
         "writes depend on a lease, which no history holds"
     ),
-    "databases/test_transaction.py": "transactions over several stores, which no history holds",
-    "etcd/test_services.py": "clients of etcd write the same key, which no recorder sees",
-    "etcd/on_ray/test_gateways.py": "the same",
+    "features/transactions/test_transaction.py": (
+        "transactions over several stores, which no history holds"
+    ),
+    "features/etcd/test_services.py": "clients of etcd write the same key, which no recorder sees",
+    "features/etcd/on_ray/test_gateways.py": "the same",
     "safety/test_power_loss.py": "its history would be lost with the power",
     "safety/test_full_disk.py": "it deletes and compacts, which no history holds",
     "lab/bench/test_loads.py::test_a_scan_is_one_question_for_the_records_that_were_drawn": (
@@ -158,7 +162,7 @@ UNRECORDED = {
     "lab/calibration/test_collector.py": "it counts the garbage of the bare handles",
     "lab/calibration/test_commands.py": "its cluster is a model",
     "safety/test_failed_sync.py": "its process ends, and a recorder's last operations with it",
-    "member/test_snapshot_room.py": "its history would be as large as its stores",
+    "runtime/member/test_snapshot_room.py": "its history would be as large as its stores",
     "safety/test_memory.py": "its history would be as large as its stores",
     "cli/test_verify.py": "the same",
     "safety/test_million_keys.py": "its history would be as large as its stores",
@@ -170,23 +174,29 @@ UNRECORDED = {
         "behind the recorder"
     ),
     "cli/test_demo.py::LOSES_A_WRITE": "behind the recorder",
-    "cluster/test_lifecycle.py::test_a_new_cluster_serves_the_whole_interface": "a transaction",
-    "cluster/test_lifecycle.py::test_tasks_and_actors_connect_by_name": "recorded by who calls",
-    "api/test_misuse.py::test_values_up_to_the_bound_that_the_cluster_was_started_with": (
+    "runtime/cluster/test_lifecycle.py::test_a_new_cluster_serves_the_whole_interface": (
+        "a transaction"
+    ),
+    "runtime/cluster/test_lifecycle.py::test_tasks_and_actors_connect_by_name": (
+        "recorded by who calls"
+    ),
+    "features/api/test_misuse.py::test_values_up_to_the_bound_that_the_cluster_was_started_with": (
         "a transaction"
     ),
     "compatibility/pickles.py::handles_of": "its handles are only pickled",
-    "cluster/test_fallback.py::test_a_lock_survives_the_return_to_sockets": "it checks a lock",
+    "runtime/cluster/test_fallback.py::test_a_lock_survives_the_return_to_sockets": (
+        "it checks a lock"
+    ),
     "deploy/test_resuming.py": "a program on another host, which checks its own data",
-    "ray_internals": "programs that check how raycons uses Ray",
+    "runtime/ray_internals": "programs that check how raycons uses Ray",
     "compatibility/test_large_registers.py": "one client, which checks each of its large values",
-    "api/test_autostart.py::test_programs_are_tried_until_they_start_or_are_deleted": (
+    "features/api/test_autostart.py::test_programs_are_tried_until_they_start_or_are_deleted": (
         "its cluster is a stand-in in the same process"
     ),
-    "api/test_passing.py": "its handles are passed on, to processes without a recorder",
-    "cluster/test_registers.py::"
+    "features/api/test_passing.py": "its handles are passed on, to processes without a recorder",
+    "runtime/cluster/test_registers.py::"
     "test_what_registers_cannot_do_is_refused_and_members_come_and_go": "all it asks is refused",
-    "cluster/test_nodes.py::test_everything_is_killed_and_ray_starts_anew": (
+    "runtime/cluster/test_nodes.py::test_everything_is_killed_and_ray_starts_anew": (
         "its process is killed, and writes its history by itself"
     ),
 }
@@ -211,9 +221,8 @@ def _name(statement: ast.stmt) -> str:
 def excuse(found: str) -> str | None:
     """The one of the list that it falls under."""
     place = found.partition("::")[0]
-    return next(
-        (each for each in (found, place, *place.split("/")[:1]) if each in UNRECORDED), None
-    )
+    folders = map(str, Path(place).parents)
+    return next((each for each in (found, place, *folders) if each in UNRECORDED), None)
 
 
 def test_every_handle_to_a_cluster_records() -> None:

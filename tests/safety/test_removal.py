@@ -10,7 +10,7 @@ import pytest
 
 from raycons.config import RaftSettings
 from raycons.consensus.configuration import Configuration
-from raycons.member.protocol import RemoveReplica
+from raycons.runtime.member.protocol import RemoveReplica
 from tests.waiting import wait_until
 
 from .local_cluster import DEADLINE_S, LocalCluster, local_cluster, run_async

@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from raycons.kv.handle import AsyncKv
-from raycons.member.clock import boottime
-from raycons.member.storage.syncer import ThreadSyncer
-from raycons.store.memory import MemoryStore
-from raycons.store.rocks import RocksStore
+from raycons.features.kv.handle import AsyncKv
+from raycons.runtime.member.clock import boottime
+from raycons.runtime.member.storage.syncer import ThreadSyncer
+from raycons.runtime.store.memory import MemoryStore
+from raycons.runtime.store.rocks import RocksStore
 from tests.recording import Recordings
 from tests.waiting import wait_until
 

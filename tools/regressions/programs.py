@@ -17,7 +17,8 @@ from tools.regressions.comparison import Outcome
 def main(examples: str, output: str, *words: str) -> None:
     """Run the programs that have all these words in their names."""
     assert Path(raycons.__file__).is_relative_to(Path.cwd()), f"imported {raycons.__file__}"
-    logging.getLogger("raycons.queues").setLevel(logging.CRITICAL)  # some items fail on purpose
+    for queues in ("raycons.queues", "raycons.features.queues"):  # some items fail on purpose
+        logging.getLogger(queues).setLevel(logging.CRITICAL)
     outcomes = {}
     with on_ray.Clusters() as clusters:
         for name, program in (*simulated.programs(Path(examples)), *on_ray.programs(clusters)):

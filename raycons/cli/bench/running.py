@@ -56,7 +56,6 @@ def run(main: Callable[[], Coroutine[Any, Any, T]], name: str | None) -> T:
 
 def run_missing_rounds(plan: Plan, records: ResultStore) -> None:
     """Measure the rounds of a plan that the directory does not contain yet."""
-    from raycons.cluster.runtime.connecting import join_or_start_ray
     from raycons.lab.bench.harness.hosts import HostReservation
     from raycons.lab.bench.harness.placement import reserve_hosts
     from raycons.lab.bench.suite.dispatch import measure_rounds
@@ -65,6 +64,7 @@ def run_missing_rounds(plan: Plan, records: ResultStore) -> None:
     from raycons.lab.bench.suite.resuming import reuse_note
     from raycons.lab.bench.suite.runner import begin_suite, missing_rounds
     from raycons.lab.grids.simulated import simulate_rounds
+    from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
 
     if plan.hosts > 1 and plan.is_simulated:
         raise BadArgument(f"hosts={plan.hosts}: a simulated grid runs in one process")

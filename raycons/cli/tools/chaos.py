@@ -200,7 +200,7 @@ def _plan(
 
 
 def _check_etcd(protocol: str) -> None:
-    from raycons.etcd.hosting.service import needs_log_error
+    from raycons.features.etcd.hosting.service import needs_log_error
     from raycons.lab.chaos.etcd_client import check_grpc
 
     if protocol not in WITH_A_LOG:

@@ -49,7 +49,7 @@ def run(
     losses: int, seed: int, settings: Mapping[str, Any], *, transfers: bool, minio: bool
 ) -> LossReport:
     """Carry out a run, in folders or in a bucket; `settings` are those of `raycons.start`."""
-    from raycons.databases.interface import check_psycopg
+    from raycons.features.transactions.interface import check_psycopg
     from raycons.lab.bench.databases.postgres import PostgresServer
     from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
     from raycons.lab.chaos.losses.run import LossPlan, run_losses

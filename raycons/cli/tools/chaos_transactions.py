@@ -36,7 +36,7 @@ def check_options(storage: str, protocol: str, others: Mapping[str, object]) -> 
 
 def run(plan: ChaosPlan, settings: Mapping[str, Any], progress: Progress) -> TransactionsReport:
     """Carry out a run with two temporary servers; `settings` are those of `raycons.start`."""
-    from raycons.databases.interface import check_psycopg
+    from raycons.features.transactions.interface import check_psycopg
 
     check_psycopg()
     from raycons.lab.bench.databases.postgres import PostgresServer

@@ -23,7 +23,7 @@ from raycons.cli.output import (
     stdout,
 )
 from raycons.errors import BadArgument, BadHistory
-from raycons.formatting import printable
+from raycons.util.formatting import printable
 from raycons.verify import Model, Verdict, check, read_history
 from raycons.verify.explanation import explain
 from raycons.verify.models import BUILT_IN

@@ -64,7 +64,7 @@ def isolated_command(command: Callable[P, T]) -> Callable[P, T]:
 
 @contextmanager
 def _without_archive() -> Iterator[None]:
-    from raycons.archive.settings import VARIABLE
+    from raycons.features.archive.settings import VARIABLE
 
     hidden = {VARIABLE: os.environ.pop(VARIABLE)} if VARIABLE in os.environ else {}
     try:
@@ -75,8 +75,8 @@ def _without_archive() -> Iterator[None]:
 
 @contextmanager
 def _without_places() -> Iterator[None]:
-    from raycons.cluster.runtime.isolation import isolated
     from raycons.lab.bench.harness.scratch import scratch_directory
+    from raycons.runtime.cluster.ray_connection.isolation import isolated
 
     names = [TOKEN_VARIABLE]
     if JOB_CONFIG_VARIABLE in os.environ:  # the user has named this Ray to `ray job submit`

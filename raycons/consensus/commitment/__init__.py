@@ -5,5 +5,5 @@ recovery      finishes the transactions of coordinators that have died
 attention     decides which databases the resolver asks, and when
 names         the names of prepared transactions
 
-All of it is pure. `raycons.databases` connects it to real databases.
+All of it is pure. `raycons.features.transactions` connects it to real databases.
 """

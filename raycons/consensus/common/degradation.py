@@ -18,9 +18,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from raycons.backoff import doubled
 from raycons.consensus.health import RECENT_LOSSES
 from raycons.consensus.quorum import ReplicaId
+from raycons.util.backoff import doubled
 
 if TYPE_CHECKING:
     from raycons.consensus.common.leader import LeaderState

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from random import Random
 
-from raycons.backoff import doubled
 from raycons.config import RaftSettings
+from raycons.util.backoff import doubled
 
 FIRST_FOLLOWER_TIMEOUTS = (1.05, 1.15)
 

@@ -6,7 +6,6 @@ from collections.abc import Callable, Collection
 from random import Random
 from typing import Any, Literal
 
-from raycons.buggify import buggify
 from raycons.config import RaftSettings
 from raycons.consensus.common.election_timer import ElectionTimer, leader_timeout_s
 from raycons.consensus.common.outbox import Outbox
@@ -23,6 +22,7 @@ from raycons.consensus.contract import (
 from raycons.consensus.messages import SnapshotChunk
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.round_trips import PeerRoundTrips
+from raycons.util.buggify import buggify
 
 RoleName = Literal["follower", "pre-candidate", "candidate", "leader"]
 UNMEASURED_SHARE = 0.3  # of the election timeout: the wait for an answer over an unknown distance

@@ -29,7 +29,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from raycons.backoff import doubled
 from raycons.consensus.contract import Send, WriteNumber
 from raycons.consensus.paxos.messages import (
     NO_BALLOT,
@@ -42,7 +41,8 @@ from raycons.consensus.paxos.messages import (
     Refusal,
 )
 from raycons.consensus.quorum import AcceptorId, QuorumSystem
-from raycons.rtt import RttEstimator
+from raycons.util.backoff import doubled
+from raycons.util.rtt import RttEstimator
 
 ProposerId = int
 LearnerId = int

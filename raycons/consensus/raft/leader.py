@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from raycons.buggify import buggify
 from raycons.consensus.common.leader import LeaderState
 from raycons.consensus.common.reads import Remote
 from raycons.consensus.common.rounds import HeartbeatRounds
@@ -38,6 +37,7 @@ from raycons.consensus.raft.progress import Mode, Progress
 from raycons.consensus.raft.reads import RaftReads
 from raycons.consensus.raft.snapshots import SnapshotSender
 from raycons.consensus.raft.state import RaftState
+from raycons.util.buggify import buggify
 
 
 class Leader(LeaderState):

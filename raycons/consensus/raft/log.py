@@ -12,9 +12,9 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 
-from raycons.buggify import buggify
 from raycons.consensus.contract import ENTRY_OVERHEAD_BYTES, Entry, EntryId, LogReader, Term
 from raycons.consensus.quorum import Index
+from raycons.util.buggify import buggify
 
 
 def size_bytes(entry: Entry) -> int:

@@ -19,13 +19,13 @@ import msgspec
 import psutil
 
 from raycons.aio import AsyncCluster
-from raycons.cluster.runtime.heads import joined_head
-from raycons.error_groups import group_id
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.workload import summarize
 from raycons.lab.bench.runs import write_load
-from raycons.system.python import PYTHON, with_path
+from raycons.runtime.cluster.ray_connection.heads import joined_head
+from raycons.runtime.system.python import PYTHON, with_path
+from raycons.util.error_groups import group_id
 
 NAME = "bench-dashboard"  # begins the names of all that it stores
 VIEWS = (

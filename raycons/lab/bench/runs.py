@@ -9,7 +9,6 @@ from typing import Literal
 import msgspec
 
 from raycons.aio import AsyncCluster
-from raycons.cluster.status import ClusterStatus
 from raycons.config import Roles
 from raycons.lab.bench.availability.failover import Milliseconds, Trial, milliseconds, run_trials
 from raycons.lab.bench.availability.faults import FaultKind, LeaderFaultInjector
@@ -20,6 +19,7 @@ from raycons.lab.bench.keys import bound
 from raycons.lab.bench.keys.reading import KEYS, WARM_UP_S, ReadFreshness, read_load
 from raycons.lab.bench.measures import Phases
 from raycons.lab.chaos.nodes import Nodes
+from raycons.runtime.cluster.status import ClusterStatus
 
 Progress = Callable[[int], None]
 Operation = Literal["write", "read"]

@@ -11,11 +11,11 @@ from weakref import WeakValueDictionary
 
 import psutil
 
-from raycons.cluster.runtime.connecting import unwrap_ray_error
-from raycons.cluster.runtime.shipping import worker_runtime_env
 from raycons.errors import ClusterError
-from raycons.member.clock import boottime
-from raycons.system import processes
+from raycons.runtime.cluster.ray_connection.connecting import unwrap_ray_error
+from raycons.runtime.cluster.ray_connection.shipping import worker_runtime_env
+from raycons.runtime.member.clock import boottime
+from raycons.runtime.system import processes
 
 T = TypeVar("T")
 

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from typing import Any
 
 from raycons.errors import BadArgument, OutcomeUnknown, RayconsError, Unavailable
-from raycons.etcd.schema import METHODS, Message, message_class
+from raycons.features.etcd.schema import METHODS, Message, message_class
 
 CALL_TIMEOUT_S = 10.0  # longer than a gateway waits for the cluster
 ANSWER_TIMEOUT_S = 2.0  # for a gateway to show that it serves again

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Sequence
 
 from raycons.aio import AsyncCluster
 from raycons.errors import BadArgument, ClusterError, Unavailable
-from raycons.etcd.schema import Message
+from raycons.features.etcd.schema import Message
 from raycons.lab.chaos.coordination import CATCH_UP_S, WatchEvent, check_watch
 from raycons.lab.chaos.etcd_client import EtcdClient
 from raycons.lab.chaos.ledger import LEDGER, TALLY, UNKNOWN, Ledger

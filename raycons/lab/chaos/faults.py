@@ -10,12 +10,12 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Literal, Protocol
 
-from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.config import WITH_A_LOG
 from raycons.errors import ClusterError, Unavailable
 from raycons.lab.chaos.agents import NodeAgent, agent_on, check_title
 from raycons.lab.chaos.restarts import down_marker
-from raycons.member.runtime.naming import NAMESPACE, member_name
+from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus
+from raycons.runtime.member.ray_support.naming import NAMESPACE, member_name
 
 FaultKind = Literal["kill", "pause", "partition"]
 

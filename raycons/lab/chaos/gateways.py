@@ -9,13 +9,13 @@ import socket
 import warnings
 
 from raycons import aio
-from raycons.cluster.status import ReplicaStatus
 from raycons.errors import Unavailable
-from raycons.etcd.hosting.actor import EtcdGateway, running_gateways
-from raycons.etcd.settings import EtcdSettings
+from raycons.features.etcd.hosting.actor import EtcdGateway, running_gateways
+from raycons.features.etcd.settings import EtcdSettings
 from raycons.lab.chaos.faults import check_process
 from raycons.lab.chaos.target import CALL_TIMEOUT_S
-from raycons.member.runtime.lookup import actor_named, call_in_thread
+from raycons.runtime.cluster.status import ReplicaStatus
+from raycons.runtime.member.ray_support.lookup import actor_named, call_in_thread
 
 
 async def open_gateways(cluster: str, *, on_own_hosts: bool) -> None:

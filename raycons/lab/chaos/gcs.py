@@ -7,7 +7,7 @@ import time
 
 from raycons.errors import Unsupported
 from raycons.lab.chaos.nodes import Nodes
-from raycons.ray_internals.gcs import FIRST_ROCKSDB_RAY, supports_rocksdb
+from raycons.runtime.ray_internals.gcs import FIRST_ROCKSDB_RAY, supports_rocksdb
 
 OUTAGE_S = (2.0, 20.0)  # the range of its duration; after 60 s Ray ends the processes of its nodes
 

@@ -22,14 +22,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Protocol, Self
 
-from raycons.cluster.runtime.connecting import ENVIRONMENT, join_local_cluster
 from raycons.errors import ClusterError
 from raycons.lab.chaos.faults import Fault
 from raycons.lab.chaos.namespaces import BOTH_WAYS, SUBNET, Chain, Namespaces
 from raycons.lab.chaos.nodes import STORE_BYTES
-from raycons.ray_internals.host import ray_command
-from raycons.ray_internals.process import reload_ray_settings
-from raycons.transport.contract import Address
+from raycons.runtime.cluster.ray_connection.connecting import ENVIRONMENT, join_local_cluster
+from raycons.runtime.ray_internals.host import ray_command
+from raycons.runtime.ray_internals.process import reload_ray_settings
+from raycons.runtime.transport.contract import Address
 
 PORT = 6379
 START_TIMEOUT_S = 60.0

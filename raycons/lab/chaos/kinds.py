@@ -7,8 +7,6 @@ from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
-from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.config import WITH_A_LOG
 from raycons.errors import BadArgument, ClusterError, Unavailable
 from raycons.lab.chaos.disk import FailingDisk, SlowDisk
@@ -28,6 +26,8 @@ from raycons.lab.chaos.target import (
     running_members,
     transfer_candidates,
 )
+from raycons.runtime.cluster.settings import ClusterSettings
+from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus
 
 LOSS = (0.02, 0.3)  # the range of the share of lost frames, in each direction
 SLOW_DISK_S = (0.01, 0.3)  # the range of the delay of each sync

@@ -6,9 +6,9 @@ import asyncio
 import contextlib
 from collections import Counter
 
-from raycons.cluster.status import ClusterStatus
 from raycons.errors import NoSuchMember, OutcomeUnknown, RayconsError
 from raycons.lab.chaos.target import ClusterUnderTest, transfer_candidates
+from raycons.runtime.cluster.status import ClusterStatus
 
 TRANSFER_TIMEOUT_S = 10.0
 CHANGE_TIMEOUT_S = 60.0

@@ -18,9 +18,9 @@ from uuid import uuid4
 
 from raycons import aio
 from raycons.aio import AsyncCluster
-from raycons.cluster.runtime.connecting import ENVIRONMENT, join_local_cluster
-from raycons.ray_internals import gcs, local_nodes
-from raycons.system.processes import descendants
+from raycons.runtime.cluster.ray_connection.connecting import ENVIRONMENT, join_local_cluster
+from raycons.runtime.ray_internals import gcs, local_nodes
+from raycons.runtime.system.processes import descendants
 
 STORE_BYTES = 80 * 1024 * 1024  # for Ray's objects, which are not used
 REPAIR_GRACE_S = 3.0  # longer than Ray needs to restart a member, shorter than a round

@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Sequence
 
-from raycons.cluster.status import ReplicaStatus
 from raycons.lab.chaos.faults import Kill
 from raycons.lab.chaos.target import ClusterUnderTest
+from raycons.runtime.cluster.status import ReplicaStatus
 
 
 class KillAll:

@@ -22,7 +22,6 @@ from collections.abc import Awaitable, Iterable, Mapping
 from typing import Any, TypeVar
 
 from raycons.aio import AsyncCluster
-from raycons.cluster.status import configuration_of
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import NotApplied, OutcomeUnknown
@@ -39,6 +38,7 @@ from raycons.lab.chaos.ledger import (
     unique_value,
 )
 from raycons.lab.chaos.proofs import MAX_ATTEMPTS, PAUSE_S, Proof
+from raycons.runtime.cluster.status import configuration_of
 
 CONCURRENT_READS = 256  # the number of concurrent reads
 CLAIM = "replicas agree on every register"

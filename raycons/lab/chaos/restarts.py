@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from raycons.member.shell import EngineRunner
+from raycons.runtime.member.shell import EngineRunner
 
 if TYPE_CHECKING:
-    from raycons.cluster.settings import ClusterSettings
+    from raycons.runtime.cluster.settings import ClusterSettings
 
 POLL_S = 0.02
 

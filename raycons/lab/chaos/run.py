@@ -13,7 +13,6 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.aio import AsyncCluster
-from raycons.cluster.status import ClusterStatus
 from raycons.config import WITH_A_LOG
 from raycons.errors import RayconsError
 from raycons.lab.chaos.coordination import LockWorkload
@@ -34,6 +33,7 @@ from raycons.lab.chaos.workloads.contract import FeatureWorkload
 from raycons.lab.chaos.workloads.limiters import LimiterWorkload
 from raycons.lab.chaos.workloads.maps import MapWorkload
 from raycons.lab.chaos.workloads.queues import QueueWorkload
+from raycons.runtime.cluster.status import ClusterStatus
 
 RECORDED_INTERVAL_S = 0.02
 CHECK_TIMEOUT_S = 120.0  # the timeout for checking the history

@@ -7,12 +7,12 @@ import contextlib
 from typing import TYPE_CHECKING, Any
 
 from raycons.aio import AsyncCluster
-from raycons.api.lifecycle import start_cluster, stop_cluster
-from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.errors import RayconsError
+from raycons.features.api.lifecycle import start_cluster, stop_cluster
 from raycons.lab.chaos.hosts import Hosts
 from raycons.lab.chaos.nodes import Nodes
-from raycons.member.runtime.naming import NAMESPACE, member_name
+from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus
+from raycons.runtime.member.ray_support.naming import NAMESPACE, member_name
 
 if TYPE_CHECKING:
     from raycons.lab.chaos.etcd_client import EtcdClient

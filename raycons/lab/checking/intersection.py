@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from raycons.config import RaftSettings
 from raycons.lab.variants.rules import Raft, Rules, new_rules, overrides
-from raycons.member.monitoring.trace_recorder import member_label
+from raycons.runtime.member.monitoring.trace_recorder import member_label
 
 MAX_MEMBERS = 15  # the work doubles with each one
 QUORUM_RULES = {

@@ -11,12 +11,12 @@ from typing import Any
 
 import ray
 
-from raycons.client.background import background
-from raycons.cluster.hosts import install_raycons
-from raycons.cluster.runtime.connecting import join_or_start_ray
-from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
 from raycons.lab.checking.contract import Run, Search
 from raycons.lab.variants.runner import pickle_with_class
+from raycons.runtime.client.background import background
+from raycons.runtime.cluster.hosts import install_raycons
+from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
+from raycons.runtime.cluster.ray_connection.shipping import lacks_raycons, worker_runtime_env
 
 
 def run_in_tasks(search: Search, seeds: range, parallel: int) -> Generator[Run]:

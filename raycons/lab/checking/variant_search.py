@@ -26,7 +26,7 @@ from raycons.lab.experiments.contract import ImpossibleStep
 from raycons.lab.experiments.experiment import Experiment
 from raycons.lab.experiments.spec import experiment_spec
 from raycons.lab.variants.rules import Rules, overrides, public_methods
-from raycons.numeric import real_number
+from raycons.util.numeric import real_number
 
 
 @dataclass(frozen=True, repr=False)

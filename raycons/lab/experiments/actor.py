@@ -12,9 +12,9 @@ from raycons.consensus.quorum import Index, ReplicaId
 from raycons.lab.experiments.contract import MemberLog, log_of
 from raycons.lab.variants.links import Links
 from raycons.lab.variants.runner import ExperimentRunner, MessageCounts
-from raycons.member.clock import boottime
-from raycons.member.monitoring.trace_recorder import MAX_MESSAGES_PER_POLL, TraceRecorder
-from raycons.member.process.actor import Member
+from raycons.runtime.member.actor import Member
+from raycons.runtime.member.clock import boottime
+from raycons.runtime.member.monitoring.trace_recorder import MAX_MESSAGES_PER_POLL, TraceRecorder
 
 
 class Observation(NamedTuple):

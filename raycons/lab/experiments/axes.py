@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator, Sequence
 
 from raycons.charts.plot import Scale, scale, ticks
-from raycons.formatting import format_short
+from raycons.util.formatting import format_short
 
 WIDTH = 42  # pixels, left of the plots
 TICK_SPACING = 13  # pixels

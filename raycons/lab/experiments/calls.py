@@ -6,8 +6,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-from raycons.client.requests.follower_reads import SESSION, StalenessBound
-from raycons.member.protocol import ReadLevel
+from raycons.runtime.client.requests.follower_reads import SESSION, StalenessBound
+from raycons.runtime.member.protocol import ReadLevel
 from raycons.verify.history import Operation
 
 Period = tuple[float, float]  # its start and its end

@@ -16,7 +16,7 @@ from raycons.consensus.quorum import Index, ReplicaId
 from raycons.errors import BadArgument
 from raycons.lab.variants.links import Links
 from raycons.lab.variants.runner import MessageCounts
-from raycons.member.protocol import Action, AddLearner
+from raycons.runtime.member.protocol import Action, AddLearner
 
 if TYPE_CHECKING:  # members import this module
     from raycons.lab.experiments.calls import Call, Period

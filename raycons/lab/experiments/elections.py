@@ -17,7 +17,7 @@ from raycons.lab.bench.measures import CAMPAIGNING, failover_phases
 from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.causes import CauseFinder
 from raycons.lab.experiments.steps import InjectedFault
-from raycons.member.protocol import ReadLevel
+from raycons.runtime.member.protocol import ReadLevel
 from raycons.trace.elections import Election, elections
 
 

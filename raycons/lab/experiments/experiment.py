@@ -29,7 +29,7 @@ from raycons.lab.nodes.inspection import mentions, names_class, real_clock_remar
 from raycons.lab.nodes.node import Node
 from raycons.lab.variants.links import RoundTrips
 from raycons.lab.variants.rules import Rules
-from raycons.member.monitoring.trace_recorder import member_label
+from raycons.runtime.member.monitoring.trace_recorder import member_label
 
 if TYPE_CHECKING:
     from ray.actor import ActorHandle

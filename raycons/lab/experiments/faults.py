@@ -6,7 +6,6 @@ from collections.abc import Callable, Collection, Iterable
 from typing import Literal, TypeGuard, cast
 
 from raycons.charts.events import Event, Kind
-from raycons.cluster.settings import check_seconds
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import BadArgument, Closed, Unavailable, Unsupported
 from raycons.lab.experiments.contract import Backend, BuiltInBackend, ImpossibleStep
@@ -15,7 +14,8 @@ from raycons.lab.experiments.spec import ExperimentSpec, check_count, check_shar
 from raycons.lab.experiments.steps import Change, InjectedFault
 from raycons.lab.simulation.environment.network import split
 from raycons.lab.variants.links import Link, Links, check_milliseconds
-from raycons.member.monitoring.trace_recorder import member_label, separate_roles
+from raycons.runtime.cluster.settings import check_seconds
+from raycons.runtime.member.monitoring.trace_recorder import member_label, separate_roles
 from raycons.trace.links import link_events
 
 Member = str | int  # "m1" or 1

@@ -8,8 +8,8 @@ from raycons.charts.events import term_noun
 from raycons.charts.style import LIGHT
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.lab.experiments.contract import MemberLog
-from raycons.member.monitoring.message_text import format_term
-from raycons.member.monitoring.trace_recorder import member_label
+from raycons.runtime.member.monitoring.message_text import format_term
+from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.trace.time_scale import percent
 from raycons.trace.timeline import heading
 

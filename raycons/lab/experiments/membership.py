@@ -12,7 +12,7 @@ from raycons.consensus.configuration import Configuration
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import NotApplied, OutcomeUnknown, Refused, Unavailable
 from raycons.lab.experiments.contract import BuiltInBackend, ImpossibleStep
-from raycons.member.protocol import Action, AddLearner, RemoveReplica, ReserveId
+from raycons.runtime.member.protocol import Action, AddLearner, RemoveReplica, ReserveId
 
 POLL_S = 0.01
 REQUEST_S = 5.0  # a client never repeats a change, even if it has sent it to a paused member

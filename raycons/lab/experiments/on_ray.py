@@ -10,11 +10,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raycons.client.background import background
-from raycons.client.shell import AsyncClient
-from raycons.cluster.connection import ClusterLocator, local_host, transport_to
-from raycons.cluster.member_actors import ClusterSpec, new_uuid
-from raycons.cluster.supervision.creation import initial_configuration
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.errors import ClusterError, Unsupported
@@ -25,10 +20,15 @@ from raycons.lab.experiments.ray_member import RayMember
 from raycons.lab.experiments.spec import ExperimentSpec
 from raycons.lab.experiments.workload import Connection, Workload
 from raycons.lab.variants.runner import with_runner
-from raycons.member.protocol import Action, AddLearner
-from raycons.member.runtime.naming import member_name
-from raycons.member.spec import MemberInfo, MemberState
-from raycons.transport.contract import Address
+from raycons.runtime.client.background import background
+from raycons.runtime.client.shell import AsyncClient
+from raycons.runtime.cluster.connection import ClusterLocator, local_host, transport_to
+from raycons.runtime.cluster.member_actors import ClusterSpec, new_uuid
+from raycons.runtime.cluster.supervision.creation import initial_configuration
+from raycons.runtime.member.protocol import Action, AddLearner
+from raycons.runtime.member.ray_support.naming import member_name
+from raycons.runtime.member.spec import MemberInfo, MemberState
+from raycons.runtime.transport.contract import Address
 
 
 class RayBackend(RayBase):

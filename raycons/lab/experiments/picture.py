@@ -12,7 +12,6 @@ from raycons.charts.events import Event, Kind
 from raycons.charts.plot import Scale
 from raycons.charts.svg import text_with_halo
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.formatting import format_short
 from raycons.lab.experiments import axes, log_grid
 from raycons.lab.experiments.calls import Period
 from raycons.lab.experiments.contract import MemberLog
@@ -21,6 +20,7 @@ from raycons.trace.spans import RUNNING
 from raycons.trace.time_scale import TimeScale, make_time_scale, percent
 from raycons.trace.timeline import CHARACTER_WIDTH, SAVED_WIDTH, heading
 from raycons.trace.trace import Trace
+from raycons.util.formatting import format_short
 
 LINE = 15  # pixels: the height of a line of text
 PLOT = 84  # and of a plot

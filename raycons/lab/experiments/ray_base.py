@@ -24,14 +24,8 @@ import ray
 from ray.actor import ActorHandle
 
 from raycons.charts.events import Event, Kind
-from raycons.client.background import background
-from raycons.client.driver import MakeTransport
-from raycons.cluster.lifecycle import with_raycons
-from raycons.cluster.runtime.connecting import join_or_start_ray
-from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.errors import ClusterError, Unsupported
-from raycons.exit_hooks import before_ray_ends
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.hosts import HostReservation
 from raycons.lab.bench.harness.ray_client import uses_ray_client
@@ -56,10 +50,16 @@ from raycons.lab.experiments.workload import Connection, Workload
 from raycons.lab.simulation.tracing import PAUSED, describe_cut
 from raycons.lab.variants.links import Links
 from raycons.lab.variants.runner import MessageCounts
-from raycons.member.clock import boottime
-from raycons.member.runtime.lookup import call_in_thread
+from raycons.runtime.client.background import background
+from raycons.runtime.client.driver import MakeTransport
+from raycons.runtime.cluster.lifecycle import with_raycons
+from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
+from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
+from raycons.runtime.exit_hooks import before_ray_ends
+from raycons.runtime.member.clock import boottime
+from raycons.runtime.member.ray_support.lookup import call_in_thread
+from raycons.runtime.transport.contract import Address, ClientHandler, ClientTransport
 from raycons.trace.pairing import merge_histories
-from raycons.transport.contract import Address, ClientHandler, ClientTransport
 
 T = TypeVar("T")
 

@@ -8,17 +8,17 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from raycons.client.driver import MakeTransport
-from raycons.client.shell import AsyncClient
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.bench.harness.workload import PACE_S
 from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.workload import Done, outcome_of, request_of
 from raycons.lab.variants.emulator import LinkEmulator
 from raycons.lab.variants.links import Links
-from raycons.machines.kv.commands import Range
-from raycons.member.clock import boottime
-from raycons.transport.contract import Address, ClientHandler
+from raycons.runtime.client.driver import MakeTransport
+from raycons.runtime.client.shell import AsyncClient
+from raycons.runtime.member.clock import boottime
+from raycons.runtime.state_machines.kv.commands import Range
+from raycons.runtime.transport.contract import Address, ClientHandler
 
 
 class LoopScheduler:

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from ray.actor import ActorHandle
 
 from raycons.charts.events import Event, Kind
-from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.clocks import ClockOffset
@@ -24,10 +23,11 @@ from raycons.lab.experiments.actor import Observation
 from raycons.lab.experiments.contract import NODE_DIED, RAY_KILLED, MemberLog, Placement
 from raycons.lab.experiments.ray_node import WatchedAgent, is_ray_kill
 from raycons.lab.variants.runner import MessageCounts
-from raycons.member.clock import boottime
-from raycons.member.monitoring.trace_recorder import member_label
-from raycons.member.runtime.naming import NAMESPACE
-from raycons.member.runtime.portable import remote_class
+from raycons.runtime.cluster.ray_connection.connecting import unwrap_ray_error
+from raycons.runtime.member.clock import boottime
+from raycons.runtime.member.monitoring.trace_recorder import member_label
+from raycons.runtime.member.ray_support.naming import NAMESPACE
+from raycons.runtime.member.ray_support.portable import remote_class
 
 log = logging.getLogger(__name__)
 

@@ -11,7 +11,7 @@ import ray
 
 from raycons.errors import ClusterError
 from raycons.lab.chaos.agents import NodeAgent
-from raycons.member.clock import boottime
+from raycons.runtime.member.clock import boottime
 
 T = TypeVar("T")
 

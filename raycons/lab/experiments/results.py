@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from raycons.charts.events import Kind, ordered
 from raycons.charts.saving import PICTURE_FORMATS, save_picture
-from raycons.cluster.settings import check_seconds
 from raycons.errors import BadArgument
 from raycons.lab.bench.harness.job_files import keep_for_download
 from raycons.lab.bench.measures import latency_measures, load_measures
@@ -32,8 +31,9 @@ from raycons.lab.experiments.verdict import Verdict, judge
 from raycons.lab.nodes.agreement import rival_leader_remarks
 from raycons.lab.variants.links import check_milliseconds
 from raycons.lab.variants.runner import MessageCounts
-from raycons.member.monitoring.message_text import format_term
-from raycons.member.monitoring.trace_recorder import member_label
+from raycons.runtime.cluster.settings import check_seconds
+from raycons.runtime.member.monitoring.message_text import format_term
+from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.trace.page import data_uri
 from raycons.trace.trace import MIN_DURATION_S, Trace
 

@@ -15,8 +15,8 @@ from raycons.consensus.quorum import Index
 from raycons.consensus.raft.replica import RaftReplica
 from raycons.lab.experiments.contract import SafetyViolation
 from raycons.lab.simulation.world import World
-from raycons.member.monitoring.message_text import format_term
-from raycons.member.monitoring.trace_recorder import member_label
+from raycons.runtime.member.monitoring.message_text import format_term
+from raycons.runtime.member.monitoring.trace_recorder import member_label
 
 
 class _Commit(NamedTuple):

@@ -30,7 +30,7 @@ from raycons.lab.experiments.contract import (
 )
 from raycons.lab.experiments.steps import Change, InjectedFault, parse_change
 from raycons.lab.variants.runner import MessageCounts
-from raycons.member.monitoring.trace_recorder import separate_roles
+from raycons.runtime.member.monitoring.trace_recorder import separate_roles
 
 SUFFIX = ".raycons"
 VERSION = 1

@@ -12,9 +12,6 @@ from typing import Any
 import msgspec
 
 from raycons.charts.events import Event
-from raycons.client.settings import ClientSettings
-from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.supervision.creation import initial_configuration
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.contract import Effect
 from raycons.consensus.quorum import Index, ReplicaId
@@ -44,15 +41,18 @@ from raycons.lab.simulation.processes.member_process import GROUP, MemberProcess
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.tracing import GroupTracer
 from raycons.lab.variants.runner import count_message
-from raycons.machines.contract import Machine, State
-from raycons.machines.kv.commands import Range
-from raycons.machines.kv.machine import KeyValueMachine
-from raycons.machines.sessions import SessionTable
-from raycons.member.monitoring.trace_recorder import member_label
-from raycons.member.opening import bootstrap, key_value_limits, open_engine
-from raycons.member.protocol import Action, AddLearner, GetStatus
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.cluster.settings import ClusterSettings
+from raycons.runtime.cluster.supervision.creation import initial_configuration
+from raycons.runtime.member.monitoring.trace_recorder import member_label
+from raycons.runtime.member.opening import bootstrap, key_value_limits, open_engine
+from raycons.runtime.member.protocol import Action, AddLearner, GetStatus
+from raycons.runtime.state_machines.contract import Machine, State
+from raycons.runtime.state_machines.kv.commands import Range
+from raycons.runtime.state_machines.kv.machine import KeyValueMachine
+from raycons.runtime.state_machines.sessions import SessionTable
+from raycons.runtime.transport.contract import Greeting
 from raycons.trace.pairing import merge_histories
-from raycons.transport.contract import Greeting
 
 
 class SimulatedBackend(SimulatedBase["_Member"]):

@@ -9,12 +9,11 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from raycons.api.arguments import settings_of_start
-from raycons.cluster.settings import ClusterSettings, check_numbers, check_seconds
 from raycons.config import WITH_A_LOG, RaftSettings
 from raycons.consensus.configuration import Duty, duties
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import BadArgument
+from raycons.features.api.arguments import settings_of_start
 from raycons.lab.experiments.calls import LEVELS
 from raycons.lab.experiments.workload import Workload
 from raycons.lab.nodes.host import check_class, client_operations, is_node_class
@@ -31,9 +30,10 @@ from raycons.lab.variants.links import (
 )
 from raycons.lab.variants.replicas import replica_factory
 from raycons.lab.variants.rules import Rules, check_variant
-from raycons.member.monitoring.trace_recorder import member_label
-from raycons.member.protocols import MakeReplica
-from raycons.numeric import real_number, whole_number
+from raycons.runtime.cluster.settings import ClusterSettings, check_numbers, check_seconds
+from raycons.runtime.member.monitoring.trace_recorder import member_label
+from raycons.runtime.member.protocols import MakeReplica
+from raycons.util.numeric import real_number, whole_number
 
 MAX_RATE = 1_000_000
 

@@ -18,11 +18,18 @@ from functools import partial
 from random import Random
 from typing import Any, Protocol
 
-from raycons.client.requests.core import StaleResult
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import OutcomeUnknown, RayconsError
 from raycons.lab.experiments.calls import Call, Period
-from raycons.machines.kv.commands import CompareAndSwap, Put, PutDone, Range, RangeDone, SwapDone
+from raycons.runtime.client.requests.core import StaleResult
+from raycons.runtime.state_machines.kv.commands import (
+    CompareAndSwap,
+    Put,
+    PutDone,
+    Range,
+    RangeDone,
+    SwapDone,
+)
 
 RETRY_PAUSE_S = 0.01  # after an error
 MAX_IN_FLIGHT = 10_000  # an open loop drops further operations, and only counts them

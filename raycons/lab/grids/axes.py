@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 from raycons.config import PROTOCOLS, MemberSettings, Roles
 from raycons.consensus.shapes import shape_of
 from raycons.errors import BadArgument
-from raycons.formatting import brief
 from raycons.lab.bench.harness.workload import MAX_OPERATIONS_PER_SECOND
 from raycons.lab.bench.options import STORAGES, TRANSPORTS
 from raycons.lab.bench.suite.elections.cases import SINGLE_NODE_FAULTS
@@ -19,7 +18,8 @@ from raycons.lab.bench.suite.setups import RoundTrips
 from raycons.lab.nodes.host import is_node_class
 from raycons.lab.variants.links import check_milliseconds, one_way_delays, table_labels, table_size
 from raycons.lab.variants.rules import check_variant
-from raycons.numeric import real_number, whole_number
+from raycons.util.formatting import brief
+from raycons.util.numeric import real_number, whole_number
 
 Parse = Callable[[Any], Any]  # returns a plain, hashable value; a ValueError says what it expects
 

@@ -13,7 +13,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raycons.cluster.settings import check_seconds
 from raycons.config import PROTOCOLS, WITH_A_LOG
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import BadArgument
@@ -39,7 +38,8 @@ from raycons.lab.report.formatting import roles_text
 from raycons.lab.variants.links import Links, one_way_delays, table_size
 from raycons.lab.variants.replicas import replica_factory
 from raycons.lab.variants.runner import with_runner
-from raycons.member.monitoring.trace_recorder import member_label
+from raycons.runtime.cluster.settings import check_seconds
+from raycons.runtime.member.monitoring.trace_recorder import member_label
 
 OPTIONS = {
     "backend": "ray",

@@ -16,7 +16,6 @@ from typing import Any, Literal, TypeVar
 import uvloop
 from rich.console import Console
 
-from raycons.cluster.runtime.connecting import check_not_in_worker, join_or_start_ray
 from raycons.config import Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.lab.bench.harness.arena import join_ray_and_await_nodes
@@ -31,6 +30,7 @@ from raycons.lab.bench.suite.runner import begin_suite, missing_rounds
 from raycons.lab.grids.planning import plan_grid
 from raycons.lab.grids.results import Results
 from raycons.lab.grids.simulated import simulate_rounds
+from raycons.runtime.cluster.ray_connection.connecting import check_not_in_worker, join_or_start_ray
 
 T = TypeVar("T")
 

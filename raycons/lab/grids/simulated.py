@@ -39,7 +39,7 @@ from raycons.lab.bench.suite.runner import Measurement, run_rounds
 from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.experiment import Experiment
 from raycons.lab.experiments.simulated import SimulatedBackend
-from raycons.member.monitoring.trace_recorder import member_label
+from raycons.runtime.member.monitoring.trace_recorder import member_label
 
 SLICE_S = 0.02  # an interrupt takes effect after this much virtual time
 DRAIN_S = 5.0  # as on Ray, operations that are in flight after this time are unanswered

@@ -26,7 +26,7 @@ from raycons.lab.nodes.mistakes import Line, NodeError, check_handler, storm_err
 from raycons.lab.nodes.node import Node
 from raycons.lab.nodes.request import OPERATIONS, Request
 from raycons.lab.nodes.values import are_frozen, copy_value, format_call
-from raycons.numeric import real_number
+from raycons.util.numeric import real_number
 
 MAX_SENDS = 10_000  # by one call of a handler
 SAMPLED_SENDS = 61  # one in so many notes its line of code, for the report of a storm

@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 from weakref import WeakValueDictionary
 
-from raycons.formatting import shortened
 from raycons.lab.nodes.copies import CopyMonitor, differ
 from raycons.lab.nodes.mistakes import NodeError
 from raycons.lab.nodes.values import (
@@ -27,6 +26,7 @@ from raycons.lab.nodes.values import (
     parts_of,
     rebuild,
 )
+from raycons.util.formatting import shortened
 
 Key = str | int  # the name of a field, or the number of an inner container
 Change = tuple[Key, str, tuple[Any, ...]]  # with a method and its arguments

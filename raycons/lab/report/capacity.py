@@ -9,7 +9,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from raycons.charts.plot import Point
-from raycons.formatting import format_number
 from raycons.lab.bench.suite.records import AUTO, Case, Result
 from raycons.lab.bench.suite.statistics import is_sustained
 from raycons.lab.report.curves import line_pictures
@@ -17,6 +16,7 @@ from raycons.lab.report.formatting import format_parameter, heading, title_text
 from raycons.lab.report.lower_bounds import bound_mark
 from raycons.lab.report.parts import Picture
 from raycons.lab.report.searches import THROUGHPUT, highest_rate, sustains
+from raycons.util.formatting import format_number
 
 OFFERED = "offered_per_second"
 

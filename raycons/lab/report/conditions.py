@@ -5,12 +5,12 @@ from __future__ import annotations
 import statistics
 from collections.abc import Iterator, Sequence
 
-from raycons.formatting import format_bytes, format_number
 from raycons.lab.bench.suite.records import NodeUse, Result
 from raycons.lab.report.formatting import with_spread
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.parts import Table
 from raycons.lab.report.searches import is_search
+from raycons.util.formatting import format_bytes, format_number
 
 MAX_OTHER_LOAD_PERCENT = 25.0  # Ray and the kernel alone take about 10 % of two cores
 MAX_DISTURBED_SHARE = 0.2  # of the rounds; medians absorb a few

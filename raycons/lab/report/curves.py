@@ -9,7 +9,6 @@ from typing import NamedTuple
 import numpy as np
 
 from raycons.charts.plot import MAX_SERIES, Line, Point, bars, legend_mark, plot
-from raycons.formatting import format_short
 from raycons.lab.bench.suite.records import Case, Result, Samples
 from raycons.lab.report.formatting import (
     Value,
@@ -23,6 +22,7 @@ from raycons.lab.report.lower_bounds import AT_LEAST, is_lower_bound
 from raycons.lab.report.noise import figure_spread
 from raycons.lab.report.parts import LegendEntry, Picture
 from raycons.lab.report.searches import THROUGHPUT, common_rate_text
+from raycons.util.formatting import format_short
 
 CDF_STEPS = 120  # the points of a line; more would be invisible
 MAX_BARS = 12  # in a picture

@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from raycons.formatting import format_number
 from raycons.lab.bench.suite.records import Result
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.lower_bounds import are_comparable
 from raycons.lab.report.overview import Column, Row, axes, compared, coordinates
 from raycons.lab.report.paired import MARGIN, MIN_PAIRS, are_interleaved, direction, paired_values
 from raycons.lab.report.searches import THROUGHPUT, common_rate_text, is_search
+from raycons.util.formatting import format_number
 
 METHOD = (
     "Each line changes one axis; a range covers the values of the other axes. Cases whose rounds "

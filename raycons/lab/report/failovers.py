@@ -9,7 +9,6 @@ import numpy as np
 import numpy.typing as npt
 
 from raycons.charts.plot import Line, Point, legend_mark, plot, stacked_bars
-from raycons.formatting import format_number, format_short
 from raycons.lab.bench.suite.records import Result, Samples
 from raycons.lab.report.curves import (
     MAX_BARS,
@@ -22,6 +21,7 @@ from raycons.lab.report.curves import (
 )
 from raycons.lab.report.formatting import common_and_distinct, format_parameters
 from raycons.lab.report.parts import LegendEntry, Picture, Table
+from raycons.util.formatting import format_number, format_short
 
 AllSamples = Mapping[str, Mapping[str, Samples]]
 Edges = npt.NDArray[np.floating[Any]]  # the limits of the steps of a histogram

@@ -9,11 +9,11 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from raycons.formatting import format_bytes, format_number
 from raycons.lab.bench.suite.records import AUTO, PER_CLIENT, PER_PROCESS, Case, Result
 from raycons.lab.report.lower_bounds import AT_LEAST, is_lower_bound
 from raycons.lab.report.noise import Spread, figure_spread, spread
 from raycons.lab.report.searches import THROUGHPUT, common_rate_text
+from raycons.util.formatting import format_bytes, format_number
 
 Value = str | int | float
 

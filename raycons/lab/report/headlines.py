@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from raycons.formatting import format_number, format_short
 from raycons.lab.bench.options import PROFILES
 from raycons.lab.bench.suite.records import PER_CLIENT, CheckResult, Family, Result
 from raycons.lab.report.curves import varying_only
@@ -15,6 +14,7 @@ from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.lower_bounds import AT_LEAST, is_lower_bound
 from raycons.lab.report.peers import OWN_PREFIX, Ratio, ratios
 from raycons.lab.report.searches import THROUGHPUT
+from raycons.util.formatting import format_number, format_short
 
 VARIED = ("clients", "operation", "read_share")  # loads of the headlines may differ in these
 

@@ -9,7 +9,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from raycons.charts.plot import MAX_SERIES
-from raycons.formatting import format_number
 from raycons.lab.bench.suite.records import Case, Result
 from raycons.lab.report.capacity import Curve, curve_pictures, curves
 from raycons.lab.report.conditions import disks, leaders, round_settings
@@ -33,6 +32,7 @@ from raycons.lab.report.peers import OWN_PREFIX
 from raycons.lab.report.searches import THROUGHPUT, is_search
 from raycons.lab.report.text import SIMULATION
 from raycons.lab.report.trends import trend_pictures, trends
+from raycons.util.formatting import format_number
 
 OTHERS = "Other results"  # the title of `Highlights.others`
 

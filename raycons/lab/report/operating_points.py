@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 
-from raycons.formatting import format_number
 from raycons.lab.bench.suite.records import CONFIRMATION_FACTOR
 from raycons.lab.bench.suite.statistics import is_sustained
 from raycons.lab.report.capacity import Curve, Load
@@ -13,6 +12,7 @@ from raycons.lab.report.formatting import format_parameter
 from raycons.lab.report.headlines import Headline, clients_suffix
 from raycons.lab.report.lower_bounds import bound_mark
 from raycons.lab.report.searches import THROUGHPUT, is_search
+from raycons.util.formatting import format_number
 
 BOUND = "max_p99_ms"
 MAX_GAP = 2  # the ratio of the first rate that was too high to the last one that was not

@@ -8,13 +8,13 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.charts.plot import Point, bars
-from raycons.formatting import format_short
 from raycons.lab.bench.suite.records import Result
 from raycons.lab.report.formatting import MORE_IS_BETTER, format_parameters, split_unit, title_text
 from raycons.lab.report.lower_bounds import is_lower_bound
 from raycons.lab.report.noise import Spread, spread
 from raycons.lab.report.paired import are_interleaved
 from raycons.lab.report.parts import Picture
+from raycons.util.formatting import format_short
 
 OWN_PREFIX = "raycons"  # the prefix of raycons's own variants among the systems
 # The parameters that must be equal to compare systems; replication and storage may differ.

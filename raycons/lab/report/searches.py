@@ -11,9 +11,9 @@ from statistics import median_low
 
 from msgspec.structs import replace
 
-from raycons.formatting import format_number
 from raycons.lab.bench.suite.records import RateStep, Result, Round
 from raycons.lab.bench.suite.statistics import is_sustained
+from raycons.util.formatting import format_number
 
 THROUGHPUT = "operations_per_second"
 COMMON_RATE = "common_rate"  # the figure that `at_common_rate` adds

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raycons.cluster.supervision.slow_disks import ENOUGH
 from raycons.config import RaftSettings
-from raycons.formatting import format_bytes, format_number
 from raycons.lab.bench.suite.records import CONFIRMATION_FACTOR, Environment
 from raycons.lab.report.conditions import hardware, network_rtt_ms, placement, store_disks
 from raycons.lab.report.loading import OLD_METHOD, LoadedSuite
 from raycons.lab.report.parts import Table
+from raycons.runtime.cluster.supervision.slow_disks import ENOUGH
+from raycons.util.formatting import format_bytes, format_number
 
 ROUNDS = (
     "Each case is measured in several rounds. Where those alternate with the other cases, a "

@@ -22,7 +22,7 @@ from raycons.lab.report.peers import OWN_PREFIX
 from raycons.lab.report.regressions import changes
 from raycons.lab.report.rows import FAILOVER_COLUMNS
 from raycons.lab.report.searches import THROUGHPUT
-from raycons.numeric import real_number
+from raycons.util.numeric import real_number
 
 MAIN_METRICS = (THROUGHPUT, "p50_ms", "failover_ms")
 MISSING = "not measured"

@@ -16,10 +16,10 @@ from typing import Any, NamedTuple
 
 from raycons.consensus.paxos.caspaxos import acceptor, proposer, rounds, window
 from raycons.consensus.paxos.multipaxos import proxy
-from raycons.member.caspaxos import backlog, bundles, read_pacing, register_storage, service
-from raycons.member.serving import command_pacing, pacing
-from raycons.member.serving.pending_polls import PendingPolls
-from raycons.member.serving.send_window import SendWindow
+from raycons.runtime.member.caspaxos import backlog, bundles, read_pacing, register_storage, service
+from raycons.runtime.member.serving import command_pacing, pacing
+from raycons.runtime.member.serving.pending_polls import PendingPolls
+from raycons.runtime.member.serving.send_window import SendWindow
 
 SHARE_OF_LIMITS = 0.8  # the probability that such a seed lowers a given limit
 

@@ -16,7 +16,7 @@ import msgspec
 
 from raycons.errors import BadArgument
 from raycons.lab.simulation.protocols import simulator_for
-from raycons.system.python import PYTHON, with_path
+from raycons.runtime.system.python import PYTHON, with_path
 
 HASH_SEEDS = ("1", "2")
 

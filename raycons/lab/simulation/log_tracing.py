@@ -10,7 +10,7 @@ from raycons.charts.events import Kind
 from raycons.consensus.contract import Entry, Term
 from raycons.consensus.paxos.multipaxos.slots import Slots
 from raycons.consensus.quorum import Index
-from raycons.member.monitoring.trace_recorder import TraceRecorder
+from raycons.runtime.member.monitoring.trace_recorder import TraceRecorder
 from raycons.trace.logs import encode_runs
 
 MAX_RUNS = 32  # the newest; the player has room for fewer entries than that

@@ -41,12 +41,12 @@ from raycons.lab.simulation.processes.read_levels import RevisionTimeline, Sessi
 from raycons.lab.simulation.rare_events import COUNTED_REASONS
 from raycons.lab.simulation.scenario import Scenario, draw_seed
 from raycons.lab.simulation.world import Violation, World
-from raycons.machines.contract import VERSION, Machine, State
-from raycons.machines.kv.commands import Operation
-from raycons.machines.kv.machine import KeyValueMachine
-from raycons.machines.sessions import SessionTable
-from raycons.member.protocol import GetStatus, StatusReply
-from raycons.member.storage.state import WriteBehindState
+from raycons.runtime.member.protocol import GetStatus, StatusReply
+from raycons.runtime.member.storage.state import WriteBehindState
+from raycons.runtime.state_machines.contract import VERSION, Machine, State
+from raycons.runtime.state_machines.kv.commands import Operation
+from raycons.runtime.state_machines.kv.machine import KeyValueMachine
+from raycons.runtime.state_machines.sessions import SessionTable
 
 # A missing entry may need a message, a sync and an answer of its own, if the settings say so.
 ENTRY_S = 0.03

@@ -12,8 +12,6 @@ from random import Random
 import msgspec
 from msgspec.structs import replace
 
-from raycons.client.settings import ClientSettings
-from raycons.cluster.settings import LEASE_S, WINDOW
 from raycons.config import MemberSettings, RaftSettings, RegisterSettings, Roles
 from raycons.lab.simulation.byte_limits import draw_byte_limits
 from raycons.lab.simulation.checks.quorums import KINDS, Kind
@@ -22,7 +20,9 @@ from raycons.lab.simulation.environment.network import NetworkConditions
 from raycons.lab.simulation.nemesis.buggify import MULTIPAXOS_BENDS, MULTIPAXOS_POINTS, draw_rates
 from raycons.lab.simulation.processes.read_levels import ReadLevelShares, draw_levels
 from raycons.lab.simulation.world import World
-from raycons.machines.kv.settings import KeyValueSettings
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.cluster.settings import LEASE_S, WINDOW
+from raycons.runtime.state_machines.kv.settings import KeyValueSettings
 
 # The kinds of faults, with the highest rate (per virtual second) that a seed may draw.
 FAULTS: dict[str, float] = {

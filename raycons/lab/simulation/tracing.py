@@ -16,7 +16,7 @@ from raycons.lab.simulation.environment.network import EndpointId, Network
 from raycons.lab.simulation.log_tracing import LogTracer
 from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.world import World
-from raycons.member.monitoring.trace_recorder import TraceRecorder, member_label
+from raycons.runtime.member.monitoring.trace_recorder import TraceRecorder, member_label
 from raycons.trace import spans
 
 TRACED_METHODS = (

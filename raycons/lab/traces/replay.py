@@ -6,7 +6,7 @@ from raycons.charts.events import Event, Kind
 from raycons.lab.simulation.protocols import GroupRun, simulator_for
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.tracing import GroupTracer
-from raycons.member.monitoring.trace_recorder import separate_roles
+from raycons.runtime.member.monitoring.trace_recorder import separate_roles
 from raycons.trace.pairing import merge_histories
 from raycons.trace.trace import Trace
 

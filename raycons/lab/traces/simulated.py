@@ -18,9 +18,9 @@ from raycons.lab.experiments.simulated import SimulatedBackend
 from raycons.lab.experiments.spec import ExperimentSpec, experiment_spec
 from raycons.lab.experiments.workload import Workload
 from raycons.lab.simulation.environment.network import NetworkConditions
-from raycons.member.monitoring.trace_recorder import member_label
-from raycons.numeric import real_number, whole_number
+from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.trace.trace import Trace
+from raycons.util.numeric import real_number, whole_number
 
 PROTOCOLS = ("raft", "multipaxos")
 MAX_REPLICAS = 9

@@ -9,8 +9,8 @@ from functools import partial
 from random import Random
 
 from raycons.lab.variants.links import Link, Links
-from raycons.member.clock import boottime
-from raycons.member.shell import TIMER_GRAIN_S
+from raycons.runtime.member.clock import boottime
+from raycons.runtime.member.shell import TIMER_GRAIN_S
 
 MAX_IN_FLIGHT = 10_000  # delayed messages on one link; like a router, it drops further ones
 

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import BadArgument
-from raycons.member.monitoring.trace_recorder import member_label
-from raycons.numeric import real_number
+from raycons.runtime.member.monitoring.trace_recorder import member_label
+from raycons.util.numeric import real_number
 
 Link = tuple[ReplicaId, ReplicaId]  # sender, receiver
 # In milliseconds; also an array or a DataFrame.

@@ -9,7 +9,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raycons.cluster.settings import ClusterSettings
 from raycons.config import RaftSettings
 from raycons.consensus.common.election_timer import ElectionTimer
 from raycons.consensus.common.state import ReplicaState
@@ -33,9 +32,10 @@ from raycons.lab.variants.rules import (
     overrides,
     public_methods,
 )
-from raycons.member.monitoring.trace_recorder import member_label
-from raycons.member.protocols import MakeReplica
-from raycons.numeric import real_number
+from raycons.runtime.cluster.settings import ClusterSettings
+from raycons.runtime.member.monitoring.trace_recorder import member_label
+from raycons.runtime.member.protocols import MakeReplica
+from raycons.util.numeric import real_number
 
 PAXOS_QUORUMS = ("is_prepare_quorum", "is_accept_quorum")
 

@@ -16,14 +16,14 @@ from typing import Any
 import cloudpickle  # type: ignore[import-untyped]
 from msgspec.structs import replace
 
-from raycons.cluster.settings import ClusterSettings
 from raycons.errors import BadArgument
 from raycons.lab.variants.emulator import LinkEmulator
 from raycons.lab.variants.links import Links
-from raycons.member.protocols import MakeReplica
-from raycons.member.shell import EngineRunner, unbundled
-from raycons.transport.contract import Greeting, PeerId
-from raycons.transport.network_filter import FilterDirection, NetworkFilter
+from raycons.runtime.cluster.settings import ClusterSettings
+from raycons.runtime.member.protocols import MakeReplica
+from raycons.runtime.member.shell import EngineRunner, unbundled
+from raycons.runtime.transport.contract import Greeting, PeerId
+from raycons.runtime.transport.network_filter import FilterDirection, NetworkFilter
 
 MessageCounts = Counter[tuple[PeerId, PeerId, str]]  # by sender, receiver and type
 

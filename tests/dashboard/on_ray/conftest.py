@@ -7,10 +7,10 @@ from collections.abc import Iterator
 import pytest
 
 from raycons import Cluster
-from raycons.cluster.runtime.heads import joined_head
+from raycons.runtime.cluster.ray_connection.heads import joined_head
 from tests.browser import Browser
-from tests.cluster.cluster_factory import ClusterFactory
 from tests.dashboard.served import Served
+from tests.runtime.cluster.cluster_factory import ClusterFactory
 
 
 @pytest.fixture(scope="package")

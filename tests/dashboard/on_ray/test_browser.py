@@ -16,10 +16,10 @@ from raycons import Cluster
 from raycons.dashboard.cache import FRESH_S
 from raycons.dashboard.formatting import url
 from tests.browser import Browser, needs_browser
-from tests.cluster.cluster_factory import is_healthy
 from tests.dashboard.samples import MARKUP
 from tests.dashboard.served import Served
-from tests.shards.files import write_ids
+from tests.features.jobs.map_batches.files import write_ids
+from tests.runtime.cluster.cluster_factory import is_healthy
 from tests.waiting import eventually
 
 pytestmark = needs_browser

@@ -9,14 +9,14 @@ from typing import Any
 
 import raycons
 from raycons import Cluster
-from raycons.cluster.runtime.heads import joined_head
 from raycons.dashboard.listings import ROWS
-from raycons.error_groups import group_id
+from raycons.runtime.cluster.ray_connection.heads import joined_head
+from raycons.util.error_groups import group_id
 from tests.browser import Browser, needs_browser
 from tests.dashboard.on_ray.test_browser import click, shows, text, until
 from tests.dashboard.samples import MARKUP
 from tests.dashboard.served import Served
-from tests.shards.files import write_ids
+from tests.features.jobs.map_batches.files import write_ids
 
 pytestmark = needs_browser
 

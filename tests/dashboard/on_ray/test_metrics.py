@@ -10,8 +10,8 @@ from functools import partial
 import pytest
 
 from raycons import Cluster, RetryAfter
-from tests.api.test_work_metrics import RULES
-from tests.cluster.test_metrics import NAMES, published
+from tests.features.api.test_work_metrics import RULES
+from tests.runtime.cluster.test_metrics import NAMES, published
 from tests.waiting import eventually
 
 

@@ -16,18 +16,18 @@ from IPython.display import DisplayHandle
 
 import raycons
 from raycons import Cluster, aio
-from raycons.cluster.runtime.heads import joined_head
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import new_transaction
 from raycons.dashboard.attention import ARCHIVE_LAG_S
 from raycons.dashboard.listings import ITEMS, ROWS
-from raycons.databases.records import TransactionRecords
-from tests.archive.on_ray.losses import away
-from tests.cluster.cluster_factory import ClusterFactory
-from tests.cluster.test_metrics import published
+from raycons.features.transactions.records import TransactionRecords
+from raycons.runtime.cluster.ray_connection.heads import joined_head
 from tests.dashboard.served import Served
 from tests.dashboard.test_values import MakesDirectory
-from tests.etcd.certificates import Authority
+from tests.features.archive.on_ray.losses import away
+from tests.features.etcd.certificates import Authority
+from tests.runtime.cluster.cluster_factory import ClusterFactory
+from tests.runtime.cluster.test_metrics import published
 from tests.waiting import eventually
 
 

@@ -12,7 +12,7 @@ from raycons.cli import main
 from raycons.lab.bench import runs
 from raycons.lab.bench.availability import failover, partition
 from raycons.lab.bench.keys import reading
-from tests.cluster.cluster_factory import ClusterFactory
+from tests.runtime.cluster.cluster_factory import ClusterFactory
 
 Bench = Callable[..., Any]
 BRIEFLY = ("--clients", "2", "--seconds", "1.5")

@@ -7,11 +7,11 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from raycons.client.settings import ClientSettings
-from raycons.cluster import connection
-from raycons.cluster.settings import Protocol
 from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.harness.connections import MAX_OPENING, open_connections
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.cluster import connection
+from raycons.runtime.cluster.settings import Protocol
 
 
 @pytest.mark.usefixtures("ray_session")

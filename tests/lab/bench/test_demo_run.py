@@ -12,15 +12,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from raycons.client.shell import AsyncClient
-from raycons.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv
 from raycons.lab.bench.demo import run
 from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.chaos.proofs import Proof
 from raycons.lab.report.headlines import completeness
 from raycons.lab.report.loading import read
-from tests.client.cluster import ADDRESSES, Cluster
+from raycons.runtime.client.shell import AsyncClient
 from tests.lab.report.suites import ENVIRONMENT
+from tests.runtime.client.cluster import ADDRESSES, Cluster
 
 
 class Handle:

@@ -14,7 +14,7 @@ from raycons.lab.bench.suite.environment import (
     measure_sync_ms,
     revision,
 )
-from raycons.system.own import processor
+from raycons.runtime.system.own import processor
 
 
 @pytest.mark.usefixtures("processes")

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 import ray
 
-from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
 from raycons.lab.chaos.target import ClusterUnderTest
+from raycons.runtime.cluster.settings import ClusterSettings
+from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus
 
 
 class Leaderless:

@@ -8,9 +8,9 @@ import contextlib
 import pytest
 import ray
 
-from raycons.cluster.eligibility import SCALED, SPOT
 from raycons.errors import BadArgument, ClusterError
 from raycons.lab.bench.harness import hosts
+from raycons.runtime.cluster.eligibility import SCALED, SPOT
 
 
 @pytest.fixture(autouse=True)

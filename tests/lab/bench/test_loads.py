@@ -12,7 +12,7 @@ import pytest
 import uvloop
 
 from raycons.config import Roles
-from raycons.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.dispatch import measurement_dispatcher
 from raycons.lab.bench.suite.environment import describe_environment

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.lab.bench.availability.phases import Interruption, split_into_phases
 from raycons.lab.bench.harness.clocks import Alignment
 from raycons.lab.bench.measures import Phases
-from raycons.member.monitoring.report import RoleChange
+from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus
+from raycons.runtime.member.monitoring.report import RoleChange
 
 OUTAGE = Interruption(10.0, 10.5)
 LOST = 1

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from raycons.cluster.runtime.isolation import isolated
 from raycons.lab.bench.harness import scratch, store_folders
-from raycons.store import filesystem
-from raycons.system.disks import Mount
+from raycons.runtime.cluster.ray_connection.isolation import isolated
+from raycons.runtime.store import filesystem
+from raycons.runtime.system.disks import Mount
 
 MOUNTS = """\
 /dev/sda1 / ext4 rw 0 0

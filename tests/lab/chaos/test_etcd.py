@@ -11,9 +11,8 @@ from typing import Any
 
 import pytest
 
-from raycons.cluster.settings import ClusterSettings
 from raycons.errors import BadArgument, OutcomeUnknown
-from raycons.etcd.schema import Message
+from raycons.features.etcd.schema import Message
 from raycons.lab.chaos.etcd_client import EtcdClient
 from raycons.lab.chaos.etcd_ledger import CLAIM, EtcdLedger
 from raycons.lab.chaos.kinds import select_kinds
@@ -21,11 +20,12 @@ from raycons.lab.chaos.ledger import REFUSED, UNKNOWN
 from raycons.lab.chaos.proofs import Proof
 from raycons.lab.chaos.recorded_clients import RecordedClients
 from raycons.lab.chaos.run import ChaosPlan
+from raycons.runtime.cluster.settings import ClusterSettings
 from tests.cli.sandbox import Sandbox
-from tests.cluster.cluster_factory import ClusterFactory
-from tests.cluster.etcd_http import free_port
-from tests.etcd.gateway_cluster import GatewayCluster, gateway_cluster
+from tests.features.etcd.gateway_cluster import GatewayCluster, gateway_cluster
 from tests.lab.chaos.test_run import unleashed
+from tests.runtime.cluster.cluster_factory import ClusterFactory
+from tests.runtime.cluster.etcd_http import free_port
 
 NO_CLUSTER: Any = None  # these writers do not use the handle
 

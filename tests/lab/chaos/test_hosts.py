@@ -16,14 +16,14 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.cluster.settings import ClusterSettings
 from raycons.errors import BadArgument, ClusterError
 from raycons.lab.chaos.hosts import HostPartition
 from raycons.lab.chaos.kinds import create_fault, select_kinds
 from raycons.lab.chaos.namespaces import BOTH_WAYS, SUBNET_6, Chain, Namespaces, missing_requirement
 from raycons.lab.chaos.schedule import PlannedFault
-from raycons.system.processes import has_ended
-from raycons.transport.ports import listen_on_first_free, wildcard_host
+from raycons.runtime.cluster.settings import ClusterSettings
+from raycons.runtime.system.processes import has_ended
+from raycons.runtime.transport.ports import listen_on_first_free, wildcard_host
 from tests.cli.sandbox import Sandbox
 from tests.lab.chaos.test_rounds import status
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from raycons.cluster.settings import ClusterSettings
 from raycons.errors import ChangeInProgress, NoSuchMember, OutcomeUnknown, Unavailable
 from raycons.lab.chaos import membership
 from raycons.lab.chaos.membership import LeadershipTransfer, MembershipChurn
+from raycons.runtime.cluster.settings import ClusterSettings
 
 
 class FakeCluster:

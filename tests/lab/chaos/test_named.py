@@ -10,8 +10,8 @@ import sys
 import pytest
 import ray
 
-from tests.cluster.cluster_factory import ClusterFactory, is_healthy
 from tests.recording import Recordings
+from tests.runtime.cluster.cluster_factory import ClusterFactory, is_healthy
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(180)

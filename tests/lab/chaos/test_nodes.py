@@ -12,13 +12,13 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.cluster.settings import ClusterSettings
 from raycons.errors import BadArgument, Unavailable
 from raycons.lab.chaos import gcs
 from raycons.lab.chaos.gcs import GcsOutage
 from raycons.lab.chaos.kinds import create_fault, select_kinds
 from raycons.lab.chaos.nodes import NodeReplacement, Reboot
 from raycons.lab.chaos.schedule import PlannedFault
+from raycons.runtime.cluster.settings import ClusterSettings
 from tests.cli.sandbox import Sandbox
 from tests.lab.chaos.test_rounds import status
 

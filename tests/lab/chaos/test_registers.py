@@ -9,7 +9,6 @@ import msgspec
 import pytest
 
 from raycons import aio
-from raycons.client.shell import AsyncClient
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.consensus.quorum import Flexible, Majority
 from raycons.lab.chaos import run
@@ -19,7 +18,8 @@ from raycons.lab.chaos.registers import CLAIM, disagreements, tally_proof
 from raycons.lab.chaos.report import ChaosReport
 from raycons.lab.chaos.run import ChaosPlan, run_chaos
 from raycons.lab.chaos.target import ClusterUnderTest
-from tests.cluster.cluster_factory import ClusterFactory
+from raycons.runtime.client.shell import AsyncClient
+from tests.runtime.cluster.cluster_factory import ClusterFactory
 
 OLD, NEW = Ballot(1, 1, 7), Ballot(2, 3, 7)
 

@@ -9,8 +9,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.config import Roles
 from raycons.errors import BadArgument, Unavailable
 from raycons.lab.chaos import kinds, rounds
@@ -23,6 +21,8 @@ from raycons.lab.chaos.rounds import Nemesis
 from raycons.lab.chaos.schedule import PlannedFault, Round
 from raycons.lab.chaos.target import running_members
 from raycons.lab.chaos.timeline import Timeline
+from raycons.runtime.cluster.settings import ClusterSettings
+from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus
 
 PAIR = Round(
     (PlannedFault("kill", True, 0.5), PlannedFault("deaf", True, 0.5)), hold_s=0.0, rest_s=0.0

@@ -22,7 +22,7 @@ from raycons.lab.chaos.workloads.maps import MapWorkload
 from raycons.lab.chaos.workloads.queues import QueueWorkload
 from raycons.verify import read_history
 from raycons.verify.history import KEY_VALUE_OPERATIONS
-from tests.cluster.cluster_factory import ClusterFactory
+from tests.runtime.cluster.cluster_factory import ClusterFactory
 
 pytestmark = pytest.mark.timeout(180)
 

@@ -7,11 +7,11 @@ from random import Random
 from typing import Any, NamedTuple
 
 from raycons import Roles
-from raycons.client.settings import ClientSettings
 from raycons.config import RaftSettings
 from raycons.consensus.common.election_timer import FIRST_FOLLOWER_TIMEOUTS, leader_timeout_s
 from raycons.consensus.paxos.multipaxos.delegation import PATIENCE
 from raycons.lab import Experiment
+from raycons.runtime.client.settings import ClientSettings
 
 RTT_MS = 4
 RATE = 100  # several operations between two heartbeats

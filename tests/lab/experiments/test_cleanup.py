@@ -14,7 +14,7 @@ import pytest
 from raycons.lab import Experiment
 from raycons.lab.experiments import on_ray, ray_base
 from raycons.lab.experiments.ray_member import RayMember
-from raycons.system.processes import has_ended
+from raycons.runtime.system.processes import has_ended
 
 pytestmark = pytest.mark.usefixtures("ray_session")
 

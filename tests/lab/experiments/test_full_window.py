@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from raycons import Roles
-from raycons.cluster import settings
 from raycons.lab import Experiment
+from raycons.runtime.cluster import settings
 
 RTT_MS = 80
 SECONDS = 1.2

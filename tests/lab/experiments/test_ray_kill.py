@@ -10,7 +10,7 @@ import ray
 import raycons
 from raycons.charts.events import Kind
 from raycons.lab import Experiment, Node
-from tests.cluster.test_actor_reprs import shown_by_ray
+from tests.runtime.cluster.test_actor_reprs import shown_by_ray
 
 from .test_both_backends import serve, until
 

@@ -8,7 +8,7 @@ import pytest
 
 from raycons.lab import Experiment
 from raycons.lab.experiments.membership import MembershipChange
-from raycons.member.engine import Engine
+from raycons.runtime.member.engine import Engine
 
 TIMEOUT_MS, RTT_MS = 1500, 20
 

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raycons.cluster.supervision.creation import initial_configuration
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.raft.replica import RaftReplica
 from raycons.lab import Experiment
 from raycons.lab.experiments import simulated
+from raycons.runtime.cluster.supervision.creation import initial_configuration
 from tools.behavior import PROTOCOLS, Case, inject, measure, read_table
 
 pytestmark = pytest.mark.slow

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from raycons import lab
-from raycons.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv
 from raycons.lab.bench.suite.loads import clusters
 from raycons.lab.chaos.target import ClusterUnderTest
-from raycons.system import own
+from raycons.runtime.system import own
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.usefixtures("ray_session")]
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.test_nodes import started, told_by
+from tests.runtime.cluster.test_nodes import started, told_by
 
 PROGRAM = """
 import asyncio, socket, time

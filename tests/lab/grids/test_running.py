@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 
 from raycons import lab
-from raycons.cluster.naming import running_clusters
-from raycons.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
 from raycons.lab.bench.harness import workload
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.loads.clusters import LoadRunner
 from raycons.lab.bench.suite.setups import Setup
+from raycons.runtime.cluster.naming import running_clusters
 
 pytestmark = pytest.mark.usefixtures("ray_session")
 

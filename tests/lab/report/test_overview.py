@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from rich.console import Console
 
 from raycons.cli.bench.suite_output import render_summary
-from raycons.formatting import format_number
 from raycons.lab.bench.suite.elections.cases import election_case
 from raycons.lab.bench.suite.nodes import node_use
 from raycons.lab.bench.suite.plan import Plan
@@ -23,6 +22,7 @@ from raycons.lab.report.headlines import headlines
 from raycons.lab.report.loading import read
 from raycons.lab.report.overview import overview
 from raycons.lab.report.sections import sections
+from raycons.util.formatting import format_number
 from tests.lab.report.suites import IDLE_NODE, SuiteBuilder, fill_plan
 from tests.lab.report.test_report import written
 

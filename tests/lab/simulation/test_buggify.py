@@ -6,7 +6,6 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
-from raycons.buggify import buggify_points
 from raycons.cli.tools.simulate import command
 from raycons.consensus.paxos.multipaxos.leader import Leader as PaxosLeader
 from raycons.consensus.raft.leader import Leader
@@ -22,6 +21,7 @@ from raycons.lab.simulation.rare_events import RAFT_EVENTS, never_reached
 from raycons.lab.simulation.run import LogRun
 from raycons.lab.simulation.scenario import draw, draw_seed
 from raycons.lab.simulation.world import World
+from raycons.util.buggify import buggify_points
 
 
 def bent_run(seed: int, bends: dict[str, float], protocol: str = "raft") -> LogRun:

@@ -14,7 +14,7 @@ from raycons.lab.simulation.campaign import simulate
 from raycons.lab.simulation.caspaxos import rare_events as rare_registers
 from raycons.lab.simulation.protocols import GROUP_PROTOCOLS, simulator_for
 from raycons.lab.simulation.scenario import Scenario
-from raycons.member.serving import command_pacing, pacing
+from raycons.runtime.member.serving import command_pacing, pacing
 
 
 def lower_limits(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from raycons.lab.simulation.environment.network import Network
 from raycons.lab.simulation.mutants.lock_scenarios import contended_locks
 from raycons.lab.simulation.scenario import draw, draw_seed
 from raycons.lab.simulation.world import Violation, World
-from raycons.machines.kv.coordination import (
+from raycons.runtime.state_machines.kv.coordination import (
     Claim,
     ClaimState,
     GrantLease,
@@ -19,7 +19,7 @@ from raycons.machines.kv.coordination import (
     Revoked,
     RevokeLease,
 )
-from raycons.machines.kv.formats import Coordination
+from raycons.runtime.state_machines.kv.formats import Coordination
 from tests.lab.simulation.test_oracle import command, encode
 
 OWNER = -101

@@ -11,8 +11,8 @@ from raycons.lab.simulation.environment.disk import Disk
 from raycons.lab.simulation.environment.torn_writes import WrittenBatch, read_back
 from raycons.lab.simulation.mutants import find
 from raycons.lab.simulation.world import Violation, World
-from raycons.store import wal
-from raycons.store.contract import Batch, Space
+from raycons.runtime.store import wal
+from raycons.runtime.store.contract import Batch, Space
 
 SYNC_S = 0.001
 

@@ -28,7 +28,7 @@ def test_copies_and_strangers_come_and_are_refused() -> None:
 
 
 def test_nobody_joins_where_members_may_be_copied() -> None:
-    """Who never met a member takes a copy for it: `raycons.member.storage.peers` says so."""
+    """Who never met a member takes a copy for it: `runtime.member.storage.peers` says so."""
     scenarios = [draw(World(seed).random("scenario")) for seed in range(300)]
     with_impostors = [each for each in scenarios if "impostor" in each.rates]
     assert len(with_impostors) > 50

@@ -11,8 +11,8 @@ from raycons.lab.simulation.environment.clock import Clock
 from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.protocols import simulator_for
 from raycons.lab.simulation.world import Violation, World
-from raycons.machines.kv.commands import Put
-from raycons.machines.kv.coordination import PutAttached
+from raycons.runtime.state_machines.kv.commands import Put
+from raycons.runtime.state_machines.kv.coordination import PutAttached
 
 PROTOCOLS = ["raft", "multipaxos", "multipaxos-apart"]
 

@@ -10,8 +10,8 @@ from raycons.lab.simulation.checks.history import KEY_VALUE, HistoryChecker
 from raycons.lab.simulation.checks.oracle import Oracle
 from raycons.lab.simulation.checks.raft_invariants import RaftInvariants
 from raycons.lab.simulation.world import Violation
-from raycons.machines.contract import Command
-from raycons.machines.kv.commands import (
+from raycons.runtime.state_machines.contract import Command
+from raycons.runtime.state_machines.kv.commands import (
     Append,
     CompareAndSwap,
     Delete,
@@ -27,7 +27,7 @@ from raycons.machines.kv.commands import (
     Txn,
     TxnDone,
 )
-from raycons.machines.kv.settings import too_large_failure
+from raycons.runtime.state_machines.kv.settings import too_large_failure
 
 encode = msgspec.msgpack.Encoder().encode
 PAIR = KeyValue(b"k", b"one", 1, 1, 1)

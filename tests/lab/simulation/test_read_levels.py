@@ -7,8 +7,6 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from raycons.client.requests.core import StaleResult
-from raycons.client.requests.follower_reads import SESSION, StalenessBound
 from raycons.errors import OutcomeUnknown, Unavailable
 from raycons.lab.simulation.processes.read_levels import (
     ReadLevelShares,
@@ -18,8 +16,10 @@ from raycons.lab.simulation.processes.read_levels import (
 from raycons.lab.simulation.protocols import simulator_for
 from raycons.lab.simulation.scenario import draw_seed
 from raycons.lab.simulation.world import Violation
-from raycons.machines.kv.commands import PutDone, RangeDone
-from raycons.member.protocol import ReadLevel
+from raycons.runtime.client.requests.core import StaleResult
+from raycons.runtime.client.requests.follower_reads import SESSION, StalenessBound
+from raycons.runtime.member.protocol import ReadLevel
+from raycons.runtime.state_machines.kv.commands import PutDone, RangeDone
 
 
 def test_only_some_seeds_have_such_reads() -> None:

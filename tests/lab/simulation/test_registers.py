@@ -17,9 +17,9 @@ from raycons.lab.simulation.caspaxos.scenario import draw_register_scenario
 from raycons.lab.simulation.determinism import check_determinism
 from raycons.lab.simulation.mutants.register_scenarios import deleting_registers
 from raycons.lab.simulation.world import Violation
-from raycons.machines.kv.commands import Delete, DeleteDone, Put, PutDone
-from raycons.machines.register import RegisterRecord, Request, Session
-from raycons.member.caspaxos import backlog, read_pacing, service
+from raycons.runtime.member.caspaxos import backlog, read_pacing, service
+from raycons.runtime.state_machines.kv.commands import Delete, DeleteDone, Put, PutDone
+from raycons.runtime.state_machines.register import RegisterRecord, Request, Session
 from tests.lab.simulation.seeds import first_seed, replay
 from tests.scheduling import JOBS
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raycons.client.settings import ClientSettings
-from raycons.cluster.settings import LEASE_S, WINDOW
 from raycons.config import MemberSettings, RaftSettings, RegisterSettings
 from raycons.lab.simulation.protocols import GROUP_PROTOCOLS, simulator_for
 from raycons.lab.simulation.scenario import DEGRADATIONS, draw, draw_seed
 from raycons.lab.simulation.world import World
-from raycons.machines.kv.settings import KeyValueSettings
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.cluster.settings import LEASE_S, WINDOW
+from raycons.runtime.state_machines.kv.settings import KeyValueSettings
 
 
 def test_additions_to_scenarios_change_nothing_else_that_a_seed_draws() -> None:

@@ -8,8 +8,8 @@ import pytest
 
 from raycons.lab.simulation.checks.replica_states import RecordingState, StateChecker
 from raycons.lab.simulation.world import Violation
-from raycons.machines.contract import Command, Notify, State, Table
-from tests.machines.dict_state import DictState
+from raycons.runtime.state_machines.contract import Command, Notify, State, Table
+from tests.runtime.state_machines.dict_state import DictState
 
 
 class Applied(DictState):

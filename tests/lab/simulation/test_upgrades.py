@@ -15,8 +15,8 @@ from raycons.lab.simulation.processes import member_process
 from raycons.lab.simulation.run import LogRun
 from raycons.lab.simulation.scenario import draw
 from raycons.lab.simulation.world import World
-from raycons.machines.contract import VERSION
-from raycons.member.engine import Engine
+from raycons.runtime.member.engine import Engine
+from raycons.runtime.state_machines.contract import VERSION
 
 NEXT = VERSION + 1
 FAULTS = {"crash": 0.6, "partition": 0.2, "transfer": 0.3, "membership": 0.3, "pause": 0.2}

@@ -9,6 +9,7 @@
     window       limits the bytes of large values in flight
     collection   frees the space of deleted registers
 
-Rystsov, "CASPaxos: Replicated State Machines without logs" (2018). `raycons.machines.register`
-defines the content of a register, and what each request does to it.
+Rystsov, "CASPaxos: Replicated State Machines without logs" (2018).
+`raycons.runtime.state_machines.register` defines the content of a register, and what each request
+does to it.
 """

@@ -17,7 +17,8 @@ missing register means the same as a tombstone. All acceptors and proposers take
 down, or the configuration changes, the tombstones stay.
 
 What the register remembers about its clients is erased with it. Its stamp remains, as the minimum
-that each acceptor reports for registers that it does not have: see `raycons.machines.register`.
+that each acceptor reports for registers that it does not have: see
+`raycons.runtime.state_machines.register`.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ from raycons.consensus.paxos.caspaxos.messages import (
 from raycons.consensus.paxos.caspaxos.proposer import Proposer
 from raycons.consensus.paxos.messages import Ballot
 from raycons.consensus.quorum import ReplicaId
-from raycons.latency import LatencyEstimator
+from raycons.util.latency import LatencyEstimator
 
 COLLECTED_AT_ONCE = 256
 COLLECTION_RTTS = 5  # the round trips of a collection

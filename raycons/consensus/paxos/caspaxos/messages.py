@@ -10,7 +10,7 @@
     collector  --CarryOn-->    acceptors
 
     member     --Listing-->  acceptors   --Listed-->            a membership change is in progress:
-    member     --Inform-->   members     --Informed-->          see `raycons.member.caspaxos`
+    member     --Inform-->   members     --Informed-->          see `runtime.member.caspaxos`
     member     --Inherit-->  acceptors   --Inherited-->
     acceptor   --Elsewhere--> the sender of a message of another epoch
 
@@ -29,7 +29,8 @@ from raycons.consensus.paxos.messages import Ballot
 Key = bytes
 Epoch = int  # rises with every change of the configuration
 Age = int  # the age of a proposer; it rises before registers are erased
-Stamp = int  # orders what registers remember about clients; see `raycons.machines.register`
+# Orders what registers remember about clients; see `raycons.runtime.state_machines.register`.
+Stamp = int
 
 SMALL_BYTES = 16 * KIB  # larger values are subject to flow control
 

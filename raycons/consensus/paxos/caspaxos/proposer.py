@@ -19,7 +19,8 @@ several queries for one key may be in progress.
 
 These acceptors may have accepted the value in an earlier epoch, in which they were too few, for
 example because a voter has left since. It is chosen nevertheless: every later phase 1 asks one of
-them, and proposals of earlier epochs have lower ballots (see `raycons.member.caspaxos.copying`).
+them, and proposals of earlier epochs have lower ballots (see
+`raycons.runtime.member.caspaxos.copying`).
 
 Rules of this file:
 

@@ -24,7 +24,6 @@ from typing import Any
 
 import msgspec
 
-from raycons.backoff import doubled
 from raycons.config import RegisterSettings
 from raycons.consensus.contract import NEVER, Send
 from raycons.consensus.paxos.caspaxos.messages import (
@@ -49,7 +48,8 @@ from raycons.consensus.paxos.caspaxos.transition import (
 from raycons.consensus.paxos.caspaxos.window import ValueWindow
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.consensus.quorum import AcceptorId, QuorumSystem
-from raycons.latency import LatencyEstimator
+from raycons.util.backoff import doubled
+from raycons.util.latency import LatencyEstimator
 
 CACHED_KEYS = 4096  # the number of keys whose next change needs no phase 1
 MAX_CACHED_BYTES = 64 * 1024  # the limit for one value

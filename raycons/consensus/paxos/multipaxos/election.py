@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raycons.buggify import buggify
 from raycons.consensus.messages import TimeoutNow
 from raycons.consensus.paxos.multipaxos.acceptor import Acceptor
 from raycons.consensus.paxos.multipaxos.ballots import Ballot, ballot_of, owner_of, round_of
@@ -23,6 +22,7 @@ from raycons.consensus.paxos.multipaxos.learner import Learner
 from raycons.consensus.paxos.multipaxos.messages import PROBE, Ask, AskReply, Refused
 from raycons.consensus.paxos.multipaxos.state import PaxosState
 from raycons.consensus.quorum import ReplicaId
+from raycons.util.buggify import buggify
 
 
 class PreVote(NamedTuple):

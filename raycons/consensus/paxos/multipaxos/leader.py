@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from raycons.buggify import buggify
 from raycons.consensus.common.leader import LeaderState
 from raycons.consensus.common.reads import Remote
 from raycons.consensus.common.rounds import HeartbeatRounds
@@ -46,6 +45,7 @@ from raycons.consensus.paxos.multipaxos.reconfiguration import Reconfiguration
 from raycons.consensus.paxos.multipaxos.snapshots import SnapshotSender
 from raycons.consensus.paxos.multipaxos.state import OPEN_WINDOWS, PaxosState
 from raycons.consensus.quorum import Index, ReplicaId
+from raycons.util.buggify import buggify
 
 
 class Leader(LeaderState):

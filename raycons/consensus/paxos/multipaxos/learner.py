@@ -12,7 +12,6 @@ from __future__ import annotations
 from random import Random
 from typing import NamedTuple
 
-from raycons.buggify import buggify
 from raycons.consensus.common.reads import FollowerReads
 from raycons.consensus.configuration import Duty
 from raycons.consensus.contract import ENTRY_OVERHEAD_BYTES, NEVER
@@ -25,6 +24,7 @@ from raycons.consensus.paxos.multipaxos.snapshots import (
 )
 from raycons.consensus.paxos.multipaxos.state import OPEN_WINDOWS, UNKNOWN_WINDOW, PaxosState
 from raycons.consensus.quorum import Index, ReplicaId
+from raycons.util.buggify import buggify
 
 
 class Donor(NamedTuple):

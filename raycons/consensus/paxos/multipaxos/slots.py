@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from raycons.buggify import buggify
 from raycons.consensus.contract import (
     ENTRY_OVERHEAD_BYTES,
     Entry,
@@ -17,6 +16,7 @@ from raycons.consensus.contract import (
     Proposal,
 )
 from raycons.consensus.quorum import Index
+from raycons.util.buggify import buggify
 
 
 class Slots:

@@ -24,8 +24,8 @@ import uvloop
 
 from raycons import aio
 from raycons.aio import AsyncCluster
-from raycons.archive.running.actor import run_archiver
 from raycons.errors import ClusterError
+from raycons.features.archive.running.actor import run_archiver
 from raycons.lab.bench.archive.minio import S3Server, minio_server
 from raycons.lab.bench.archive.proxy import Proxy, proxy_to
 from raycons.lab.bench.harness.arena import private_ray
@@ -33,7 +33,7 @@ from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.harness.workload import summarize
 from raycons.lab.bench.runs import Spread, spread, write_load
 from raycons.lab.chaos.losses.run import LossPlan, run_losses
-from raycons.system.own import peak_bytes, shared_bytes
+from raycons.runtime.system.own import peak_bytes, shared_bytes
 
 CLIENTS = 64
 VALUE_BYTES = 64

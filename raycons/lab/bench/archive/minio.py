@@ -17,7 +17,7 @@ from typing import NamedTuple
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.suite.peers.processes import LOOPBACK, free_ports
-from raycons.system.processes import bound
+from raycons.runtime.system.processes import bound
 
 BUCKET = "archives"
 START_TIMEOUT_S = 60.0

@@ -24,14 +24,14 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
-from raycons.cluster.status import ClusterStatus, term_or_ballot
 from raycons.errors import ClusterError, RayconsError
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
 from raycons.lab.bench.availability.phases import Interruption, split_into_phases
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.measures import Phases
 from raycons.lab.chaos.faults import Fault
-from raycons.member.clock import boottime
+from raycons.runtime.cluster.status import ClusterStatus, term_or_ballot
+from raycons.runtime.member.clock import boottime
 
 Write = Callable[[int], Awaitable[object]]
 Clock = Callable[[], float]

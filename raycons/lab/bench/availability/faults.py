@@ -14,7 +14,6 @@ from typing import Literal
 import msgspec
 
 from raycons.aio import AsyncCluster
-from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.config import WITH_A_LOG
 from raycons.errors import Unavailable
 from raycons.lab.bench.harness.clocks import Alignment, align_with
@@ -29,6 +28,7 @@ from raycons.lab.chaos.faults import (
 from raycons.lab.chaos.kinds import KINDS, FaultContext, select_kinds
 from raycons.lab.chaos.nodes import Nodes
 from raycons.lab.chaos.target import ClusterUnderTest, may_lead, running_members
+from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus
 
 FaultKind = Literal["kill", "pause", "partition", "transfer", "node"]
 SIGNAL_FAULTS: tuple[FaultKind, ...] = ("kill", "pause")

@@ -22,17 +22,17 @@ import numpy as np
 import numpy.typing as npt
 
 from raycons.aio import AsyncCluster
-from raycons.client.settings import ClientSettings
-from raycons.client.shell import AsyncClient
-from raycons.cluster.connection import find_live_members, serving_members, transport_to
-from raycons.cluster.member_actors import ClusterSpec
 from raycons.errors import ClusterError, RayconsError
 from raycons.lab.bench.availability.partitioned_transport import PartitionedClientTransport
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.keys.reading import ReadFreshness
-from raycons.member.clock import boottime
-from raycons.member.runtime.rediscovery import addresses
-from raycons.transport.contract import ClientHandler, PeerId
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.client.shell import AsyncClient
+from raycons.runtime.cluster.connection import find_live_members, serving_members, transport_to
+from raycons.runtime.cluster.member_actors import ClusterSpec
+from raycons.runtime.member.clock import boottime
+from raycons.runtime.member.ray_support.rediscovery import addresses
+from raycons.runtime.transport.contract import ClientHandler, PeerId
 
 KEY = "bench/cap"
 WRITES = "write"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
-from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId
+from raycons.runtime.transport.contract import Address, ClientHandler, ClientTransport, PeerId
 
 
 class PartitionedClientTransport:

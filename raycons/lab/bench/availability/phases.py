@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.lab.bench.harness.clocks import Alignment
 from raycons.lab.bench.measures import CAMPAIGNING, Phases, failover_phases
-from raycons.member.monitoring.report import RoleChange
+from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus
+from raycons.runtime.member.monitoring.report import RoleChange
 
 
 class Interruption(NamedTuple):
-    """The times of a fault and of the return of service, by `raycons.member.clock`."""
+    """The times of a fault and of the return of service, by `raycons.runtime.member.clock`."""
 
     begin: float
     end: float

@@ -25,8 +25,8 @@ import raycons
 from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.chaos.proofs import Proof
-from raycons.member.clock import boottime
-from raycons.member.runtime.death_notices import claim_worker
+from raycons.runtime.member.clock import boottime
+from raycons.runtime.member.ray_support.death_notices import claim_worker
 
 LOCK = "handover"
 KEY = "handover/holder"

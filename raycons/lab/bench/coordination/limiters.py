@@ -15,7 +15,7 @@ from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.runs import Progress, Spread, spread
-from raycons.member.clock import boottime
+from raycons.runtime.member.clock import boottime
 
 WINDOW_S = 1.0
 START_DELAY_S = 0.2  # until all processes have the order to begin

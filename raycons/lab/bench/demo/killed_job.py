@@ -18,7 +18,7 @@ import ray
 
 import raycons
 from raycons.aio import AsyncCluster
-from raycons.batches.progress import Progress
+from raycons.features.jobs.maps.progress import Progress
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.chaos.proofs import Proof

@@ -36,7 +36,7 @@ from raycons.lab.chaos.faults import FaultKind, fault_on_server, wait_until_heal
 from raycons.lab.chaos.ledger import Ledger, audit, entries, tallies
 from raycons.lab.chaos.proofs import Proof, check_replicas_equal
 from raycons.lab.chaos.recorded_clients import RECORDED_CLIENTS, HistoryResult, RecordedClients
-from raycons.member.clock import boottime
+from raycons.runtime.member.clock import boottime
 
 CLIENTS = 64
 REPLICAS = 3

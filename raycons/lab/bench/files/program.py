@@ -14,12 +14,12 @@ from typing import Any, Literal, NamedTuple
 
 import pyarrow.fs
 
-from raycons.api.blocking import Cluster, start
-from raycons.batches.storage.keys import ROOT
-from raycons.cluster.runtime.connecting import start_local_ray
+from raycons.features.api.blocking import Cluster, start
+from raycons.features.jobs.maps.storage.keys import ROOT
 from raycons.lab.bench.archive.minio import S3Server
 from raycons.lab.bench.files.functions import Function
 from raycons.lab.chaos.transactions.children import parent_connection
+from raycons.runtime.cluster.ray_connection.connecting import start_local_ray
 
 WORKERS = 2
 START_S = 120.0

@@ -22,7 +22,7 @@ from raycons.lab.bench.archive.minio import BUCKET, S3Server
 from raycons.lab.bench.files.program import WORKERS, Outcome, Place, Run, System
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.chaos.transactions.children import SHORT_ROOT, ChildProcess, private_environment
-from raycons.system import processes
+from raycons.runtime.system import processes
 
 # Ray Data reads, filters and writes in tasks of their own, which need CPUs beside the workers'.
 SPARE_CPUS = 2

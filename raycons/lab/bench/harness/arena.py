@@ -15,18 +15,12 @@ import msgspec
 
 from raycons import aio
 from raycons.aio import AsyncCluster
-from raycons.api.arguments import parse_etcd_argument, settings_of_start
-from raycons.api.lifecycle import start_cluster
-from raycons.api.quorums import fit_members, parse_quorums
-from raycons.cluster.eligibility import Hosts
-from raycons.cluster.lifecycle import with_raycons
-from raycons.cluster.member_actors import MAKE_S
-from raycons.cluster.runtime.connecting import join_or_start_ray, start_local_ray
-from raycons.cluster.runtime.nodes import ray_nodes
-from raycons.cluster.settings import ClusterSettings, Protocol, Storage, TransportKind
 from raycons.config import RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import ClusterError, ClusterNotFound
+from raycons.features.api.arguments import parse_etcd_argument, settings_of_start
+from raycons.features.api.lifecycle import start_cluster
+from raycons.features.api.quorums import fit_members, parse_quorums
 from raycons.lab.bench.harness.disks import warn_of_slow_disks
 from raycons.lab.bench.harness.hosts import HostReservation, despite_dying_nodes, naming_hosts
 from raycons.lab.bench.harness.reaper import remove_after_driver
@@ -39,6 +33,12 @@ from raycons.lab.variants.links import Links, RoundTrips, one_way_delays
 from raycons.lab.variants.replicas import replica_factory
 from raycons.lab.variants.rules import Rules
 from raycons.lab.variants.runner import with_runner
+from raycons.runtime.cluster.eligibility import Hosts
+from raycons.runtime.cluster.lifecycle import with_raycons
+from raycons.runtime.cluster.member_actors import MAKE_S
+from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray, start_local_ray
+from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
+from raycons.runtime.cluster.settings import ClusterSettings, Protocol, Storage, TransportKind
 
 START_TIMEOUT_S = MAKE_S + 30.0  # leaves the supervisor time to report a member that hangs
 MEMBER_START_TIMEOUT_S = 15.0  # all members may share a few busy cores

@@ -18,13 +18,13 @@ from typing import Any, NamedTuple
 import uvloop
 
 from raycons.aio import AsyncCluster
-from raycons.client.settings import ClientSettings
-from raycons.cluster.connection import reopen_client
-from raycons.cluster.member_actors import ClusterSpec
 from raycons.errors import BadArgument, ClusterError
 from raycons.lab.bench.harness.collector import collector_paused
-from raycons.system.python import safe_spawning
-from raycons.transport.contract import Address, PeerId
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.cluster.connection import reopen_client
+from raycons.runtime.cluster.member_actors import ClusterSpec
+from raycons.runtime.system.python import safe_spawning
+from raycons.runtime.transport.contract import Address, PeerId
 
 # The work of one process with the given number of clients. The context yields a list, and fills it
 # with the results before it ends. Processes get the function by name, so define it in a module.

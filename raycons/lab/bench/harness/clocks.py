@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, NamedTuple
 
-from raycons.member.clock import boottime
+from raycons.runtime.member.clock import boottime
 
 CLOCK_SAMPLES = 20  # few enough that the clocks do not drift apart meanwhile
 

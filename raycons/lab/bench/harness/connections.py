@@ -11,10 +11,10 @@ import contextlib
 from collections.abc import AsyncIterator
 
 from raycons.aio import AsyncCluster
-from raycons.cluster.connection import find_live_members, new_client, transport_to
-from raycons.machines.kv.commands import Range
-from raycons.member.runtime.rediscovery import addresses
-from raycons.transport.files import raise_file_limit
+from raycons.runtime.cluster.connection import find_live_members, new_client, transport_to
+from raycons.runtime.member.ray_support.rediscovery import addresses
+from raycons.runtime.state_machines.kv.commands import Range
+from raycons.runtime.transport.files import raise_file_limit
 
 MAX_OPENING = 32  # at a time, because members limit the number and duration of handshakes
 

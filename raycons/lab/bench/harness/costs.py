@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from raycons.aio import AsyncCluster
-from raycons.cluster.member_actors import MemberActors
 from raycons.lab.bench.measures import messages_per_commit
+from raycons.runtime.cluster.member_actors import MemberActors
 
 
 class Usage(NamedTuple):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import warnings
 
 from raycons.aio import AsyncCluster
-from raycons.cluster.supervision.slow_disks import slow_sync_s
+from raycons.runtime.cluster.supervision.slow_disks import slow_sync_s
 
 
 async def warn_of_slow_disks(cluster: AsyncCluster) -> None:

@@ -16,15 +16,15 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Any, Self, TypeVar
 
-from raycons.cluster.eligibility import MARKET, SCALED, Selector, exclusion_notes
-from raycons.cluster.hosts import on_every_node
-from raycons.cluster.runtime.nodes import excluded_nodes, ray_nodes
-from raycons.cluster.runtime.shipping import noop_task
 from raycons.errors import BadArgument, ClusterError, Unavailable
-from raycons.member.runtime.lookup import call_in_thread, ray_connection_id
-from raycons.numeric import whole_number
-from raycons.ray_internals.gcs import implicit_resource
-from raycons.ray_internals.process import client_connection
+from raycons.runtime.cluster.eligibility import MARKET, SCALED, Selector, exclusion_notes
+from raycons.runtime.cluster.hosts import on_every_node
+from raycons.runtime.cluster.ray_connection.nodes import excluded_nodes, ray_nodes
+from raycons.runtime.cluster.ray_connection.shipping import noop_task
+from raycons.runtime.member.ray_support.lookup import call_in_thread, ray_connection_id
+from raycons.runtime.ray_internals.gcs import implicit_resource
+from raycons.runtime.ray_internals.process import client_connection
+from raycons.util.numeric import whole_number
 
 T = TypeVar("T")
 

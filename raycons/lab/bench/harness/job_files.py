@@ -18,10 +18,10 @@ import warnings
 from collections.abc import Iterable, Iterator
 from pathlib import Path, PurePosixPath
 
-from raycons.cluster.runtime.connecting import join_or_start_ray
 from raycons.errors import RayconsError
 from raycons.lab.bench.suite.bare_hosts import JOB_CONFIG_VARIABLE
-from raycons.member.monitoring.logs import ray_log_directory
+from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
+from raycons.runtime.member.monitoring.logs import ray_log_directory
 
 
 def saved_files_folder(job: str) -> PurePosixPath:

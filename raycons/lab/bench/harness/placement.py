@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.lab.bench.harness.hosts import HostReservation
 from raycons.lab.bench.suite.plan import NotMeasurable, Plan
 from raycons.lab.bench.suite.setups import ClusterCase
+from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
 
 
 def on_this_node() -> dict[str, Any]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 from concurrent.futures import InvalidStateError
 
-from raycons.member.runtime.lookup import ray_connection_id
-from raycons.ray_internals.process import CLIENT_LOGGER
+from raycons.runtime.member.ray_support.lookup import ray_connection_id
+from raycons.runtime.ray_internals.process import CLIENT_LOGGER
 
 
 def uses_ray_client() -> bool:

@@ -21,17 +21,17 @@ from typing import Any
 
 import ray
 
-from raycons.api.lifecycle import stop_cluster
-from raycons.cluster.hosts import INSTALL_S, destroy_here, on_every_node
-from raycons.cluster.lifecycle import with_raycons
-from raycons.cluster.runtime.nodes import ON_HEAD
-from raycons.cluster.runtime.shipping import worker_runtime_env
 from raycons.errors import ClusterError, ClusterNotFound, RayconsError
+from raycons.features.api.lifecycle import stop_cluster
 from raycons.lab.bench.harness.hosts import despite_dying_nodes, driver_id
 from raycons.lab.bench.harness.scratch import remove_folder
-from raycons.member.runtime.lookup import started_ray_here
-from raycons.member.runtime.naming import NAMESPACE
-from raycons.system.python import PYTHON, with_path
+from raycons.runtime.cluster.hosts import INSTALL_S, destroy_here, on_every_node
+from raycons.runtime.cluster.lifecycle import with_raycons
+from raycons.runtime.cluster.ray_connection.nodes import ON_HEAD
+from raycons.runtime.cluster.ray_connection.shipping import worker_runtime_env
+from raycons.runtime.member.ray_support.lookup import started_ray_here
+from raycons.runtime.member.ray_support.naming import NAMESPACE
+from raycons.runtime.system.python import PYTHON, with_path
 
 log = logging.getLogger(__name__)
 

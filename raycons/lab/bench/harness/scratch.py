@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from raycons.errors import BadArgument, StoreError
-from raycons.store.filesystem import check_local_file_system
-from raycons.store.host import default_root
-from raycons.store.permissions import DIRECTORY
-from raycons.system.disks import PROC, mount_of
+from raycons.runtime.store.filesystem import check_local_file_system
+from raycons.runtime.store.host import default_root
+from raycons.runtime.store.permissions import DIRECTORY
+from raycons.runtime.system.disks import PROC, mount_of
 
 IN_MEMORY = frozenset({"tmpfs", "ramfs"})
 CANDIDATES = (Path("/var/tmp"),)  # its files survive a reboot, so it is on a disk

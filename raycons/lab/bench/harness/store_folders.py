@@ -11,7 +11,6 @@ import secrets
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from raycons.cluster.hosts import on_every_node
 from raycons.errors import RayconsError
 from raycons.lab.bench.harness.ray_client import uses_ray_client
 from raycons.lab.bench.harness.scratch import (
@@ -22,8 +21,9 @@ from raycons.lab.bench.harness.scratch import (
     scratch_root,
     store_root,
 )
-from raycons.member.runtime.lookup import started_ray_here
-from raycons.store.permissions import DIRECTORY
+from raycons.runtime.cluster.hosts import on_every_node
+from raycons.runtime.member.ray_support.lookup import started_ray_here
+from raycons.runtime.store.permissions import DIRECTORY
 
 
 @contextlib.asynccontextmanager

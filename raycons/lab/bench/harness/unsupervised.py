@@ -13,16 +13,16 @@ from typing import Any
 
 import ray
 
-from raycons.cluster.deadline import MARGIN_S, with_deadline
-from raycons.cluster.hosts import TASK_S, inspect_hosts
-from raycons.cluster.member_actors import ClusterSpec
-from raycons.cluster.runtime.connecting import unwrap_ray_error
-from raycons.cluster.runtime.nodes import ON_HEAD
-from raycons.cluster.runtime.shipping import worker_runtime_env
-from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.supervision.opening import create_or_resume, wait_for_leader
 from raycons.errors import ClusterError, RayconsError
-from raycons.member.clock import boottime
+from raycons.runtime.cluster.deadline import MARGIN_S, with_deadline
+from raycons.runtime.cluster.hosts import TASK_S, inspect_hosts
+from raycons.runtime.cluster.member_actors import ClusterSpec
+from raycons.runtime.cluster.ray_connection.connecting import unwrap_ray_error
+from raycons.runtime.cluster.ray_connection.nodes import ON_HEAD
+from raycons.runtime.cluster.ray_connection.shipping import worker_runtime_env
+from raycons.runtime.cluster.settings import ClusterSettings
+from raycons.runtime.cluster.supervision.opening import create_or_resume, wait_for_leader
+from raycons.runtime.member.clock import boottime
 
 
 async def start_members(name: str, settings: ClusterSettings, timeout_s: float) -> ClusterSpec:

@@ -25,7 +25,7 @@ import ray
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.harness.store_folders import store_folder
 from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop
-from raycons.system.disks import sync_data
+from raycons.runtime.system.disks import sync_data
 
 MAX_IN_FLIGHT = 4  # frames in flight to each follower
 HEADER_BYTES = 4

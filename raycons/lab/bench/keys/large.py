@@ -18,7 +18,7 @@ from raycons.errors import BadArgument
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.runs import Progress, write_operation
-from raycons.member.clock import boottime
+from raycons.runtime.member.clock import boottime
 
 REQUESTS = 5
 VALUE_BYTES = 64

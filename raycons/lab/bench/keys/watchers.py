@@ -16,7 +16,7 @@ from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.client_processes import client_processes
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.runs import Progress, Spread, spread
-from raycons.member.clock import boottime
+from raycons.runtime.member.clock import boottime
 
 KEY = "bench/watched"
 PAUSE_S = 0.1  # between two changes, so that the watchers are idle again

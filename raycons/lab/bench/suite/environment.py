@@ -19,7 +19,7 @@ import msgspec
 import raycons
 from raycons.lab.bench.harness.scratch import file_system, scratch_directory, store_root
 from raycons.lab.bench.suite.records import Environment, Hardware
-from raycons.system import disks, own
+from raycons.runtime.system import disks, own
 
 BLOCK_BYTES = 4096
 SYNCS = 100

@@ -22,9 +22,6 @@ import msgspec
 import ray
 from ray.job_submission import JobDetails, JobSubmissionClient
 
-from raycons.cluster.runtime.connecting import explain_refusal, join_or_start_ray
-from raycons.cluster.runtime.heads import accepts_connections
-from raycons.cluster.runtime.tokens import optional_token
 from raycons.errors import BadArgument, ClusterError
 from raycons.lab.bench.harness.job_files import saved_files_folder, saved_results_folder
 from raycons.lab.bench.suite import preinstalled
@@ -38,7 +35,10 @@ from raycons.lab.bench.suite.bare_hosts import (
 from raycons.lab.bench.suite.environment import REVISION, revision
 from raycons.lab.bench.suite.records import SUITE, ResultStore, Suite
 from raycons.lab.bench.suite.resuming import RESULT_FILES
-from raycons.member.monitoring.logs import ray_log_directory
+from raycons.runtime.cluster.ray_connection.connecting import explain_refusal, join_or_start_ray
+from raycons.runtime.cluster.ray_connection.heads import accepts_connections
+from raycons.runtime.cluster.ray_connection.tokens import optional_token
+from raycons.runtime.member.monitoring.logs import ray_log_directory
 
 RESULTS = "raycons-suites"  # in Ray's log directory, with a directory for each job
 

@@ -8,10 +8,10 @@ from typing import Any
 
 import ray
 
-from raycons.cluster.naming import running_members
 from raycons.lab.bench.suite.probes import Probe, probe
 from raycons.lab.bench.suite.records import NodeUse
-from raycons.member.runtime.naming import NAMESPACE, member_name
+from raycons.runtime.cluster.naming import running_members
+from raycons.runtime.member.ray_support.naming import NAMESPACE, member_name
 
 PROBE_TIMEOUT_S = 30.0
 # The share of a core, or of all cores of a host. Clients and members also wait for each other, so

@@ -9,11 +9,11 @@ import asyncio
 import hashlib
 import sys
 
-from raycons.cluster.runtime.connecting import join_or_start_ray
-from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.lab.bench.harness.hosts import wait_for_hosts
 from raycons.lab.bench.suite.bare_hosts import PACKAGE
 from raycons.lab.chaos.agents import NodeAgent
+from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
+from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
 
 CONFIRMATION = "All nodes have this raycons."
 

@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 import psutil
 
-from raycons.system.disks import boot_id
-from raycons.system.own import allowed_cores, cpu_quota
+from raycons.runtime.system.disks import boot_id
+from raycons.runtime.system.own import allowed_cores, cpu_quota
 
 # Without interrupts, which the measured messages and syncs cause. Steal is other virtual machines.
 BUSY = ("user", "nice", "system", "steal")

@@ -10,14 +10,14 @@ from contextlib import AbstractAsyncContextManager
 import msgspec
 
 from raycons.aio import AsyncCluster
-from raycons.api.arguments import settings_of_start
-from raycons.batches.code.fingerprint import fingerprint
-from raycons.cluster.settings import ClusterSettings
 from raycons.config import WITH_A_LOG, Roles
 from raycons.consensus.shapes import Majorities, shape_of
+from raycons.features.api.arguments import settings_of_start
+from raycons.features.jobs.maps.code.fingerprint import fingerprint
 from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.suite.plan import PlannedCase
 from raycons.lab.variants.rules import Rules
+from raycons.runtime.cluster.settings import ClusterSettings
 
 PROTOCOL_NAMES = {"raft": "Raft", "multipaxos": "MultiPaxos", "caspaxos": "CASPaxos"}
 MEMBER_START_S = 0.9  # on two cores, including its stop

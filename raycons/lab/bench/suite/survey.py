@@ -13,12 +13,12 @@ from typing import Any, TypeVar
 import ray
 from msgspec.structs import replace
 
-from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.lab.bench.suite.environment import describe_hardware
 from raycons.lab.bench.suite.probes import Probe, probe
 from raycons.lab.bench.suite.records import NodeUse
 from raycons.lab.chaos.agents import pinned_to
-from raycons.member.runtime.lookup import started_ray_here
+from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
+from raycons.runtime.member.ray_support.lookup import started_ray_here
 
 T = TypeVar("T")
 

@@ -12,7 +12,7 @@ import msgspec
 import numpy as np
 import ray
 
-from raycons.actors.handles import durable
+from raycons.features.durable_actors.handles import durable
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.runs import Progress, Spread, spread

@@ -17,14 +17,14 @@ import msgspec
 import ray
 
 import raycons
-from raycons.autostart import NAMESPACE, ray_name
-from raycons.batches.running.coordinator import PROGRAM
-from raycons.batches.storage.keys import DATA
-from raycons.cluster.runtime.nodes import ray_nodes
 from raycons.errors import ClusterError
+from raycons.features.autostart import NAMESPACE, ray_name
+from raycons.features.jobs.maps.running.coordinator import PROGRAM
+from raycons.features.jobs.maps.storage.keys import DATA
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.runs import Progress, Spread, spread
-from raycons.system.own import peak_bytes, reset_peak
+from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
+from raycons.runtime.system.own import peak_bytes, reset_peak
 
 MAX_TASKS = 10_000  # more plain tasks are no faster, and would take minutes
 WARM_UP_S = 0.01  # for each unit that only starts a worker

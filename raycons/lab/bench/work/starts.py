@@ -20,7 +20,7 @@ from raycons.errors import ClusterError
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.runs import Progress, Spread, spread
-from raycons.system.python import PYTHON, with_path
+from raycons.runtime.system.python import PYTHON, with_path
 
 TIMEOUT_S = 180.0
 

@@ -17,11 +17,11 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from raycons.api.blocking import Cluster
+from raycons.features.api.blocking import Cluster
+from raycons.features.jobs.map_batches.core.contract import Overtaken
+from raycons.features.jobs.map_batches.core.format import PART_SUFFIX, PARTS, SUCCESS
+from raycons.features.jobs.map_batches.output import open_output
 from raycons.lab.chaos.proofs import Proof
-from raycons.shards.core.contract import Overtaken
-from raycons.shards.core.format import PART_SUFFIX, PARTS, SUCCESS
-from raycons.shards.output import open_output
 
 BATCH_SIZE = 10
 CALL_S = 0.1

@@ -16,11 +16,11 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from raycons.api.blocking import Cluster, start
-from raycons.cluster.runtime.connecting import start_local_ray
 from raycons.errors import QueueEmpty
+from raycons.features.api.blocking import Cluster, start
 from raycons.lab.chaos.losses.journal import Journal, Kind, Note, Outcome, append
 from raycons.lab.chaos.transactions.children import parent_connection
+from raycons.runtime.cluster.ray_connection.connecting import start_local_ray
 
 if TYPE_CHECKING:
     from raycons.lab.chaos.losses.files import FileOrder

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 import psycopg
 
 from raycons import errors
-from raycons.databases.interface import transaction
+from raycons.features.transactions.interface import transaction
 from raycons.lab.chaos.transactions.children import parent_connection
 
 CLUSTER = "chaos"

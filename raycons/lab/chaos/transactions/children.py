@@ -14,10 +14,10 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
-from raycons.cluster.runtime.isolation import isolated_environment
 from raycons.errors import ClusterError
-from raycons.system.processes import session
-from raycons.system.python import PYTHON, with_path
+from raycons.runtime.cluster.ray_connection.isolation import isolated_environment
+from raycons.runtime.system.processes import session
+from raycons.runtime.system.python import PYTHON, with_path
 
 ANSWER_TIMEOUT_S = 180.0  # enough for a new Ray and a cluster on a busy host
 POLL_S = 0.05

@@ -7,14 +7,14 @@ import warnings
 from collections.abc import Callable
 from typing import Any
 
-from raycons.api.blocking import Cluster, start
-from raycons.autostart import NAMESPACE, ray_name
-from raycons.cluster.runtime.connecting import start_local_ray
-from raycons.databases.listing import transactions
-from raycons.databases.resolver import PROGRAM
 from raycons.errors import RayconsError
+from raycons.features.api.blocking import Cluster, start
+from raycons.features.autostart import NAMESPACE, ray_name
+from raycons.features.transactions.listing import transactions
+from raycons.features.transactions.resolver import PROGRAM
 from raycons.lab.chaos.transactions.bank_client import CLUSTER, KEY_PREFIX
 from raycons.lab.chaos.transactions.children import parent_connection
+from raycons.runtime.cluster.ray_connection.connecting import start_local_ray
 
 START_TIMEOUT_S = 120.0
 CALL_TIMEOUT_S = 5.0

@@ -13,8 +13,8 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from raycons.batches.running.checkpoints import current_unit
 from raycons.errors import RayconsError
+from raycons.features.jobs.maps.running.checkpoints import current_unit
 from raycons.lab.chaos.proofs import Proof
 from raycons.lab.chaos.workloads.contract import FINISH_S, PAUSE_S, Handle, Stopped
 

@@ -7,7 +7,7 @@ from typing import Literal
 
 from raycons.errors import BadArgument
 from raycons.lab.experiments.spec import check_count
-from raycons.numeric import real_number, whole_number
+from raycons.util.numeric import real_number, whole_number
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)

@@ -12,10 +12,10 @@ from random import Random
 from types import MemberDescriptorType, SimpleNamespace
 from typing import Any
 
-from raycons.formatting import shortened
 from raycons.lab.nodes.inspection import is_users
 from raycons.lab.nodes.node import Node
 from raycons.lab.nodes.values import SCALARS, format_call, format_value
+from raycons.util.formatting import shortened
 
 MAX_VALUE_CHARACTERS = 200
 MAX_DEPTH = 12  # of objects within objects

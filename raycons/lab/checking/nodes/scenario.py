@@ -22,7 +22,7 @@ from raycons.lab.nodes.agreement import rival_leader_remarks
 from raycons.lab.nodes.host import timer_key, timer_name
 from raycons.lab.nodes.inspection import real_clock_remarks
 from raycons.lab.nodes.node import Node
-from raycons.numeric import real_number
+from raycons.util.numeric import real_number
 
 
 class Scenario:

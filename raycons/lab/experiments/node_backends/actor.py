@@ -14,7 +14,6 @@ from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
 
-from raycons.cluster.connection import local_host
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.experiments.actor import Observation
 from raycons.lab.experiments.node_backends.messages import NodeCodec, PeerMessage
@@ -26,15 +25,16 @@ from raycons.lab.nodes.mistakes import NodeError
 from raycons.lab.variants.emulator import LinkEmulator
 from raycons.lab.variants.links import Links
 from raycons.lab.variants.runner import MessageCounts, apply_cuts
-from raycons.member.clock import boottime, time_of_day
-from raycons.member.monitoring.trace_recorder import MAX_MESSAGES_PER_POLL, member_label
-from raycons.member.runtime.death_notices import claim_worker
-from raycons.member.storage.syncer import ThreadSyncer
-from raycons.system import disks
-from raycons.transport.contract import Address, ClientId, Greeting
-from raycons.transport.network_filter import NetworkFilter
-from raycons.transport.tcp import TcpMemberTransport
-from raycons.transport.tls import ray_tls_contexts
+from raycons.runtime.cluster.connection import local_host
+from raycons.runtime.member.clock import boottime, time_of_day
+from raycons.runtime.member.monitoring.trace_recorder import MAX_MESSAGES_PER_POLL, member_label
+from raycons.runtime.member.ray_support.death_notices import claim_worker
+from raycons.runtime.member.storage.syncer import ThreadSyncer
+from raycons.runtime.system import disks
+from raycons.runtime.transport.contract import Address, ClientId, Greeting
+from raycons.runtime.transport.network_filter import NetworkFilter
+from raycons.runtime.transport.tcp import TcpMemberTransport
+from raycons.runtime.transport.tls import ray_tls_contexts
 
 
 class NodeSpec(NamedTuple):

@@ -8,7 +8,7 @@ import msgspec
 
 from raycons.lab.nodes.host import Reply
 from raycons.lab.nodes.request import Request
-from raycons.transport.contract import Malformed
+from raycons.runtime.transport.contract import Malformed
 
 
 class _Message(msgspec.Struct, tag=True, array_like=True, frozen=True):

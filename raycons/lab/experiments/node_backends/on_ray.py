@@ -26,11 +26,11 @@ from raycons.lab.nodes.agreement import AgreementMonitor
 from raycons.lab.nodes.codec import ValueCodec
 from raycons.lab.nodes.mistakes import NodeError
 from raycons.lab.variants.runner import pickle_with_class
-from raycons.member.clock import boottime
-from raycons.member.monitoring.trace_recorder import member_label
-from raycons.transport.contract import SUPPORTED_VERSIONS, ClientTransport, Greeting
-from raycons.transport.tcp import TcpClientTransport
-from raycons.transport.tls import ray_tls_contexts
+from raycons.runtime.member.clock import boottime
+from raycons.runtime.member.monitoring.trace_recorder import member_label
+from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, ClientTransport, Greeting
+from raycons.runtime.transport.tcp import TcpClientTransport
+from raycons.runtime.transport.tls import ray_tls_contexts
 
 
 class RayNodes(RayBase, NodeBackend):

@@ -15,7 +15,6 @@ from typing import Any, Protocol
 
 from raycons.charts.events import Kind
 from raycons.consensus.quorum import ReplicaId
-from raycons.formatting import shortened
 from raycons.lab.experiments.node_backends.messages import (
     ClientReply,
     ClientRequest,
@@ -28,9 +27,10 @@ from raycons.lab.nodes.journal import Change
 from raycons.lab.nodes.mistakes import NodeError
 from raycons.lab.nodes.values import attributes_of, format_value
 from raycons.lab.variants.runner import MessageCounts
-from raycons.member.monitoring.trace_recorder import TraceRecorder, member_label
-from raycons.numeric import whole_number
-from raycons.transport.contract import ClientId
+from raycons.runtime.member.monitoring.trace_recorder import TraceRecorder, member_label
+from raycons.runtime.transport.contract import ClientId
+from raycons.util.formatting import shortened
+from raycons.util.numeric import whole_number
 
 MIN_DELAY_S = 0.0001  # of a timer, and of a message to the node itself, so that time passes
 MAX_BUFFERED = 1000  # messages that wait for the first connection to a peer

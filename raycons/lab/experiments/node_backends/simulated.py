@@ -34,8 +34,8 @@ from raycons.lab.nodes.sharing import SharedObjects
 from raycons.lab.simulation.environment.disk import Disk
 from raycons.lab.simulation.environment.network import EndpointId
 from raycons.lab.simulation.tracing import PAUSED
-from raycons.member.monitoring.trace_recorder import member_label
-from raycons.store.contract import Batch, Space
+from raycons.runtime.member.monitoring.trace_recorder import member_label
+from raycons.runtime.store.contract import Batch, Space
 from raycons.trace.pairing import merge_histories
 
 MAX_SCHEDULED = 50_000  # events; more are a storm of messages

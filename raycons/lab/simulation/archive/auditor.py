@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from raycons.archive.core.format import Claim
+from raycons.features.archive.core.format import Claim
 from raycons.lab.simulation.world import Violation
 
 

@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeVar
 
-from raycons.archive.core.contract import Listed
 from raycons.errors import ArchiveError
+from raycons.features.archive.core.contract import Listed
 from raycons.lab.simulation.transactions.tasks import Pause
 from raycons.lab.simulation.world import World
 

@@ -13,15 +13,15 @@ import msgspec
 from raycons.config import MemberSettings
 from raycons.consensus.contract import Entry, EntryKind
 from raycons.lab.simulation.world import World
-from raycons.machines.contract import VERSION, Table
-from raycons.machines.kv.keys import PAIR
-from raycons.member.ports import EnginePorts
-from raycons.member.protocol import BackupChunk, LogTail
-from raycons.member.replay import Replay, in_pieces
-from raycons.member.serving.archiving import Archiving, Link
-from raycons.member.storage.layout import LogBase
-from raycons.member.storage.state_view import Record
-from raycons.store.memory import MemoryStore
+from raycons.runtime.member.ports import EnginePorts
+from raycons.runtime.member.protocol import BackupChunk, LogTail
+from raycons.runtime.member.replay import Replay, in_pieces
+from raycons.runtime.member.serving.archiving import Archiving, Link
+from raycons.runtime.member.storage.layout import LogBase
+from raycons.runtime.member.storage.state_view import Record
+from raycons.runtime.state_machines.contract import VERSION, Table
+from raycons.runtime.state_machines.kv.keys import PAIR
+from raycons.runtime.store.memory import MemoryStore
 
 PIECE_BYTES = 1500
 

@@ -6,9 +6,9 @@ from collections import Counter
 
 from msgspec.structs import replace
 
-from raycons.archive.core import format
-from raycons.archive.core.chain import newest_chain
 from raycons.errors import ArchiveCorrupt
+from raycons.features.archive.core import format
+from raycons.features.archive.core.chain import newest_chain
 from raycons.lab.simulation.archive.auditor import Auditor
 from raycons.lab.simulation.archive.bucket import LATE_S, URL, Objects, SimulatedBucket
 from raycons.lab.simulation.archive.disks import SimulatedDisks

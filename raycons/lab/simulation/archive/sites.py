@@ -9,9 +9,12 @@ from typing import Any
 
 import msgspec
 
-from raycons.archive.core.claims import Superseded, read_claims
-from raycons.archive.core.format import Claim, Snapshot
-from raycons.archive.core.takeover import (
+from raycons.config import MemberSettings
+from raycons.consensus.contract import Entry
+from raycons.errors import ArchiveError, MembersMissing, RayconsError, Unavailable
+from raycons.features.archive.core.claims import Superseded, read_claims
+from raycons.features.archive.core.format import Claim, Snapshot
+from raycons.features.archive.core.takeover import (
     Disks,
     Fallback,
     Members,
@@ -20,18 +23,13 @@ from raycons.archive.core.takeover import (
     rejoin_run,
     start_run,
 )
-from raycons.archive.core.writer import Sizes, Writer
-from raycons.config import MemberSettings
-from raycons.consensus.contract import Entry
-from raycons.errors import ArchiveError, MembersMissing, RayconsError, Unavailable
+from raycons.features.archive.core.writer import Sizes, Writer
 from raycons.lab.simulation.archive.auditor import Auditor
 from raycons.lab.simulation.archive.bucket import URL, SimulatedBucket
 from raycons.lab.simulation.archive.disks import SimulatedDisks
 from raycons.lab.simulation.transactions.tasks import Pause, Process
 from raycons.lab.simulation.world import Violation, World
-from raycons.machines.kv.commands import Put
-from raycons.machines.sessions.commands import Execute, OpenSession
-from raycons.member.protocol import (
+from raycons.runtime.member.protocol import (
     AwaitArchived,
     BackupChunk,
     GetStatus,
@@ -39,10 +37,12 @@ from raycons.member.protocol import (
     StatusReply,
     Submit,
 )
-from raycons.member.replay import Replay
-from raycons.member.serving.archiving import Link
-from raycons.member.storage.layout import EMPTY
-from raycons.store.memory import MemoryStore
+from raycons.runtime.member.replay import Replay
+from raycons.runtime.member.serving.archiving import Link
+from raycons.runtime.member.storage.layout import EMPTY
+from raycons.runtime.state_machines.kv.commands import Put
+from raycons.runtime.state_machines.sessions.commands import Execute, OpenSession
+from raycons.runtime.store.memory import MemoryStore
 
 NAME = "sim"
 SIZES = Sizes(object_bytes=2000, log_bytes=3000, request_bytes=600)

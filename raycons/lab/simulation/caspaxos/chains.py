@@ -15,7 +15,7 @@ import msgspec
 
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.lab.simulation.world import Violation
-from raycons.machines.kv.commands import (
+from raycons.runtime.state_machines.kv.commands import (
     FORGOTTEN,
     Append,
     CompareAndSwap,
@@ -27,8 +27,8 @@ from raycons.machines.kv.commands import (
     RangeDone,
     SwapDone,
 )
-from raycons.machines.kv.settings import too_large_failure
-from raycons.machines.register import RegisterRecord, Request
+from raycons.runtime.state_machines.kv.settings import too_large_failure
+from raycons.runtime.state_machines.register import RegisterRecord, Request
 
 RequestId = tuple[int, int, int]  # session, number, place
 

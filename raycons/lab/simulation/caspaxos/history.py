@@ -11,11 +11,11 @@ from __future__ import annotations
 from collections import Counter
 
 from raycons import errors
-from raycons.client.requests.core import StaleResult
 from raycons.lab.simulation.caspaxos.chains import RegisterChain
 from raycons.lab.simulation.caspaxos.invariants import RegisterInvariants
 from raycons.lab.simulation.world import Violation
-from raycons.machines.kv.commands import (
+from raycons.runtime.client.requests.core import StaleResult
+from raycons.runtime.state_machines.kv.commands import (
     Append,
     CompareAndSwap,
     Delete,

@@ -38,7 +38,7 @@ from raycons.lab.simulation.checks.quorums import (
     is_quorum_of_both_phases,
 )
 from raycons.lab.simulation.world import Violation
-from raycons.member.caspaxos.reconfiguring import CONFIGURATION_KEY
+from raycons.runtime.member.caspaxos.reconfiguring import CONFIGURATION_KEY
 
 EMPTY_REGISTER = Register()
 

@@ -21,9 +21,9 @@ from raycons.lab.simulation.environment.network import EndpointId, Network
 from raycons.lab.simulation.processes.member_process import GROUP, EventCounter, MemberProcess
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import World
-from raycons.member.caspaxos.engine import RegisterEngine, bootstrap
-from raycons.member.caspaxos.register_storage import KnownConfiguration
-from raycons.store.contract import Batch
+from raycons.runtime.member.caspaxos.engine import RegisterEngine, bootstrap
+from raycons.runtime.member.caspaxos.register_storage import KnownConfiguration
+from raycons.runtime.store.contract import Batch
 
 
 class RegisterProcess(MemberProcess):

@@ -13,7 +13,7 @@ from raycons.lab.simulation.nemesis.reconfiguration import ENDPOINT, Reconfigure
 from raycons.lab.simulation.processes.clients import ClientProcess
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import Violation, World
-from raycons.member.protocol import Action, MembershipChanged, ReserveId
+from raycons.runtime.member.protocol import Action, MembershipChanged, ReserveId
 
 CONCURRENT_RESERVATION_SHARE = (
     0.3  # the share of reservations that two reconfigurers make at the same time

@@ -27,8 +27,8 @@ from raycons.lab.simulation.phases import RECOVERY_S, PhasedRun
 from raycons.lab.simulation.processes.clients import KvClient
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import Violation, World
-from raycons.member.caspaxos.register_storage import KnownConfiguration, RegisterStorage
-from raycons.member.caspaxos.tombstones import MAX_BACKOFF
+from raycons.runtime.member.caspaxos.register_storage import KnownConfiguration, RegisterStorage
+from raycons.runtime.member.caspaxos.tombstones import MAX_BACKOFF
 
 # The longest time that a collection needs to find leftovers, wait for other collectors, and try
 # again; in multiples of `collect_after_s`, or of the duration of a collection if that is longer.

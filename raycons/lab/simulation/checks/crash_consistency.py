@@ -21,10 +21,10 @@ from raycons.consensus.contract import Effect, Entry, InstallSnapshot, StageChun
 from raycons.consensus.messages import SnapshotChunk
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.simulation.world import Violation
-from raycons.member.engine import Engine
-from raycons.member.storage.layout import GroupKeys, LogBase, StateHeader
-from raycons.member.storage.regions import PREFIX_BYTES, SPACES, state_prefix
-from raycons.store.contract import Batch, Space, Store, prefix_end
+from raycons.runtime.member.engine import Engine
+from raycons.runtime.member.storage.layout import GroupKeys, LogBase, StateHeader
+from raycons.runtime.member.storage.regions import PREFIX_BYTES, SPACES, state_prefix
+from raycons.runtime.store.contract import Batch, Space, Store, prefix_end
 
 Checksum = tuple[int, int]  # the number of records, and the sum of their checksums
 

@@ -11,14 +11,14 @@ from __future__ import annotations
 from collections import Counter
 
 from raycons import errors
-from raycons.client.requests.core import StaleResult
 from raycons.lab.simulation.checks.contract import ProtocolInvariants
 from raycons.lab.simulation.checks.oracle import Oracle, operation_token
 from raycons.lab.simulation.world import Violation
-from raycons.machines.contract import Command
-from raycons.machines.kv.commands import Range, RangeDone
-from raycons.machines.kv.coordination import DeletedCount
-from raycons.machines.kv.formats import AnyOperation
+from raycons.runtime.client.requests.core import StaleResult
+from raycons.runtime.state_machines.contract import Command
+from raycons.runtime.state_machines.kv.commands import Range, RangeDone
+from raycons.runtime.state_machines.kv.coordination import DeletedCount
+from raycons.runtime.state_machines.kv.formats import AnyOperation
 
 SESSIONS, KEY_VALUE = "sessions", "key-value"  # the state machines that are observed
 

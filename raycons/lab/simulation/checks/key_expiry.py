@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raycons.lab.simulation.world import Violation, World
-from raycons.machines.kv.coordination import PutAttached
+from raycons.runtime.state_machines.kv.coordination import PutAttached
 
 ROUNDING_S = 0.001  # replicated time has whole microseconds
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from raycons.lab.simulation.world import Violation
-from raycons.machines.contract import Command, Machine, Notify
+from raycons.runtime.state_machines.contract import Command, Machine, Notify
 
 
 class CommandObserver(Protocol):

@@ -17,8 +17,8 @@ import msgspec
 from msgspec.structs import replace
 
 from raycons.lab.simulation.world import Violation
-from raycons.machines.contract import Command
-from raycons.machines.kv.commands import (
+from raycons.runtime.state_machines.contract import Command
+from raycons.runtime.state_machines.kv.commands import (
     Append,
     Compact,
     Compare,
@@ -39,7 +39,7 @@ from raycons.machines.kv.commands import (
     Txn,
     TxnDone,
 )
-from raycons.machines.kv.coordination import (
+from raycons.runtime.state_machines.kv.coordination import (
     ApplyDeferred,
     DeferredWrite,
     ExpireDue,
@@ -49,8 +49,13 @@ from raycons.machines.kv.coordination import (
     RenewLeases,
     Revoked,
 )
-from raycons.machines.kv.formats import AnyOperation, AnyOperations, AnyResult, AnyResults
-from raycons.machines.kv.settings import too_large_failure
+from raycons.runtime.state_machines.kv.formats import (
+    AnyOperation,
+    AnyOperations,
+    AnyResult,
+    AnyResults,
+)
+from raycons.runtime.state_machines.kv.settings import too_large_failure
 
 _operations = msgspec.msgpack.Decoder(AnyOperations)
 _results = msgspec.msgpack.Decoder(AnyResults)

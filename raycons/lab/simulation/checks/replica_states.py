@@ -16,7 +16,7 @@ from typing import Any, Protocol
 
 from raycons.consensus.quorum import Index
 from raycons.lab.simulation.world import Violation
-from raycons.machines.contract import Command, Machine, Notify, State, Table
+from raycons.runtime.state_machines.contract import Command, Machine, Notify, State, Table
 
 Changes = dict[tuple[int, bytes], bytes | None]  # the new value by table and key; None: deleted
 FIRST, LAST = b"", b"\xff" * 64  # before and after all keys

@@ -11,7 +11,7 @@ from raycons.consensus.messages import ReadIndex, SnapshotChunk
 from raycons.consensus.paxos.caspaxos.messages import Forbid, Inherit, Listing, Outgrow, Query
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.simulation.world import Violation
-from raycons.member.protocol import ChangeMembership, Submit
+from raycons.runtime.member.protocol import ChangeMembership, Submit
 
 # For each request between members, the field that its answer echoes.
 ID_FIELDS: dict[type, str] = {

@@ -22,8 +22,8 @@ from raycons.lab.simulation.environment.discovery import ListedProcess
 from raycons.lab.simulation.environment.network import Network
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import World
-from raycons.machines.contract import Command
-from raycons.machines.kv.machine import KeyValueMachine
+from raycons.runtime.state_machines.contract import Command
+from raycons.runtime.state_machines.kv.machine import KeyValueMachine
 
 
 class LockClientPool:

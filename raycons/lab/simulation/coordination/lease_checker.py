@@ -16,11 +16,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Protocol
 
-from raycons.client.claims.leases import RENEWALS
 from raycons.lab.simulation.environment.network import EndpointId, Network
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import Violation, World
-from raycons.machines.kv.claims import ClaimId
+from raycons.runtime.client.claims.leases import RENEWALS
+from raycons.runtime.state_machines.kv.claims import ClaimId
 
 ROUNDING_S = 0.01  # more than the delay of timers
 CHECK_INTERVAL_S = 0.05  # between the checks of a client's assumptions during and after a pause

@@ -15,8 +15,6 @@ from typing import Any
 import msgspec
 
 from raycons import errors
-from raycons.client.claims.claim_session import ClaimSession
-from raycons.client.claims.leases import Callback, LeaseKeeper
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.simulation.checks.history import HistoryChecker
 from raycons.lab.simulation.coordination.lease_checker import LeaseChecker
@@ -27,18 +25,20 @@ from raycons.lab.simulation.environment.network import EndpointId, Network
 from raycons.lab.simulation.processes.clients import WorkloadClient
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import World
-from raycons.machines.kv.commands import Range
-from raycons.machines.kv.coordination import (
+from raycons.runtime.client.claims.claim_session import ClaimSession
+from raycons.runtime.client.claims.leases import Callback, LeaseKeeper
+from raycons.runtime.member.protocol import ReadLevel
+from raycons.runtime.state_machines.kv.commands import Range
+from raycons.runtime.state_machines.kv.coordination import (
     LeaseGranted,
     LeasesRenewed,
     Release,
     RenewLeases,
     RevokeLease,
 )
-from raycons.machines.kv.formats import Coordination, Question
-from raycons.machines.kv.queues.messages import FinishItems
-from raycons.member.protocol import ReadLevel
-from raycons.transport.contract import Greeting
+from raycons.runtime.state_machines.kv.formats import Coordination, Question
+from raycons.runtime.state_machines.kv.queues.messages import FinishItems
+from raycons.runtime.transport.contract import Greeting
 
 FIRST_ENDPOINT: EndpointId = -101  # the first of these clients; the others have lower ids
 GRACE_S = 0.25  # the grace period of a lost connection, as between hosts

@@ -10,24 +10,29 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from raycons.client.claims.claim_handle import ClaimHandle, ignore
-from raycons.client.claims.claim_request import ClaimRequest
-from raycons.client.claims.leases import ClientLease
 from raycons.errors import OutcomeUnknown
+from raycons.features.queues.claims import DONE, FAILED, AdditionalClaim, ItemClaim, ItemDisposition
 from raycons.lab.simulation.coordination.model import without_error_text
 from raycons.lab.simulation.coordination.queue_producer import QUEUE, QueueProducer
 from raycons.lab.simulation.world import Violation
-from raycons.machines.kv.claim_records import Sharing
-from raycons.machines.kv.claims import ClaimId
-from raycons.machines.kv.commands import Put, Txn
-from raycons.machines.kv.coordination import FencedWrite, Increment, Incremented, PutAttached
-from raycons.machines.kv.queues.messages import (
+from raycons.runtime.client.claims.claim_handle import ClaimHandle, ignore
+from raycons.runtime.client.claims.claim_request import ClaimRequest
+from raycons.runtime.client.claims.leases import ClientLease
+from raycons.runtime.state_machines.kv.claim_records import Sharing
+from raycons.runtime.state_machines.kv.claims import ClaimId
+from raycons.runtime.state_machines.kv.commands import Put, Txn
+from raycons.runtime.state_machines.kv.coordination import (
+    FencedWrite,
+    Increment,
+    Incremented,
+    PutAttached,
+)
+from raycons.runtime.state_machines.kv.queues.messages import (
     Disposition,
     FinishItems,
     QueueTransaction,
     QueueTransactionDone,
 )
-from raycons.queues.claims import DONE, FAILED, AdditionalClaim, ItemClaim, ItemDisposition
 
 if TYPE_CHECKING:
     from raycons.lab.simulation.coordination.lock_clients import LockClient

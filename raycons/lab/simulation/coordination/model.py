@@ -22,16 +22,16 @@ import msgspec
 from raycons.lab.simulation.checks.oracle import Oracle
 from raycons.lab.simulation.coordination.records import CoordinationState, ModelClaim, ModelLease
 from raycons.lab.simulation.world import Violation
-from raycons.machines.contract import Command
-from raycons.machines.kv.claims import LOST, OVERDUE, ClaimId
-from raycons.machines.kv.commands import (
+from raycons.runtime.state_machines.contract import Command
+from raycons.runtime.state_machines.kv.claims import LOST, OVERDUE, ClaimId
+from raycons.runtime.state_machines.kv.commands import (
     Compact,
     Failed,
     FailureCode,
     KeyValue,
     Put,
 )
-from raycons.machines.kv.coordination import (
+from raycons.runtime.state_machines.kv.coordination import (
     CancelTake,
     Change,
     Claim,
@@ -57,10 +57,10 @@ from raycons.machines.kv.coordination import (
     RevokeLease,
     Take,
 )
-from raycons.machines.kv.format3 import ResumeClaim
-from raycons.machines.kv.formats import AnyOperations, AnyResults, Replies
-from raycons.machines.kv.mvcc.recent import in_watch_range
-from raycons.machines.kv.queues.messages import ItemState
+from raycons.runtime.state_machines.kv.format3 import ResumeClaim
+from raycons.runtime.state_machines.kv.formats import AnyOperations, AnyResults, Replies
+from raycons.runtime.state_machines.kv.mvcc.recent import in_watch_range
+from raycons.runtime.state_machines.kv.queues.messages import ItemState
 
 IDS_PER_COMMAND = 4096  # see `kv.machine`
 TEXT_IGNORED = frozenset(

@@ -16,12 +16,12 @@ from typing import Any
 import msgspec
 
 from raycons.lab.simulation.world import Violation
-from raycons.machines.contract import Command
-from raycons.machines.kv.commands import Operation
-from raycons.machines.kv.coordination import CancelTake, RetryOrDiscardAll
-from raycons.machines.kv.format3 import ResumeClaim
-from raycons.machines.kv.formats import AnyOperations, Replies
-from raycons.machines.kv.queues.messages import (
+from raycons.runtime.state_machines.contract import Command
+from raycons.runtime.state_machines.kv.commands import Operation
+from raycons.runtime.state_machines.kv.coordination import CancelTake, RetryOrDiscardAll
+from raycons.runtime.state_machines.kv.format3 import ResumeClaim
+from raycons.runtime.state_machines.kv.formats import AnyOperations, Replies
+from raycons.runtime.state_machines.kv.queues.messages import (
     Disposition,
     Enqueue,
     FinishItems,

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from raycons.lab.simulation.coordination.model import CoordinationOracle, LeaseObserver
 from raycons.lab.simulation.coordination.queue_state import ModelItem
-from raycons.machines.contract import Command
-from raycons.machines.kv.commands import Failed, FailureCode, TxnDone
-from raycons.machines.kv.coordination import (
+from raycons.runtime.state_machines.contract import Command
+from raycons.runtime.state_machines.kv.commands import Failed, FailureCode, TxnDone
+from raycons.runtime.state_machines.kv.coordination import (
     ClaimState,
     Push,
     Pushed,
@@ -19,8 +19,8 @@ from raycons.machines.kv.coordination import (
     Revoked,
     Take,
 )
-from raycons.machines.kv.format3 import PushDeduplicated, TakeAnother
-from raycons.machines.kv.queues.messages import (
+from raycons.runtime.state_machines.kv.format3 import PushDeduplicated, TakeAnother
+from raycons.runtime.state_machines.kv.queues.messages import (
     ClaimedMany,
     Disposition,
     Enqueue,

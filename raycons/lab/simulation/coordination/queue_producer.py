@@ -8,11 +8,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from raycons.machines.kv.commands import Put, Txn
-from raycons.machines.kv.coordination import Push, RetryOrDiscardAll
-from raycons.machines.kv.format3 import PushDeduplicated
-from raycons.machines.kv.formats import Coordination
-from raycons.machines.kv.queues.messages import (
+from raycons.runtime.state_machines.kv.commands import Put, Txn
+from raycons.runtime.state_machines.kv.coordination import Push, RetryOrDiscardAll
+from raycons.runtime.state_machines.kv.format3 import PushDeduplicated
+from raycons.runtime.state_machines.kv.formats import Coordination
+from raycons.runtime.state_machines.kv.queues.messages import (
     Enqueue,
     Enqueued,
     EnqueueOptions,

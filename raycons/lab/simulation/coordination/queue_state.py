@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from raycons.machines.kv.coordination import Item, QueueLength, Take
-from raycons.machines.kv.queues.messages import MAX_EXCUSED, ItemState, TakeMany
+from raycons.runtime.state_machines.kv.coordination import Item, QueueLength, Take
+from raycons.runtime.state_machines.kv.queues.messages import MAX_EXCUSED, ItemState, TakeMany
 
 
 @dataclass

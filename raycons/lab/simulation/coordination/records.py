@@ -6,9 +6,9 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 
 from raycons.lab.simulation.coordination.queue_state import ModelQueue
-from raycons.machines.kv.claims import LOST, OVERDUE, ClaimId
-from raycons.machines.kv.coordination import Claim, Item, Take
-from raycons.machines.kv.queues.messages import TakeShared
+from raycons.runtime.state_machines.kv.claims import LOST, OVERDUE, ClaimId
+from raycons.runtime.state_machines.kv.coordination import Claim, Item, Take
+from raycons.runtime.state_machines.kv.queues.messages import TakeShared
 
 
 @dataclass

@@ -8,11 +8,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from raycons.kv.watch_feed import WatchFeed
+from raycons.features.kv.watch_feed import WatchFeed
 from raycons.lab.simulation.coordination.model import CoordinationOracle
 from raycons.lab.simulation.world import Violation
-from raycons.machines.kv.commands import Failed, FailureCode, Range, RangeDone
-from raycons.machines.kv.coordination import Change, ChangesDone, ChangesPart, GetChanges
+from raycons.runtime.state_machines.kv.commands import Failed, FailureCode, Range, RangeDone
+from raycons.runtime.state_machines.kv.coordination import (
+    Change,
+    ChangesDone,
+    ChangesPart,
+    GetChanges,
+)
 
 if TYPE_CHECKING:
     from raycons.lab.simulation.coordination.lock_clients import LockClient

@@ -8,7 +8,7 @@ from typing import Protocol
 from raycons.consensus.configuration import Duty
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.simulation.environment.network import EndpointId, Network
-from raycons.transport.contract import Address
+from raycons.runtime.transport.contract import Address
 
 # How long a search takes, as in `member.runtime.rediscovery`:
 ALL_ANSWER_S = 0.01  # if every running member answers

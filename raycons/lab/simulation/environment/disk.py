@@ -20,8 +20,8 @@ from random import Random
 from raycons.errors import StoreCorrupt, StoreError, StoreFull
 from raycons.lab.simulation.environment.torn_writes import WrittenBatch, read_back
 from raycons.lab.simulation.world import World
-from raycons.store.contract import DELETE, DELETE_RANGE, PUT, Batch, Space, Store, StoreView
-from raycons.store.memory import MemoryStore
+from raycons.runtime.store.contract import DELETE, DELETE_RANGE, PUT, Batch, Space, Store, StoreView
+from raycons.runtime.store.memory import MemoryStore
 
 MAX_LOST_BATCHES = 40  # how many batches a disk may lose though it reported them as durable
 LONG_SYNC_S = 0.5

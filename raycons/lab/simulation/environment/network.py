@@ -27,8 +27,8 @@ import msgspec
 
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.simulation.world import World
-from raycons.member.protocol import ChangeMembership, LeaderHint, Submit
-from raycons.transport.contract import Greeting
+from raycons.runtime.member.protocol import ChangeMembership, LeaderHint, Submit
+from raycons.runtime.transport.contract import Greeting
 
 EndpointId = int  # a replica's id, or a higher one for an impostor; clients have negative ones
 MAX_RECONNECT_DELAY_S = 0.5  # before a refused process connects again

@@ -14,8 +14,8 @@ import msgspec
 
 from raycons.errors import StoreCorrupt
 from raycons.lab.simulation.world import Violation
-from raycons.store import wal
-from raycons.store.contract import Batch, Operation
+from raycons.runtime.store import wal
+from raycons.runtime.store.contract import Batch, Operation
 
 SECTOR_BYTES = 512
 SALT = 0x5A17

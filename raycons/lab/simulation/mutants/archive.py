@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raycons.archive.core import chain, claims, reader, takeover, writer
-from raycons.archive.core.writer import Writer
+from raycons.features.archive.core import chain, claims, reader, takeover, writer
+from raycons.features.archive.core.writer import Writer
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
 from raycons.lab.simulation.scenario import Scenario
-from raycons.machines import restored
-from raycons.member.replay import Replay
-from raycons.member.serving.archiving import Archiving
+from raycons.runtime.member.replay import Replay
+from raycons.runtime.member.serving.archiving import Archiving
+from raycons.runtime.state_machines import restored
 
 
 def cloned_volumes(drawn: Scenario) -> Scenario:

@@ -2,24 +2,24 @@
 
 from __future__ import annotations
 
-from raycons.client.claims.claim_session import ClaimSession
-from raycons.client.claims.leases import LeaseKeeper as ClientLeases
-from raycons.kv.watch_feed import WatchFeed
+from raycons.features.kv.watch_feed import WatchFeed
 from raycons.lab.simulation.mutants import lock_scenarios as worlds
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
-from raycons.machines.kv.claim_operations import ClaimOperations
-from raycons.machines.kv.claims import ClaimTable
-from raycons.machines.kv.coordination import ExpireDue, RevokeLease
-from raycons.machines.kv.leases import LeaseTable
-from raycons.machines.kv.mvcc import changes
-from raycons.machines.kv.queues.idempotency_keys import IdempotencyKeys
-from raycons.machines.kv.queues.producers import ProducerOperations
-from raycons.machines.kv.queues.ready_items import ReadyItems
-from raycons.machines.kv.queues.schedules import ScheduleTable
-from raycons.machines.kv.queues.table import QueueTable
-from raycons.member.serving.pending_polls import PendingPolls
-from raycons.member.serving.service import ClientService
+from raycons.runtime.client.claims.claim_session import ClaimSession
+from raycons.runtime.client.claims.leases import LeaseKeeper as ClientLeases
+from raycons.runtime.member.serving.pending_polls import PendingPolls
+from raycons.runtime.member.serving.service import ClientService
+from raycons.runtime.state_machines.kv.claim_operations import ClaimOperations
+from raycons.runtime.state_machines.kv.claims import ClaimTable
+from raycons.runtime.state_machines.kv.coordination import ExpireDue, RevokeLease
+from raycons.runtime.state_machines.kv.leases import LeaseTable
+from raycons.runtime.state_machines.kv.mvcc import changes
+from raycons.runtime.state_machines.kv.queues.idempotency_keys import IdempotencyKeys
+from raycons.runtime.state_machines.kv.queues.producers import ProducerOperations
+from raycons.runtime.state_machines.kv.queues.ready_items import ReadyItems
+from raycons.runtime.state_machines.kv.queues.schedules import ScheduleTable
+from raycons.runtime.state_machines.kv.queues.table import QueueTable
 
 # --- leases ---------------------------------------------------------------------------------------
 

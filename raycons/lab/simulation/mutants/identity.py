@@ -6,9 +6,9 @@ from raycons.consensus import membership
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
-from raycons.member import admission
-from raycons.member.serving import management
-from raycons.member.storage.peers import PeerTable
+from raycons.runtime.member import admission
+from raycons.runtime.member.serving import management
+from raycons.runtime.member.storage.peers import PeerTable
 
 
 @mutant("dissertation, section 4.1: ids are never used twice", scenarios.membership_churn)

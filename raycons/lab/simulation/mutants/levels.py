@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from raycons.client.requests.core import ClientCore
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
-from raycons.member.serving.bounded_reads import BoundedStalenessReads
+from raycons.runtime.client.requests.core import ClientCore
+from raycons.runtime.member.serving.bounded_reads import BoundedStalenessReads
 
 
 @mutant("Terry et al. 1994: the guarantees outlive a change of server", scenarios.session_readers)

@@ -20,7 +20,7 @@ from raycons.consensus.shapes import Sizes
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
-from raycons.member.storage.paxos_storage import MultiPaxosStorage
+from raycons.runtime.member.storage.paxos_storage import MultiPaxosStorage
 
 SIMPLE = "Paxos Made Simple"
 COMPARTMENTS = "Scaling Replicated State Machines with Compartmentalization"

@@ -7,8 +7,8 @@ from raycons.consensus.raft.reads import RaftReads
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
-from raycons.member.serving.requests import PendingRequests
-from raycons.member.serving.service import ClientService
+from raycons.runtime.member.serving.requests import PendingRequests
+from raycons.runtime.member.serving.service import ClientService
 
 
 @mutant("etcd 741: stale read from a deposed leader", scenarios.stale_leaders)

@@ -9,13 +9,13 @@ from raycons.consensus.quorum import Flexible
 from raycons.lab.simulation.mutants import register_scenarios as worlds
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
-from raycons.machines.register import RegisterMachine
-from raycons.member.caspaxos.configurations import ConfigurationManager, quorums_of
-from raycons.member.caspaxos.copying import RegisterCopier
-from raycons.member.caspaxos.engine import RegisterEngine
-from raycons.member.caspaxos.register_storage import RegisterStorage
-from raycons.member.caspaxos.service import RegisterService
-from raycons.member.caspaxos.tombstones import Tombstones
+from raycons.runtime.member.caspaxos.configurations import ConfigurationManager, quorums_of
+from raycons.runtime.member.caspaxos.copying import RegisterCopier
+from raycons.runtime.member.caspaxos.engine import RegisterEngine
+from raycons.runtime.member.caspaxos.register_storage import RegisterStorage
+from raycons.runtime.member.caspaxos.service import RegisterService
+from raycons.runtime.member.caspaxos.tombstones import Tombstones
+from raycons.runtime.state_machines.register import RegisterMachine
 
 # --- rounds ---------------------------------------------------------------------------------------
 

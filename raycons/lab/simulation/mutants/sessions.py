@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from raycons.client.requests import outcome
-from raycons.client.requests.routing import Router
 from raycons.consensus.raft.leader import Leader
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
-from raycons.machines.sessions.records import Session
-from raycons.machines.sessions.table import SessionTable
-from raycons.member.serving.applier import Applier
+from raycons.runtime.client.requests import outcome
+from raycons.runtime.client.requests.routing import Router
+from raycons.runtime.member.serving.applier import Applier
+from raycons.runtime.state_machines.sessions.records import Session
+from raycons.runtime.state_machines.sessions.table import SessionTable
 
 
 @mutant("Raft paper, section 8")

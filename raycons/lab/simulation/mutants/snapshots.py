@@ -7,10 +7,10 @@ from raycons.consensus.raft.state import RaftState
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
-from raycons.member.serving.applier import Applier
-from raycons.member.storage.raft_storage import RaftStorage
-from raycons.member.storage.replica_storage import ReplicaStorage
-from raycons.member.storage.state_view import SnapshotEncoder, SnapshotInstaller
+from raycons.runtime.member.serving.applier import Applier
+from raycons.runtime.member.storage.raft_storage import RaftStorage
+from raycons.runtime.member.storage.replica_storage import ReplicaStorage
+from raycons.runtime.member.storage.state_view import SnapshotEncoder, SnapshotInstaller
 
 
 @mutant("redisraft 43, 53: gap between snapshot and log", scenarios.small_logs)

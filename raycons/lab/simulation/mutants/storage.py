@@ -8,15 +8,15 @@ from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant
 from raycons.lab.simulation.scenario import Scenario
-from raycons.machines.kv.mvcc.deferred_puts import DeferredPuts
-from raycons.machines.kv.mvcc.range_deletions import RangeDeletions
-from raycons.machines.kv.mvcc.versions import MvccStore
-from raycons.member.storage import layout
-from raycons.member.storage.raft_storage import RaftStorage
-from raycons.member.storage.replica_storage import ReplicaStorage
-from raycons.member.storage.state import WriteBehindState
-from raycons.member.storage.state_view import SnapshotInstaller
-from raycons.store import wal
+from raycons.runtime.member.storage import layout
+from raycons.runtime.member.storage.raft_storage import RaftStorage
+from raycons.runtime.member.storage.replica_storage import ReplicaStorage
+from raycons.runtime.member.storage.state import WriteBehindState
+from raycons.runtime.member.storage.state_view import SnapshotInstaller
+from raycons.runtime.state_machines.kv.mvcc.deferred_puts import DeferredPuts
+from raycons.runtime.state_machines.kv.mvcc.range_deletions import RangeDeletions
+from raycons.runtime.state_machines.kv.mvcc.versions import MvccStore
+from raycons.runtime.store import wal
 
 
 @mutant("redisraft 2020: entries reapplied forever", scenarios.frequent_crashes)

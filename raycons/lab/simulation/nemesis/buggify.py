@@ -1,4 +1,4 @@
-"""Buggify: unusual choices at the marked points of the product's code (`raycons.buggify`).
+"""Buggify: unusual choices at the marked points of the product's code (`raycons.util.buggify`).
 
 To bend a point is to replace the code's own choice there with a legal one that it makes rarely or
 never, like BUGGIFY in FoundationDB. A seed draws which points it bends, and how often; `counts`
@@ -13,7 +13,6 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from raycons.buggify import buggify_points
 from raycons.consensus.common.leader import LeaderState
 from raycons.consensus.common.state import ReplicaState
 from raycons.consensus.paxos.multipaxos.election import Election
@@ -24,11 +23,12 @@ from raycons.consensus.quorum import ReplicaId, majority
 from raycons.consensus.raft.leader import Leader
 from raycons.consensus.raft.progress import Mode, Progress
 from raycons.consensus.shapes import Majorities
-from raycons.machines.contract import Command
-from raycons.member.engine import Engine
-from raycons.member.serving.applier import Applier
-from raycons.member.storage.log_size import LogSize, LogTruncation, NeededLog
-from raycons.member.storage.state import WriteBehindState
+from raycons.runtime.member.engine import Engine
+from raycons.runtime.member.serving.applier import Applier
+from raycons.runtime.member.storage.log_size import LogSize, LogTruncation, NeededLog
+from raycons.runtime.member.storage.state import WriteBehindState
+from raycons.runtime.state_machines.contract import Command
+from raycons.util.buggify import buggify_points
 
 # The points, with the highest probability of a bend at each call.
 POINTS: dict[str, float] = {

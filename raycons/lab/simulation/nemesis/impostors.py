@@ -24,7 +24,7 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.lab.simulation.environment.network import IMPOSTOR_ID_OFFSET, EndpointId, Network
 from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.world import World
-from raycons.store.contract import Batch
+from raycons.runtime.store.contract import Batch
 
 MakeProcess = Callable[[ReplicaId, EndpointId], MemberProcess]
 

@@ -13,7 +13,12 @@ from raycons.lab.simulation.environment.disk import MAX_LOST_BATCHES
 from raycons.lab.simulation.nemesis.reconfiguration import Reconfigurer
 from raycons.lab.simulation.processes.members import VirtualMember
 from raycons.lab.simulation.processes.proxies import VirtualProxy
-from raycons.member.protocol import AddLearner, MembershipChanged, ReserveId, TransferLeadership
+from raycons.runtime.member.protocol import (
+    AddLearner,
+    MembershipChanged,
+    ReserveId,
+    TransferLeadership,
+)
 
 
 class LogReconfigurer(Reconfigurer[VirtualMember | VirtualProxy]):

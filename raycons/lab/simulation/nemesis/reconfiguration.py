@@ -21,7 +21,13 @@ from raycons.lab.simulation.environment.network import EndpointId, Network
 from raycons.lab.simulation.processes.clients import ClientProcess
 from raycons.lab.simulation.scenario import MAX_MEMBERS, Scenario
 from raycons.lab.simulation.world import World
-from raycons.member.protocol import Action, AddLearner, MembershipChanged, RemoveReplica, ReserveId
+from raycons.runtime.member.protocol import (
+    Action,
+    AddLearner,
+    MembershipChanged,
+    RemoveReplica,
+    ReserveId,
+)
 
 ENDPOINT: EndpointId = -1000
 

@@ -17,17 +17,8 @@ from itertools import accumulate
 from typing import Any, Protocol
 
 from raycons import errors
-from raycons.client.requests.calls import PendingOperation
-from raycons.client.requests.core import (
-    ClientCore,
-    DiscoverMembers,
-    KeepConnected,
-    StaleResult,
-    Transmit,
-)
-from raycons.client.requests.follower_reads import StalenessBound
 from raycons.consensus.quorum import ReplicaId
-from raycons.kv.pages import LimitedRangePager
+from raycons.features.kv.pages import LimitedRangePager
 from raycons.lab.simulation.checks.key_expiry import KeyExpiryChecker
 from raycons.lab.simulation.environment.clock import Clock
 from raycons.lab.simulation.environment.discovery import ListedProcess, discover_members
@@ -35,7 +26,17 @@ from raycons.lab.simulation.environment.network import EndpointId, Network
 from raycons.lab.simulation.processes.read_levels import SessionExpectations, draw_level
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import World
-from raycons.machines.kv.commands import (
+from raycons.runtime.client.requests.calls import PendingOperation
+from raycons.runtime.client.requests.core import (
+    ClientCore,
+    DiscoverMembers,
+    KeepConnected,
+    StaleResult,
+    Transmit,
+)
+from raycons.runtime.client.requests.follower_reads import StalenessBound
+from raycons.runtime.member.protocol import ReadLevel
+from raycons.runtime.state_machines.kv.commands import (
     Append,
     Compare,
     CompareAndSwap,
@@ -54,9 +55,12 @@ from raycons.machines.kv.commands import (
     Txn,
     TxnDone,
 )
-from raycons.machines.kv.coordination import DeferredWrite, GetDeletedCount, PutAttached
-from raycons.member.protocol import ReadLevel
-from raycons.transport.contract import Address, Greeting
+from raycons.runtime.state_machines.kv.coordination import (
+    DeferredWrite,
+    GetDeletedCount,
+    PutAttached,
+)
+from raycons.runtime.transport.contract import Address, Greeting
 
 SCAN_END = b"l"  # after all keys that begin with "k"; the others begin with "m" or "t"
 TTL_SHARE = 0.05  # of the operations, the puts with a time to live, if the seed has any

@@ -21,14 +21,14 @@ from raycons.lab.simulation.environment.disk import Disk
 from raycons.lab.simulation.environment.network import EndpointId, Network, replica_at
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import World
-from raycons.machines.contract import Machine, State
-from raycons.member.admission import rejection_reason
-from raycons.member.engine import Engine, bootstrap
-from raycons.member.links import PeerLinks
-from raycons.member.serving.pacing import CLIENT_BYTES
-from raycons.member.storage.peers import PeerTable
-from raycons.store.incarnations import Incarnation, record_opening
-from raycons.transport.contract import SUPPORTED_VERSIONS, Address, ClientId, Greeting
+from raycons.runtime.member.admission import rejection_reason
+from raycons.runtime.member.engine import Engine, bootstrap
+from raycons.runtime.member.links import PeerLinks
+from raycons.runtime.member.serving.pacing import CLIENT_BYTES
+from raycons.runtime.member.storage.peers import PeerTable
+from raycons.runtime.state_machines.contract import Machine, State
+from raycons.runtime.store.incarnations import Incarnation, record_opening
+from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, Address, ClientId, Greeting
 
 GROUP = 1
 CLUSTER = "simulated"

@@ -36,11 +36,11 @@ from raycons.lab.simulation.processes.member_process import (
 )
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import World
-from raycons.machines.sessions.commands import encode_shared
-from raycons.member.protocol import ChangeMembership, Submit
-from raycons.member.storage.layout import GroupKeys
-from raycons.store.contract import Batch, Space
-from raycons.transport.contract import ClientId
+from raycons.runtime.member.protocol import ChangeMembership, Submit
+from raycons.runtime.member.storage.layout import GroupKeys
+from raycons.runtime.state_machines.sessions.commands import encode_shared
+from raycons.runtime.store.contract import Batch, Space
+from raycons.runtime.transport.contract import ClientId
 
 FREQUENT_MESSAGES = frozenset(
     (Apply, Persist, PersistAccepted, Send)

@@ -11,9 +11,9 @@ from raycons.lab.simulation.environment.network import Network
 from raycons.lab.simulation.processes.member_process import GROUP, EventCounter, MemberProcess
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import World
-from raycons.machines.contract import Machine, State
-from raycons.member.proxy_engine import ProxyEngine
-from raycons.store.contract import Batch
+from raycons.runtime.member.proxy_engine import ProxyEngine
+from raycons.runtime.state_machines.contract import Machine, State
+from raycons.runtime.store.contract import Batch
 
 
 class VirtualProxy(MemberProcess):

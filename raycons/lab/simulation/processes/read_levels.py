@@ -15,11 +15,11 @@ from typing import Any
 
 import msgspec
 
-from raycons.client.requests.core import StaleResult
-from raycons.client.requests.follower_reads import SESSION, StalenessBound, newest_revision
 from raycons.errors import OutcomeUnknown
 from raycons.lab.simulation.world import Violation
-from raycons.member.protocol import ReadLevel
+from raycons.runtime.client.requests.core import StaleResult
+from raycons.runtime.client.requests.follower_reads import SESSION, StalenessBound, newest_revision
+from raycons.runtime.member.protocol import ReadLevel
 
 SHARE_OF_SEEDS = 0.2
 

@@ -11,7 +11,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raycons.client.settings import ClientSettings
 from raycons.config import MemberSettings, RaftSettings
 from raycons.lab.simulation.environment import network as shapes
 from raycons.lab.simulation.environment.network import BlockMode, NetworkConditions
@@ -20,8 +19,15 @@ from raycons.lab.simulation.processes.members import VirtualMember
 from raycons.lab.simulation.run import LogRun
 from raycons.lab.simulation.scenario import Scenario, draw
 from raycons.lab.simulation.world import World
-from raycons.machines.kv.commands import Put, Range, RangeDone
-from raycons.member.protocol import Action, AddLearner, MembershipChanged, ReadLevel, ReserveId
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.member.protocol import (
+    Action,
+    AddLearner,
+    MembershipChanged,
+    ReadLevel,
+    ReserveId,
+)
+from raycons.runtime.state_machines.kv.commands import Put, Range, RangeDone
 
 SEED = 1
 PATIENCE_S = 5.0  # virtual seconds that everything in a script may take

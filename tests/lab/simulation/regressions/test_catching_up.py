@@ -11,8 +11,8 @@ import pytest
 from raycons.config import MemberSettings, Roles
 from raycons.consensus.messages import SnapshotChunk
 from raycons.lab.simulation.processes.members import VirtualMember
-from raycons.member.storage.log_retention import LOG_PER_SNAPSHOT_BYTE
-from raycons.member.storage.log_size import FAR_TOO_LONG
+from raycons.runtime.member.storage.log_retention import LOG_PER_SNAPSHOT_BYTE
+from raycons.runtime.member.storage.log_size import FAR_TOO_LONG
 
 from .group import Group
 

@@ -10,7 +10,7 @@ from raycons.lab.simulation.mutants.lock_scenarios import contended_locks
 from raycons.lab.simulation.phases import ViolationRecord
 from raycons.lab.simulation.run import LogRun
 from raycons.lab.simulation.scenario import draw_seed
-from raycons.member.protocol import LONG_POLL_S
+from raycons.runtime.member.protocol import LONG_POLL_S
 
 pytestmark = pytest.mark.slow
 

@@ -19,9 +19,9 @@ from raycons.lab.simulation.environment.disk import Disk, Pairs
 from raycons.lab.simulation.mutants import find
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.world import Violation
-from raycons.machines.kv.commands import PutDone
-from raycons.member.serving.applier import Applier
-from raycons.store.contract import Space
+from raycons.runtime.member.serving.applier import Applier
+from raycons.runtime.state_machines.kv.commands import PutDone
+from raycons.runtime.store.contract import Space
 
 from .group import Group
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raycons.client.requests.discovery_schedule import DiscoverySchedule
 from raycons.errors import Unavailable
 from raycons.lab.simulation.mutants.patch import Patch
-from raycons.machines.kv.commands import PutDone
+from raycons.runtime.client.requests.discovery_schedule import DiscoverySchedule
+from raycons.runtime.state_machines.kv.commands import PutDone
 
 from .group import Group
 

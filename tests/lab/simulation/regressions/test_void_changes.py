@@ -14,12 +14,12 @@ from raycons.lab.simulation.mutants import find
 from raycons.lab.simulation.processes.clients import ClientProcess
 from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.world import World
-from raycons.machines.contract import VERSION, State
-from raycons.machines.kv import KeyValueMachine
-from raycons.machines.kv.commands import Put
-from raycons.machines.sessions import SessionTable
-from raycons.member.engine import Engine
-from raycons.member.protocol import Action, AddLearner, ReserveId
+from raycons.runtime.member.engine import Engine
+from raycons.runtime.member.protocol import Action, AddLearner, ReserveId
+from raycons.runtime.state_machines.contract import VERSION, State
+from raycons.runtime.state_machines.kv import KeyValueMachine
+from raycons.runtime.state_machines.kv.commands import Put
+from raycons.runtime.state_machines.sessions import SessionTable
 
 from .group import calm_scenario
 

@@ -12,16 +12,16 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Protocol
 
 from raycons.aio import AsyncCluster
-from raycons.api.blocking import Cluster
-from raycons.client.background import background
-from raycons.client.settings import ClientSettings
-from raycons.cluster.connection import reopen_client
-from raycons.cluster.member_actors import ClusterSpec
-from raycons.etcd.schema import message_class
+from raycons.features.api.blocking import Cluster
+from raycons.features.etcd.schema import message_class
 from raycons.lab.bench.suite.peers import etcd, redis
 from raycons.lab.bench.suite.peers.processes import LOOPBACK
-from raycons.machines.kv.keys import after_prefix
-from raycons.transport.contract import Address, PeerId
+from raycons.runtime.client.background import background
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.cluster.connection import reopen_client
+from raycons.runtime.cluster.member_actors import ClusterSpec
+from raycons.runtime.state_machines.kv.keys import after_prefix
+from raycons.runtime.transport.contract import Address, PeerId
 
 
 class Caller(Protocol):

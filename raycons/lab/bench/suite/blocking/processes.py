@@ -22,7 +22,7 @@ from raycons.lab.bench.harness.client_processes import EXIT_TIMEOUT_S, MAX_CONCU
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop_result
 from raycons.lab.bench.suite.blocking.callers import Caller
-from raycons.system.python import safe_spawning
+from raycons.runtime.system.python import safe_spawning
 
 KEYS = 100  # of each process
 PATIENCE_S = 60.0  # for a process to connect, or to end its last call

@@ -20,7 +20,6 @@ import msgspec
 import numpy as np
 
 from raycons.aio import AsyncCluster
-from raycons.cluster.status import ClusterStatus
 from raycons.errors import ChangeInProgress
 from raycons.lab.bench.availability.failover import Milliseconds, Trial, milliseconds, run_trials
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
@@ -36,7 +35,8 @@ from raycons.lab.bench.suite.nodes import node_use, probe_all
 from raycons.lab.bench.suite.plan import NotMeasurable
 from raycons.lab.bench.suite.runner import Measurement
 from raycons.lab.bench.suite.setups import Setup
-from raycons.system.python import safe_spawning
+from raycons.runtime.cluster.status import ClusterStatus
+from raycons.runtime.system.python import safe_spawning
 
 VALUE_BYTES = 64
 # Other load is measured for this long before the trials, in which restarts would count as such.

@@ -25,7 +25,7 @@ from raycons.lab.bench.suite.peers.processes import ProcessGroup
 from raycons.lab.bench.suite.peers.serving import worker_niceness
 from raycons.lab.bench.suite.runner import Measurement
 from raycons.lab.chaos.hosts import LocalHosts
-from raycons.transport.contract import Address
+from raycons.runtime.transport.contract import Address
 
 SIGNALS = {"kill": signal.SIGKILL, "pause": signal.SIGSTOP}
 # etcd randomizes its timeout in whole heartbeats. This is its default ratio.

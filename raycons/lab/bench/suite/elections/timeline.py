@@ -12,7 +12,7 @@ from raycons.lab.bench.availability.faults import LeaderFaultInjector
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.suite.records import Samples
 from raycons.lab.bench.suite.runner import Measurement
-from raycons.member.clock import boottime
+from raycons.runtime.member.clock import boottime
 
 CLIENTS = 16
 PAUSE_S = 0.005  # after a failed write

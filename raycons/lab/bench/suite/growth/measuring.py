@@ -8,8 +8,7 @@ import os
 import numpy as np
 
 from raycons.aio import AsyncCluster
-from raycons.cluster.status import ClusterStatus
-from raycons.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv
 from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.workload import closed_loop
@@ -17,7 +16,8 @@ from raycons.lab.bench.suite.growth.cases import VALUE_BYTES, GrowthCase
 from raycons.lab.bench.suite.records import Samples
 from raycons.lab.bench.suite.runner import Measurement
 from raycons.lab.chaos.faults import POLL_INTERVAL_S, wait_until_healthy
-from raycons.member.runtime.naming import NAMESPACE, member_name
+from raycons.runtime.cluster.status import ClusterStatus
+from raycons.runtime.member.ray_support.naming import NAMESPACE, member_name
 
 REPLICAS = 3
 WRITERS = 256  # clients that write the data

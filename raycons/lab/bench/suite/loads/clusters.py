@@ -15,7 +15,6 @@ from typing import Self
 from msgspec.structs import replace
 
 from raycons.aio import AsyncCluster
-from raycons.cluster.runtime.connecting import join_or_start_ray
 from raycons.config import KIB, WITH_A_LOG
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.arena import Shape
@@ -30,6 +29,7 @@ from raycons.lab.bench.suite.loads.table import RecordTable
 from raycons.lab.bench.suite.runner import Measurement
 from raycons.lab.bench.suite.setups import ClusterCase, Setup
 from raycons.lab.bench.suite.survey import NodeSurvey
+from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
 
 # From this size of values on, old revisions are dropped after each round: a cluster keeps the last
 # 100,000 by default, which would be gigabytes.

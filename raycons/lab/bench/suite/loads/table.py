@@ -11,7 +11,7 @@ from functools import partial
 import numpy as np
 
 from raycons.aio import AsyncCluster
-from raycons.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv
 from raycons.lab.bench.harness.workload import Operation
 from raycons.lab.bench.suite.loads.ycsb import KINDS, OperationMix, draw
 

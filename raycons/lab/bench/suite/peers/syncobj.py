@@ -18,7 +18,7 @@ from raycons.lab.bench.suite.peers.contract import Client, Peer
 from raycons.lab.bench.suite.peers.installed import library_version
 from raycons.lab.bench.suite.peers.processes import ProcessGroup, free_ports
 from raycons.lab.bench.suite.peers.threads import ThreadsafeFutures
-from raycons.system.python import PYTHON, with_path
+from raycons.runtime.system.python import PYTHON, with_path
 
 REPLICAS = ("one", "two")
 MODULE = "raycons.lab.bench.suite.peers.syncobj_replica"

@@ -1,0 +1,148 @@
+"""Turns the arguments of `start` into settings, and checks them."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+import msgspec
+
+from raycons.config import WITH_A_LOG, MemberSettings, RaftSettings, Roles
+from raycons.consensus.quorum import Majority, QuorumSystem
+from raycons.consensus.shapes import shape_of
+from raycons.errors import BadArgument
+from raycons.features.api.quorums import fit_members
+from raycons.features.etcd.hosting.service import GatewayRequest, needs_log_error
+from raycons.features.etcd.settings import FILES, EtcdSettings, check_etcd_settings
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.cluster.eligibility import Hosts, selector_of
+from raycons.runtime.cluster.naming import check_name
+from raycons.runtime.cluster.settings import (
+    ClusterSettings,
+    Protocol,
+    Reads,
+    Storage,
+    TransportKind,
+    check_numbers,
+    check_seconds,
+    check_settings,
+)
+from raycons.runtime.store.host import absolute_root
+from raycons.util.numeric import whole_number
+
+# Actor calls take some milliseconds, ten times as long as sockets, so all timeouts are longer.
+_ACTOR_TIMING = RaftSettings(
+    election_timeout_s=0.6, heartbeat_interval_s=0.15, reconnect_stagger_s=0.02
+)
+
+
+def settings_of_start(
+    *,
+    replicas: int | None = None,
+    storage: Storage | None = None,
+    protocol: Protocol | None = None,
+    quorums: QuorumSystem | None = None,
+    roles: Roles | None = None,
+    transport: TransportKind | None = None,
+    reads: Reads | None = None,
+    path: str | os.PathLike[str] | None = None,
+    port_range: tuple[int, int] | None = None,
+    fault_injection: bool | None = None,
+    repair_grace: float | None = None,
+    raft: RaftSettings | None = None,
+    member: MemberSettings | None = None,
+    hosts: Hosts | None = None,
+) -> tuple[ClusterSettings, frozenset[str]]:
+    """The settings for the arguments of `start`, and the names of the arguments that were passed.
+
+    An existing cluster keeps its own value for each argument that is None. Raises BadArgument, with
+    the name of the argument.
+    """
+    arguments: dict[str, Any] = {
+        "replicas": replicas,
+        "storage": storage,
+        "protocol": protocol,
+        "quorums": shape_of(quorums) if quorums is not None else None,
+        "roles": roles,
+        "transport": transport,
+        "reads": reads,
+        "path": absolute_root(path),
+        "port_range": port_range,
+        "fault_injection": fault_injection,
+        "repair_grace_s": repair_grace,
+        "raft": raft,
+        "member": member,
+    }
+    if quorums is not None:
+        arguments["replicas"], arguments["roles"] = fit_members(quorums, replicas, roles)
+    asked = {name: value for name, value in arguments.items() if value is not None}
+    if hosts is not None:
+        asked["hosts"] = selector_of(hosts)
+    settings = check_settings(ClusterSettings(**{"raft": _default_timing(transport)} | asked))
+    fits_any = roles is not None and type(quorums) is Majority
+    if quorums and not fits_any and quorums.acceptors != frozenset(range(1, settings.voters + 1)):
+        name = "replicas" if roles is None else "roles.acceptors"
+        raise BadArgument(
+            f"quorums={type(quorums).__name__} has members {sorted(quorums.acceptors)}, but "
+            f"{name}={settings.voters} are numbered 1 to {settings.voters}: use the same numbers"
+        )
+    return settings, frozenset(asked)
+
+
+def _default_timing(transport: object) -> RaftSettings:
+    return _ACTOR_TIMING if transport == "actor" else RaftSettings()
+
+
+def parse_etcd_argument(etcd: object, settings: ClusterSettings) -> GatewayRequest:
+    """What the argument `etcd` of `start` means, with absolute paths. Raises BadArgument."""
+    if etcd is None or etcd is False:
+        return etcd
+    if etcd is True:
+        etcd = EtcdSettings()
+    elif (port := whole_number(etcd)) is not None:
+        etcd = EtcdSettings(port=port)
+    if not isinstance(etcd, EtcdSettings):
+        raise BadArgument(f"etcd={etcd!r}: expected a port, raycons.EtcdSettings(...), or False")
+    if settings.protocol not in WITH_A_LOG:
+        raise BadArgument(needs_log_error(settings.protocol))
+    checked = check_etcd_settings(with_absolute_paths(etcd))
+    if not checked.port:
+        raise BadArgument("port 0 for etcd's protocol: all hosts need the same one, such as 2379")
+    # As members return it, so that equal settings compare equal: with a tuple in place of a list.
+    return msgspec.convert(msgspec.to_builtins(checked), EtcdSettings)
+
+
+def with_absolute_paths(etcd: EtcdSettings) -> EtcdSettings:
+    """The same settings for a process with another directory or home. Raises BadArgument."""
+    files = {name: absolute_root(getattr(etcd, name)) for name in FILES if getattr(etcd, name)}
+    return msgspec.structs.replace(etcd, **files)
+
+
+def check_start(
+    timeout: float, client: ClientSettings | None
+) -> tuple[float, ClientSettings | None]:
+    """Return the arguments of a new handle, with plain numbers. Raises BadArgument."""
+    seconds = check_seconds("timeout", timeout)
+    return seconds, None if client is None else check_numbers("client", client, ClientSettings)
+
+
+def restore_overrides(
+    name: str | None,
+    replicas: int | None,
+    storage: Storage | None,
+    path: str | os.PathLike[str] | None,
+) -> dict[str, Any]:
+    """The settings of a restored cluster that differ from those of the old one.
+
+    Raises BadArgument.
+    """
+    if name is not None:
+        check_name(name)
+    arguments: dict[str, Any] = {
+        "replicas": replicas,
+        "storage": storage,
+        "path": absolute_root(path),
+    }
+    chosen = {name: value for name, value in arguments.items() if value is not None}
+    checked = check_settings(ClusterSettings(**chosen))
+    return {name: getattr(checked, name) for name in chosen}

@@ -1,0 +1,221 @@
+"""Starts, restores and stops clusters with all features, on top of `runtime.cluster.lifecycle`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import warnings
+from collections.abc import AsyncIterator, Collection
+from functools import partial
+from typing import Any
+
+from raycons.errors import ArchiveError, ClusterError, ClusterNotFound, RayconsError, Unsupported
+from raycons.features.api.handle import AsyncCluster, open_handles
+from raycons.features.api.open_transactions import finish_transactions
+from raycons.features.api.supervisor import Supervisor
+from raycons.features.archive import lifecycle as archives
+from raycons.features.archive.lifecycle import FINISH_S
+from raycons.features.archive.running.messages import Ending, StartRequest
+from raycons.features.archive.settings import ArchiveSettings
+from raycons.features.autostart import kill_programs
+from raycons.features.backups.restoring import restore_file
+from raycons.features.backups.saving import Progress
+from raycons.features.etcd.hosting.actor import stop_gateways
+from raycons.features.etcd.hosting.service import GatewayRequest, old_release_error
+from raycons.runtime.client.background import background
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.cluster import lifecycle
+from raycons.runtime.cluster.joining import Connection, open_connection
+from raycons.runtime.cluster.lost_quorum import DataLostWarning
+from raycons.runtime.cluster.ray_connection.connecting import unwrap_ray_error
+from raycons.runtime.cluster.settings import COMPARED, ClusterSettings
+from raycons.runtime.cluster.start_notice import is_watched, waits_for
+from raycons.runtime.member.ray_support.lookup import actor_named, call_in_thread
+from raycons.runtime.member.ray_support.naming import supervisor_name
+
+LOOK_S = 0.3  # between two questions to the supervisor, for a terminal
+
+
+async def start_cluster(
+    name: str,
+    settings: ClusterSettings,
+    *,
+    timeout_s: float,
+    asked: Collection[str] = COMPARED,
+    client: ClientSettings | None = None,
+    machines: int = 1,
+    etcd: GatewayRequest = None,
+    archive: ArchiveSettings | None = None,
+) -> AsyncCluster:
+    """Create the cluster `name`, resume it from its stores or its archive, or find it running."""
+
+    async def own(archive: ArchiveSettings, supervisor: Any, timeout_s: float) -> None:
+        await archives.start(name, StartRequest(archive, settings, asked, timeout_s, supervisor))
+
+    configure = partial(_serve_etcd, name, etcd)
+    async with _following_supervisor(name):
+        connection = await lifecycle.start(
+            name,
+            settings,
+            Supervisor,
+            configure,
+            timeout_s=timeout_s,
+            asked=asked,
+            client=client,
+            machines=machines,
+            prepare=None if archive is None else partial(own, archive),
+        )
+        try:
+            # A cluster keeps its archive, and its members serve only once it owns that again.
+            if archive is None and (link := await archives.link_of(connection.client)) is not None:
+                found = await lifecycle.supervisor_with_hosts(
+                    name, settings, Supervisor, 1, timeout_s
+                )
+                await own(ArchiveSettings(link.url), found, timeout_s)
+                await connection.client.close()  # the archive may have replaced these members
+                connection = await open_connection(name, client, timeout_s=timeout_s)
+        except BaseException:
+            connection.client.drop()
+            raise
+    return AsyncCluster._of(connection)
+
+
+@contextlib.asynccontextmanager
+async def _following_supervisor(name: str) -> AsyncIterator[None]:
+    """If a terminal shows the start, pass on what the supervisor waits for."""
+    waits_for(name, "Ray to start its supervisor")
+    following = asyncio.create_task(_follow_supervisor(name)) if is_watched(name) else None
+    try:
+        yield
+    finally:
+        if following is not None:
+            following.cancel()
+
+
+async def _follow_supervisor(name: str) -> None:
+    import ray
+
+    supervisor, before = None, ""
+    while True:
+        await asyncio.sleep(LOOK_S)
+        try:
+            if supervisor is None:
+                supervisor = await call_in_thread(actor_named, supervisor_name(name))
+                if supervisor is None:
+                    continue
+                if not await lifecycle.has_method(supervisor, "waits_for"):
+                    return waits_for(name, "its members")  # an earlier release says no more
+            if (now := await supervisor.waits_for.remote()) != before:
+                waits_for(name, before := now)
+        except (RayconsError, ray.exceptions.RayError):
+            supervisor = None  # the start itself will say why
+
+
+async def restore_backup(
+    file: str | os.PathLike[str],
+    name: str | None,
+    chosen: dict[str, Any],
+    *,
+    machines: int,
+    timeout_s: float,
+    progress: Progress | None = None,
+) -> AsyncCluster:
+    """Create a cluster with the state in a backup, or in an archive; see `restore_file`."""
+
+    async def restore() -> Connection:
+        async with archives.as_backup(file, name, chosen.get("path"), progress) as backup:
+            return await restore_file(
+                backup,
+                name,
+                chosen,
+                Supervisor,
+                machines=machines,
+                timeout_s=timeout_s,
+                progress=progress,
+            )
+
+    return AsyncCluster._of(await lifecycle.shutdown_ray_on_failure(restore()))
+
+
+def stop_without_ray(name: str, *, destroy: bool, path: str | None, archive: str | None) -> bool:
+    """As `lifecycle.stop_without_ray`, and with `destroy` also for the archive."""
+    link = archives.local_link(name, path) if destroy else None
+    try:
+        if not lifecycle.stop_without_ray(name, destroy=destroy, path=path):
+            return False
+    except ClusterNotFound:
+        if not background().run(archives.destroy(name, archive, None, has_ray=False)):
+            raise
+    else:
+        if link is not None or archive is not None:
+            background().run(archives.destroy(name, archive, link, has_ray=False))
+    return True
+
+
+async def stop_cluster(
+    name: str,
+    *,
+    destroy: bool,
+    path: str | None,
+    timeout_s: float = 600.0,
+    archive: str | None = None,
+) -> None:
+    """Close this process's handles, and end all actors of the cluster; see `lifecycle.stop`."""
+    link, ending, abandoned = None, Ending(), ""
+
+    async def before_supervisor(name: str) -> None:
+        nonlocal link, abandoned
+        for handle in open_handles(name):
+            await handle.close()
+        if destroy:
+            link = await archives.stored_link(name, path)
+            abandoned = await finish_transactions(name, timeout_s / 2)
+
+    async def before_members(name: str) -> None:
+        nonlocal ending
+        await call_in_thread(kill_programs, name)
+        await stop_gateways(name)
+        ending = await archives.finish(name, 0 if destroy else min(FINISH_S, timeout_s / 2))
+
+    features = lifecycle.StopHooks(before_supervisor, before_members)
+    try:
+        lost = await lifecycle.stop(name, features, destroy=destroy, path=path, timeout_s=timeout_s)
+    except ClusterNotFound:
+        if not await archives.destroy(name, archive, None, has_ray=True):
+            raise
+        return
+    if destroy:
+        try:
+            await archives.destroy(name, archive, link, has_ray=True)
+        finally:
+            if abandoned:
+                warnings.warn(abandoned, RuntimeWarning, stacklevel=2)
+    elif ending.is_superseded:
+        warnings.warn(ending.blocked_reason, stacklevel=2)
+    elif ending.blocked_reason:
+        advice = lost or "Only its disks have them: keep the disks, and restart it from them"
+        raise ArchiveError(
+            f"cluster {name!r} has stopped, but its archive lacks the last writes: "
+            f"{ending.blocked_reason}. {advice}"
+        )
+    if lost:
+        warnings.warn(lost, DataLostWarning, stacklevel=2)
+
+
+async def _serve_etcd(name: str, wish: GatewayRequest, supervisor: Any, timeout_s: float) -> None:
+    """Wait until the gateways for etcd's protocol are as wished; see `GatewayService.serve`."""
+    import ray
+
+    waits_for(name, "its gateways for etcd's protocol" if wish else "a connection to its members")
+    try:
+        if await lifecycle.has_method(supervisor, "serve_etcd"):
+            await supervisor.serve_etcd.remote(wish, timeout_s)
+        elif wish:
+            raise Unsupported(old_release_error(name, "its supervisor runs"))
+    except ray.exceptions.RayTaskError as error:
+        raise unwrap_ray_error(error) from None
+    except ray.exceptions.RayError as error:
+        if wish is not None:
+            what = "the supervisor died while updating the gateways; start the cluster again"
+            raise ClusterError(f"{what}: {error}") from error

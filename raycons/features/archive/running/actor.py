@@ -1,0 +1,84 @@
+"""The archiver's Ray actor. Only its own process imports the buckets and the state machine."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raycons.features.archive.running.messages import Ending, Progress, StartRequest
+from raycons.runtime.cluster.ray_connection.nodes import ON_HEAD
+from raycons.runtime.cluster.ray_connection.shipping import worker_runtime_env
+from raycons.runtime.member.ray_support.lookup import translate_ray_error
+from raycons.runtime.member.ray_support.naming import NAMESPACE
+from raycons.runtime.member.ray_support.portable import portable
+
+
+class Archiver:
+    """Every method forwards to `raycons.features.archive.running.process.ArchiverProcess`."""
+
+    def __init__(self, name: str) -> None:
+        from raycons.features.archive.running.process import ArchiverProcess
+        from raycons.runtime.member.monitoring.logs import log_to_file
+        from raycons.runtime.member.ray_support.raylet import exit_with_raylet
+
+        log_to_file(archiver_name(name))
+        exit_with_raylet()
+        self._process = ArchiverProcess(name)
+
+    async def start(self, request: StartRequest) -> str:
+        """Make the cluster serve, as the archive's owner; returns what it did, in words."""
+        return await self._process.start(request)
+
+    async def offer(self, credentials: dict[str, str]) -> None:
+        """Keep these variables, for the case that the bucket refuses the present credentials."""
+        self._process.offer(credentials)
+
+    async def progress(self) -> Progress:
+        """What the present start does."""
+        return self._process.progress
+
+    async def next_piece(self) -> tuple[bytes, bool]:
+        """For the supervisor: the next piece of the new members' state, and whether more follow."""
+        return await self._process.next_piece()
+
+    async def is_idle(self) -> bool:
+        """Whether it has no run, and starts none."""
+        return self._process.is_idle
+
+    async def sync(self, timeout_s: float) -> Ending:
+        """Wait until all that is committed is archived."""
+        return await self._process.sync(timeout_s)
+
+    async def finish(self, timeout_s: float) -> Ending:
+        """End the run in order."""
+        return await self._process.finish(timeout_s)
+
+    async def destroy(self, url: str, token: str | None, timeout_s: float) -> bool:
+        """Destroy an archive with this host's credentials; see `destruction.destroy_archive`."""
+        return await self._process.destroy(url, token, timeout_s)
+
+
+def archiver_name(cluster: str) -> str:
+    """The actor name of a cluster's archiver.
+
+    >>> archiver_name("prod")
+    'prod/archiver'
+    """
+    return f"{cluster}/archiver"
+
+
+def run_archiver(cluster: str) -> Any:
+    """The cluster's archiver, which is started unless it exists. May block."""
+    import ray
+
+    actor = ray.remote(num_cpus=0, max_restarts=-1, max_task_retries=0)(portable(Archiver)).options(
+        resources={ON_HEAD: 0.001},  # the one host that Ray cannot lose and go on
+        name=archiver_name(cluster),
+        namespace=NAMESPACE,
+        lifetime="detached",
+        get_if_exists=True,
+        runtime_env=worker_runtime_env() or {},
+    )
+    try:
+        return actor.remote(cluster)
+    except (ray.exceptions.RayError, ConnectionError) as error:
+        raise translate_ray_error(error) from error

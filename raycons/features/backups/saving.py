@@ -1,0 +1,181 @@
+"""Writes a running cluster into a file; `restoring` makes a new cluster of it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from raycons.config import WITH_A_LOG
+from raycons.errors import MembersMissing, Unavailable, Unsupported
+from raycons.features.backups.file import BackupHeader, BackupWriter
+from raycons.features.kv.handle import AsyncKv
+from raycons.runtime.client.calling_thread import in_calling_thread
+from raycons.runtime.client.shell import AsyncClient
+from raycons.runtime.cluster.hosts import encode_settings
+from raycons.runtime.cluster.lost_quorum import last_copy, unless_quorum_lost
+from raycons.runtime.cluster.member_actors import ClusterSpec, MemberActors
+from raycons.runtime.member.protocol import BackupChunk
+from raycons.runtime.member.storage.state_view import decode_chunk
+from raycons.runtime.state_machines.restored import revision_in
+from raycons.runtime.store.directory import FORMAT
+
+log = logging.getLogger(__name__)
+
+ATTEMPTS = 5  # to copy a member's state, each from its beginning
+CHUNK_S = 30.0  # the timeout for one piece
+
+Progress = Callable[[int, int], None]  # the bytes done, and about all of them; 0: not known yet
+
+
+class Backup(msgspec.Struct, frozen=True, kw_only=True):
+    """Information about a backup that was written or restored."""
+
+    cluster: str
+    file: str
+    revision: int  # the cluster's at the moment of the backup
+    made_at: float  # seconds since 1970
+    size_bytes: int
+
+
+async def save(
+    cluster_spec: ClusterSpec, client: AsyncClient, file: Path, progress: Progress | None = None
+) -> Backup:
+    """Write the cluster's present state into `file`, which is replaced only when this is complete.
+
+    Raises Unsupported for clusters without a log, and while some members run an earlier release;
+    Unavailable if no member could be copied whole, or too many stores are lost.
+    """
+    if cluster_spec.settings.protocol not in WITH_A_LOG:
+        raise Unsupported(
+            f"{cluster_spec.settings.protocol} has no consistent snapshot across keys: copy the "
+            "keys one by one, or stop the cluster and copy its data root"
+        )
+    for left in reversed(range(ATTEMPTS)):
+        try:
+            with BackupWriter(file) as writer:
+                return await _copy(cluster_spec, client, writer, progress)
+        except MembersMissing as error:
+            raise Unavailable(str(error)) from None
+        except Unavailable:
+            if not left:
+                raise
+    raise AssertionError("unreachable")
+
+
+async def _copy(
+    cluster_spec: ClusterSpec, client: AsyncClient, writer: BackupWriter, progress: Progress | None
+) -> Backup:
+    copy = random.getrandbits(62) + 1
+    try:
+        member, piece = await unless_quorum_lost(cluster_spec, _begin_copy(client, copy))
+    except MembersMissing:
+        if not (member := await _pick_without_quorum(cluster_spec)):
+            raise
+        piece = await _fetch_chunk(client, member, copy, 0, local=True)
+    made_at = time.time()
+    records = ((key, value) for _, key, value in decode_chunk(piece.records))
+    header = BackupHeader(
+        cluster=cluster_spec.name,
+        uuid=cluster_spec.cluster_uuid,
+        settings=encode_settings(cluster_spec.settings).decode(),
+        made_at=made_at,
+        store_format=FORMAT,
+        version=piece.version,
+        revision=revision_in(records),
+        index=piece.index,
+        term=piece.term,
+        time_us=piece.time_us,
+    )
+    writer.begin(header)
+    gauge = None if progress is None else BackupProgress(client, progress)
+    try:
+        number = 0
+        while True:
+            if gauge is not None:
+                await gauge.copied(piece.records)
+            await asyncio.to_thread(writer.add, piece.records)
+            if piece.final:
+                break
+            number += 1
+            piece = await _fetch_chunk(client, member, copy, number)
+        size_bytes = await asyncio.to_thread(writer.finish)
+    finally:
+        if gauge is not None:
+            gauge.close()
+    return Backup(
+        cluster=cluster_spec.name,
+        file=str(writer.file),
+        revision=header.revision,
+        made_at=made_at,
+        size_bytes=size_bytes,
+    )
+
+
+class BackupProgress:
+    """Reports how far a backup is. It counts the keys meanwhile, to estimate the size of all."""
+
+    def __init__(self, client: AsyncClient, progress: Progress) -> None:
+        self._progress = progress
+        self._records = self._bytes = 0  # copied so far
+        self._counting = asyncio.ensure_future(AsyncKv(client).range(limit=1, keys_only=True))
+
+    async def copied(self, piece: bytes) -> None:
+        """Report another piece."""
+        self._records += len(decode_chunk(piece))
+        self._bytes += len(piece)
+        total_bytes = 0
+        if self._counting.done() and self._counting.exception() is None:
+            total = max(self._counting.result().count, self._records)
+            total_bytes = self._bytes * total // self._records
+        await in_calling_thread(self._progress, self._bytes, total_bytes)
+
+    def close(self) -> None:
+        """Stop counting."""
+        self._counting.cancel()
+
+
+async def _begin_copy(client: AsyncClient, copy: int) -> tuple[int, BackupChunk]:
+    """The member to copy, and its first piece. Only this part of a backup needs a quorum."""
+    member = await _pick_source_member(client)
+    return member, await _fetch_chunk(client, member, copy, 0)
+
+
+async def _pick_source_member(client: AsyncClient) -> int:
+    """A follower that answers its leader, which has more to do; else the leader."""
+    leader = await client.inspect(timeout_s=CHUNK_S)
+    progress_of: dict[str, Any] = leader.get("followers", {})
+    followers = [int(id) for id, each in progress_of.items() if each["silent_s"] < 1]
+    return random.choice(followers) if followers else int(leader["id"])
+
+
+async def _pick_without_quorum(cluster_spec: ClusterSpec) -> int:
+    """The member to copy if the quorum was lost with the files of running members; otherwise 0."""
+    actors = MemberActors(cluster_spec)
+    await actors.refresh()
+    if member := last_copy(await actors.statuses()):
+        log.warning(
+            "cluster %r has no quorum, so the backup is of replica %d; it may lack the latest "
+            "writes if another member has ended or is unreachable",
+            cluster_spec.name,
+            member,
+        )
+    return member
+
+
+async def _fetch_chunk(
+    client: AsyncClient, member: int, copy: int, number: int, *, local: bool = False
+) -> BackupChunk:
+    said = await client.inspect(member, copy=(copy, number), local=local, timeout_s=CHUNK_S)
+    if "records" not in said:
+        raise Unsupported(f"member {member} runs an earlier release, which cannot be copied")
+    piece = msgspec.convert(said, BackupChunk)
+    if not piece.records:
+        raise Unavailable(f"member {member} restarted or was unreachable while being copied")
+    return piece

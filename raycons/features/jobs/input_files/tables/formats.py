@@ -1,0 +1,98 @@
+"""The format and the compression of a file, by its name; which files are tables."""
+
+from __future__ import annotations
+
+import importlib.util
+import logging
+from typing import Literal
+
+from raycons.errors import BadArgument, Unsupported
+from raycons.features.jobs.input_files.file import File
+from raycons.features.jobs.input_files.listing import Files, Source, files, in_given_order
+from raycons.features.jobs.input_files.tables.lakehouses import check_loose
+
+logger = logging.getLogger(__name__)
+
+Format = Literal["parquet", "jsonl", "csv"]
+
+_FORMATS: dict[str, Format] = {
+    "parquet": "parquet",
+    "parq": "parquet",
+    "pq": "parquet",
+    "jsonl": "jsonl",
+    "ndjson": "jsonl",
+    "json": "jsonl",
+    "csv": "csv",
+    "tsv": "csv",
+}
+_COMPRESSIONS = ("gz", "gzip", "bz2", "xz", "zst", "zstd", "lz4")
+# Hugging Face writes these next to the data.
+_DESCRIPTIONS = ("dataset_info.json", "dataset_infos.json", "dataset_dict.json")
+EXPECTED = (
+    "expected .parquet, .jsonl, .json, .csv or .tsv (text may be compressed as .gz, .bz2, .xz, "
+    ".zst or .lz4)"
+)
+
+
+def require_pyarrow() -> None:
+    """Raise Unsupported unless pyarrow is installed."""
+    if importlib.util.find_spec("pyarrow") is None:
+        raise Unsupported(
+            "tables need pyarrow: pip install 'raycons[data]' here and on all Ray nodes"
+        )
+
+
+def is_compressed(file: File) -> bool:
+    """Whether its name says that the file is compressed as a whole; Parquet never is."""
+    return file.name.lower().rpartition(".")[2] in _COMPRESSIONS and format_of(file) != "parquet"
+
+
+def format_of(file: File) -> Format | None:
+    """None if it is no table. Hive and Athena write Parquet without a suffix.
+
+    >>> [format_of(File(name, 0, "")) for name in ("/A.CSV.GZ", "/000000_0", "/README.md")]
+    ['csv', 'parquet', None]
+    """
+    _, *suffixes = file.name.lower().split(".")
+    if not suffixes:
+        return "parquet"
+    if suffixes[-1] in _COMPRESSIONS:
+        suffixes.pop()
+    return _FORMATS.get(suffixes[-1]) if suffixes else None
+
+
+def list_tables(source: Source, timeout: float | None = None) -> Files:
+    """As `raycons.files`, without what lies beside the tables of a folder, such as a README.
+
+    Raises BadArgument if there is no table, and Unsupported without pyarrow.
+    """
+    require_pyarrow()
+    if any(hasattr(type(source), name) for name in ("columns", "column_names")):
+        raise BadArgument(
+            f"inputs must be file paths, not {type(source).__name__}. Save it as Parquet, "
+            "for example with to_parquet() or write_parquet(), and pass the path. For values in "
+            "memory, use cluster.map"
+        )
+    found = files(source, timeout=timeout)
+    metadata = check_loose(found, (each for each in found if format_of(each) == "parquet"))
+    described = {it for it in found if it.name in _DESCRIPTIONS and found.matches(it.path)}
+    states = {it.path.removesuffix(it.name) + "state.json" for it in described}
+    described |= {each for each in found if each.path in states} | {*metadata}
+    tables = [each for each in in_given_order(found) if format_of(each) and each not in described]
+    if any("." in each.name for each in tables):  # then `LICENSE` is no Parquet file
+        tables = [each for each in tables if "." in each.name or _begins_as_parquet(each)]
+    others = sorted(set(found) - set(tables))
+    named = [each for each in others if not found.matches(each.path)]
+    if named or not tables:
+        raise BadArgument(
+            f"{(named or others)[0]} is not a table: {EXPECTED}. For other files, use "
+            "cluster.map with raycons.files"
+        )
+    if others:
+        logger.warning("skipping files that are not tables: %r", Files(others))
+    return Files(tables, found.patterns)
+
+
+def _begins_as_parquet(file: File) -> bool:
+    with file.open() as stream:
+        return stream.read(4) == b"PAR1"

@@ -1,0 +1,298 @@
+"""The function of a batch as it is stored, with the text of its program's own modules.
+
+After a stop of everything, or on another host, nobody may have those files. Workers import the
+modules from the stored text. So the function and the inputs refer to the same classes.
+
+Loading a function changes the modules of its process for good. Therefore each program has workers
+of its own: Ray reuses a process only for tasks with the same environment, which names the program.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import secrets
+import sys
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial, reduce
+from hashlib import sha256
+from importlib import import_module
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from importlib.util import spec_from_file_location
+from types import CodeType
+from typing import Any, NamedTuple
+
+import msgspec
+
+from raycons.features.jobs.maps.code.module_text import loaded_spec, module_text
+from raycons.features.jobs.maps.code.references import is_ray_reference
+from raycons.features.jobs.maps.storage.spec import BatchSpec
+from raycons.runtime.serialization import classes
+from raycons.runtime.serialization.bytecode import PYTHON, check_python
+from raycons.runtime.serialization.origins import MAIN, is_user_file
+from raycons.runtime.serialization.pickles import dumps_by_value, loads
+
+PROGRAM_VARIABLE = "RAYCONS_PROGRAM"  # of workers; see `BatchSpec.program`
+
+# The next run may find other modules in the same folders. The workers of a program count as one
+# run, so that the maps in their units share processes.
+_THIS_RUN = os.environ.get(PROGRAM_VARIABLE, "").encode() or secrets.token_bytes(16)
+_ARCHIVE = re.compile(rb"/python3(\d+)\.zip$")
+_RAY_COPY = re.compile(r"/(session_[^/]+)/runtime_resources/(\w+_files/[^/]+)")
+_loading = False
+_kept: list[type] = []  # `classes.register_class` keeps none alive
+
+
+class StoredModule(msgspec.Struct, frozen=True, array_like=True):
+    """A module that belongs to a program."""
+
+    file: bytes  # b"": a folder without `__init__.py`
+    text: bytes
+    folders: list[bytes] | None  # of a package
+
+
+class StoredAssignment(msgspec.Struct, frozen=True, array_like=True):
+    """A value that the program has assigned in one of its modules; see `assignments`."""
+
+    module: str
+    path: tuple[str, ...]
+    pickled: bytes
+
+
+class ModuleContents(NamedTuple):
+    """What a function needs of its program besides the text of the imported modules."""
+
+    imports: Mapping[str, ModuleSpec] = {}  # the modules that it imports when it runs
+    assignments: Sequence[StoredAssignment] = ()  # in the order in which workers make them
+    values: Sequence[Any] = ()  # theirs
+
+
+class StoredFunction(NamedTuple):
+    """What to store for a function."""
+
+    data: bytes
+    program: str  # equal for functions that can share a process
+
+
+class _FunctionParts(msgspec.Struct, frozen=True, array_like=True):
+    folders: list[bytes]  # for modules that the function imports when it runs
+    modules: dict[str, StoredModule]
+    pickled: bytes  # the function, and its classes that no module has, by name
+    python: str = ""  # the version, whose bytecode is in `pickled`
+    references: bytes = b""  # the ObjectRefs and actor handles in the function, pickled
+    retry_on: bytes = b""  # pickled; see `serialize_function`
+    takes_lists: bool = False  # here, because programs of earlier releases drop `batch_size`
+    assignments: tuple[StoredAssignment, ...] = ()
+    takes_several: bool = False  # each input is a tuple of arguments
+
+
+class NeedsNewerRaycons(NamedTuple):
+    """Wraps a function whose options earlier releases would ignore, so that they cannot load it."""
+
+    code: Any
+    copied: dict[str, type]
+
+
+class NeedsAssignments(NeedsNewerRaycons):
+    """The same for a function with assignments, which the release of that class would ignore."""
+
+
+class NeedsSeveralArguments(NeedsNewerRaycons):
+    """The same for a function of several iterables."""
+
+
+def serialize_function(
+    code: Any,
+    retry_on: tuple[type[BaseException], ...] = (),
+    description: BatchSpec | None = None,
+    contents: ModuleContents | None = None,
+) -> StoredFunction:
+    """A function or class of this program; raises what pickling raises.
+
+    `retry_on` are the only errors after which a unit gets another attempt; (): all. The
+    `description` says how workers call it; None: with one input at a time, and no time limit.
+    """
+    has_lists = description is not None and description.batch_size > 0
+    is_new = description is not None and (description.concurrency > 1 or description.at_most_s > 0)
+    contents = contents or ModuleContents()
+    assigned = (*contents.assignments,)
+    copied, references = _classes_and_references((code, retry_on, contents.values))
+    paths = [os.path.abspath(path) for path in (*sys.path, "")]
+    folders = [os.fsencode(path) for path in dict.fromkeys(paths) if is_user_file(path + os.sep)]
+    pair = NeedsNewerRaycons(code, copied) if has_lists or is_new else (code, copied)
+    pair = NeedsAssignments(*pair) if assigned else pair
+    has_several = description is not None and bool(description.parameters)
+    pickled = dumps_by_value(NeedsSeveralArguments(*pair) if has_several else pair)
+    modules = dict(_stored_modules({**contents.imports, **dict(_user_modules())}))
+    lasting = _FunctionParts(folders, modules, pickled if copied else b"", assignments=assigned)
+    program = sha256(_THIS_RUN + msgspec.msgpack.encode(lasting)).hexdigest()[:16]
+    held, retried = (dumps_by_value(each) if each else b"" for each in (references, retry_on))
+    parts = _FunctionParts(
+        folders, modules, pickled, PYTHON, held, retried, has_lists, assigned, has_several
+    )
+    return StoredFunction(zlib.compress(msgspec.msgpack.encode(parts), 1), program)
+
+
+def load_references(stored: bytes) -> list[Any]:
+    """The ObjectRefs and actor handles that a function holds; raises PythonMismatch."""
+    pickled = _decode_parts(stored).references
+    return loads(pickled) if pickled else []
+
+
+def load_retry_on(stored: bytes) -> tuple[type[BaseException], ...]:
+    """The errors that get another attempt, after `load_function`."""
+    pickled = _decode_parts(stored).retry_on
+    return loads(pickled) if pickled else (BaseException,)
+
+
+def takes_lists(stored: bytes) -> bool:
+    """Whether the function gets a list of inputs."""
+    return _decode_parts(stored).takes_lists
+
+
+def takes_several(stored: bytes) -> bool:
+    """Whether the function gets an argument for each item of an input."""
+    return _decode_parts(stored).takes_several
+
+
+def _decode_parts(stored: bytes) -> _FunctionParts:
+    """Raises PythonMismatch for a function of another Python, which would crash this one."""
+    parts = msgspec.msgpack.decode(zlib.decompress(stored), type=_FunctionParts)
+    # Earlier releases stored no version, but among the folders an archive that is named after it.
+    archives = filter(None, map(_ARCHIVE.search, parts.folders))
+    check_python(parts.python or next((f"3.{each[1].decode()}" for each in archives), PYTHON))
+    return parts
+
+
+def load_function(stored: bytes) -> Any:
+    """The function, or the class; raises PythonMismatch, and what its modules raise."""
+    global _loading
+    parts = _decode_parts(stored)
+    folders = [*map(os.fsdecode, parts.folders)]
+    _check_folders(folders)
+    # First: Ray has put there those of the program that started the coordinator.
+    sys.path[:] = dict.fromkeys([*folders, *sys.path])
+    _finder.modules = parts.modules
+    if _finder not in sys.meta_path:
+        sys.meta_path.insert(0, _finder)
+    _loading = True
+    try:
+        for each in parts.assignments:
+            holder = reduce(getattr, each.path[:-1], import_module(each.module))
+            setattr(holder, each.path[-1], loads(each.pickled))
+        function, copied = loads(parts.pickled)
+    finally:
+        _loading = False
+    for name, kind in copied.items():
+        kind.__qualname__ = name  # which pickling by value loses
+        classes.register_class(kind)
+        _kept.append(kind)
+    classes.adopt_classes(function.func if isinstance(function, partial) else function)
+    return function
+
+
+def is_loading() -> bool:
+    """Whether this process imports the modules of a stored function."""
+    return _loading
+
+
+def _classes_and_references(code: Any) -> tuple[dict[str, type], list[Any]]:
+    """The classes that no module has, and the references of Ray, that are pickled with `code`."""
+    from ray import cloudpickle
+
+    found: dict[str, type] = {}
+    references: list[Any] = []
+    base: Any = cloudpickle.CloudPickler
+
+    class Pickler(base):  # type: ignore[misc]
+        def reducer_override(self, part: Any) -> Any:
+            if isinstance(part, type) and classes.needs_definition(part):
+                found[part.__qualname__] = part
+            elif is_ray_reference(part):
+                references.append(part)
+            return super().reducer_override(part)
+
+    Pickler(io.BytesIO()).dump(code)
+    return found, references
+
+
+def _user_modules() -> Iterator[tuple[str, ModuleSpec]]:
+    """The imported modules of this program that are written in Python."""
+    for name in [*sys.modules]:
+        spec = loaded_spec(name)
+        if spec is None or name == MAIN or name.partition(".")[0] in ("raycons", "ray"):
+            continue
+        places = [spec.origin] if spec.origin else [*(spec.submodule_search_locations or ())]
+        is_python = spec.origin is None or spec.origin.endswith(".py")
+        if spec.name == name and is_python and places and all(map(is_user_file, places)):
+            yield name, spec
+
+
+def _stored_modules(specs: Mapping[str, ModuleSpec]) -> Iterator[tuple[str, StoredModule]]:
+    for name, spec in sorted(specs.items()):
+        with suppress(OSError):
+            text = module_text(spec) if spec.origin else b""
+            folders = spec.submodule_search_locations
+            paths = None if folders is None else [*map(os.fsencode, folders)]
+            yield name, StoredModule(os.fsencode(spec.origin or ""), text, paths)
+
+
+def _check_folders(folders: list[str]) -> None:
+    """Raise an error if the program ran in a copy of its files that has ended with its Ray.
+
+    The next job may have uploaded the same files, but the function has paths into the old copy.
+    """
+    here = {found[2]: found[1] for found in map(_RAY_COPY.search, sys.path) if found}
+    for folder in folders:
+        found = _RAY_COPY.search(folder)
+        if found and here.get(found[2], found[1]) != found[1] and not os.path.isdir(folder):
+            raise FileNotFoundError(
+                "the files of its Ray job were lost when Ray stopped: call map again"
+            )
+
+
+class _StoredModuleFinder:
+    """Imports the stored modules, before any files of the same names."""
+
+    def __init__(self) -> None:
+        self.modules: dict[str, StoredModule] = {}
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None = None, *_: object
+    ) -> ModuleSpec | None:
+        module = self.modules.get(name)
+        if module is None:
+            return None
+        file = os.fsdecode(module.file)
+        folders = None if module.folders is None else [*map(os.fsdecode, module.folders)]
+        # On another host, the data files beside it are in Ray's copy of the job's files.
+        if not all(map(os.path.exists, folders or [file])):
+            copy = PathFinder.find_spec(name.rpartition(".")[2], path)
+            if copy and os.path.basename(copy.origin or "") == os.path.basename(file):
+                file = copy.origin or ""
+                folders = folders and [*(copy.submodule_search_locations or ())]
+        loader = _StoredModuleLoader(name, file, module.text)
+        spec = (
+            spec_from_file_location(name, file, loader=loader) if file else ModuleSpec(name, None)
+        )
+        if spec is not None and folders is not None:
+            spec.submodule_search_locations = folders
+        return spec
+
+
+class _StoredModuleLoader(SourceFileLoader):
+    def __init__(self, name: str, file: str, text: bytes) -> None:
+        super().__init__(name, file)
+        self._text = text
+
+    def get_data(self, path: str) -> bytes:
+        return self._text if path == self.path else super().get_data(path)
+
+    def get_code(self, fullname: str) -> CodeType:
+        return compile(self._text, self.path, "exec", dont_inherit=True)  # no cached bytecode
+
+
+_finder = _StoredModuleFinder()

@@ -1,0 +1,97 @@
+"""The version of a function, and what workers need to run this version and no other.
+
+Workers import the program's modules from their stored text. Three things could make that other code
+than `fingerprint` has seen in memory, and `modules_fingerprint` covers them:
+
+- Modules that the function imports when it runs, and their imports. Their text is stored, too.
+- Values that the program has assigned in its modules. Workers assign them after the import.
+- Modules that were edited after their import. They count with their whole text.
+
+It is a digest of its own because batches of earlier releases have only the first one.
+"""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+from importlib.machinery import ModuleSpec
+from typing import Any, NamedTuple
+
+from raycons.features.jobs.maps.code.assignments import Assignment, AssignmentFinder
+from raycons.features.jobs.maps.code.fingerprint import data_fingerprint, fingerprint
+from raycons.features.jobs.maps.code.functions import ModuleContents, StoredAssignment
+from raycons.features.jobs.maps.code.imports import imported_modules, names_in
+from raycons.features.jobs.maps.code.module_source import normalized
+from raycons.features.jobs.maps.code.module_text import is_edited, python_text
+from raycons.features.jobs.maps.code.reach import Reach, Tracer
+from raycons.runtime.serialization.pickles import dumps_by_value
+
+
+class CodeSnapshot(NamedTuple):
+    """A function with the program around it, at the time of `map`."""
+
+    fingerprint: str  # see `BatchSpec`
+    data_fingerprint: str
+    modules_fingerprint: str
+    contents: ModuleContents
+    warnings: list[str]  # where units run other code than a call in this program would
+
+
+def take_snapshot(code: Any) -> CodeSnapshot:
+    """The snapshot of a function or a class. Take and store it within one `reading_once`."""
+    reach = Reach()
+    digest = fingerprint(code, partial(Tracer, reach))
+    tracer, finder = Tracer(reach, reach.written), AssignmentFinder(reach)
+    size = None
+    while size != (size := (len(reach.variables), len(reach.imports), len(reach.classes))):
+        imported = imported_modules(reach.imports)
+        _enter_loaded(tracer, imported, reach.attributes)
+        edited = [name for name in sorted(reach.modules) if _is_edited(name, reach)]
+        assignments = finder.find(edited)
+        tracer.digest([assignments, *reach.overloads.values()])  # these functions reach further
+    edited = [name for name in edited if name not in imported]  # which count by their text anyway
+    imported |= imported_modules(edited)
+    warnings = [
+        f"module {name!r} was edited after it was imported. Workers run the current file, which "
+        "counts as a separate version: reload the module or restart the program before calling map"
+        for name in edited
+    ]
+    stored, values = [], {}
+    for each in _in_order_of_import(assignments):
+        try:
+            stored.append(StoredAssignment(each.module, each.path, dumps_by_value(each.value)))
+            values[each.name] = each.value
+        except Exception as error:  # noqa: BLE001  the user's classes may raise anything
+            warnings.append(
+                f"workers get the import-time value of {each.name}, because its current value "
+                f"cannot be stored: {error}. Assign it inside the function, or in the __init__ of "
+                "a class"
+            )
+    texts = {name: normalized(python_text(spec)) for name, spec in imported.items()}
+    overloads = sorted(map(tracer.digest, [*reach.overloads.values()]))
+    return CodeSnapshot(
+        digest,
+        data_fingerprint(code),
+        tracer.digest([texts, values, *overloads]).hex(),
+        ModuleContents(imported, stored, [*values.values()]),
+        warnings,
+    )
+
+
+def _enter_loaded(tracer: Tracer, imported: dict[str, ModuleSpec], attributes: set[str]) -> None:
+    """The program may have assigned values in modules that the function imports when it runs."""
+    others = (names_in(python_text(spec)) for n, spec in imported.items() if n not in sys.modules)
+    names = attributes.union(*others)
+    for module in imported.keys() & sys.modules.keys():
+        tracer.enter(module, names)
+
+
+def _is_edited(name: str, reach: Reach) -> bool:
+    module = sys.modules[name]
+    return is_edited(module, (each for each in reach.functions if each.__globals__ is vars(module)))
+
+
+def _in_order_of_import(assignments: list[Assignment]) -> list[Assignment]:
+    """So a module finds the values in those that it imports: `sys.modules` has it after them."""
+    order = {name: number for number, name in enumerate([*sys.modules])}
+    return sorted(assignments, key=lambda each: (order[each.module], each.path))

@@ -1,0 +1,217 @@
+"""The stored results of a batch, and the done bitmaps that every change of them has to match."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable
+from typing import NamedTuple
+
+import msgspec
+
+from raycons.features.jobs.maps.core.bitmaps import PAGE
+from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
+from raycons.features.jobs.maps.core.execution import ResultRecord, StoreResults
+from raycons.features.jobs.maps.core.summary import PageSummary
+from raycons.features.jobs.maps.storage.encoding import (
+    decode_record,
+    encode_record,
+    unit_of_key,
+)
+from raycons.features.jobs.maps.storage.keys import BatchKeys
+from raycons.features.jobs.maps.storage.result_feed import ResultFeed
+from raycons.features.jobs.maps.storage.selection import UnitSelection
+from raycons.features.kv.entries import Entries, Entry
+from raycons.features.kv.transactions import Condition, Step
+
+RECORDS_PER_BATCH = 8  # that a reader fetches, each with some hundred KB
+PAGES_AHEAD = 32  # whose done bitmaps a reader fetches at once
+
+
+class PageState(NamedTuple):
+    """The done bitmap of a page, and the revision of the store that wrote it; 0: none has."""
+
+    revision: int
+    bitmap: DoneBitmap
+
+
+class ResultRecords:
+    """The results of one batch."""
+
+    def __init__(self, keys: BatchKeys) -> None:
+        self._keys, self._kv = keys, keys.kv
+
+    async def page(self, page: int) -> PageState:
+        """Which units of a page have a result."""
+        return _state(await self._kv.get_entry(self._page_key(page)))
+
+    async def pages(self, first: int = 0, end: int | None = None) -> dict[int, DoneBitmap]:
+        """The done bitmap of all pages with a result, or of those from `first` to before `end`."""
+        stop = self._keys.data + b"pages0" if end is None else self._page_key(end)
+        found = await self._kv.range(start=self._page_key(first), end=stop)
+        return {unit_of_key(entry.key): _state(entry).bitmap for entry in found}
+
+    async def last_pages(self, limit: int, end: int | None = None) -> dict[int, DoneBitmap]:
+        """The done bitmaps of the last pages with a result, or those before `end`; descending."""
+        stop = self._keys.data + b"pages0" if end is None else self._page_key(end)
+        found = await self._kv.range(
+            start=self._page_key(0), end=stop, limit=limit, descending=True, counted=False
+        )
+        return {unit_of_key(entry.key): _state(entry).bitmap for entry in found}
+
+    async def summary(self) -> PageSummary:
+        """The last stored summary, which may no longer hold."""
+        found = await self._kv.get(self._keys.data + b"summary")
+        return PageSummary() if found is None else msgspec.msgpack.decode(found, type=PageSummary)
+
+    async def put_summary(self, summary: PageSummary) -> None:
+        """Replace the summary."""
+        value = msgspec.msgpack.encode(summary)
+        await self._keys.write([self._kv.op.put(self._keys.data + b"summary", value)])
+
+    async def missing(self, selection: UnitSelection) -> dict[int, int]:
+        """The sets of the selected units without a result, by page."""
+        return selection.without(
+            {page: each.recorded for page, each in (await self.pages()).items()}
+        )
+
+    async def store(
+        self,
+        page: int,
+        before: PageState,
+        change: StoreResults,
+        conditions: Iterable[Condition] = (),
+        steps: Iterable[Step] = (),
+    ) -> tuple[bool, PageState]:
+        """Store results, and take the steps, if the page is still in the state `before`.
+
+        Returns whether it was and the conditions held, and the state now. Raises JobDeleted.
+        """
+        kv, key = self._kv, self._page_key(page)
+        txn = kv.txn().when(kv.key(self._keys.owner).version > 0, *conditions)
+        txn.when(kv.key(key).mod_revision == before.revision)
+        txn.then(kv.op.put(key, change.bitmap.encode()), *steps)
+        txn.then(
+            *(
+                kv.op.put(self._keys.unit_key("out", each.first), encode_record(each))
+                for each in change.records
+            )
+        )
+        done = await txn.otherwise(kv.op.get(self._keys.owner), kv.op.get(key)).commit()
+        if done.succeeded:
+            return True, PageState(done.revision, change.bitmap)
+        owner, entry = done.results
+        if owner is None:
+            raise self._keys.deleted_error()
+        assert isinstance(entry, Entry | None)
+        return False, _state(entry)
+
+    async def recorded_until(self, first: int) -> int:
+        """The first unit from `first` on without a result; it looks only some pages ahead."""
+        page, offset = divmod(first, PAGE)
+        pages = await self.pages(page, page + PAGES_AHEAD)
+        while page in pages:
+            missing = ~(pages[page].recorded >> offset)
+            offset += (missing & -missing).bit_length() - 1
+            if offset < PAGE:
+                break
+            page, offset = page + 1, 0
+        return page * PAGE + offset
+
+    async def records_from(self, first: int, end: int | None = None) -> list[ResultRecord]:
+        """Some records that follow one another from the one that begins with unit `first`.
+
+        None of them begins with the unit `end`, or a later one.
+        """
+        stop = self._keys.data + b"out0" if end is None else self._keys.unit_key("out", end)
+        records: list[ResultRecord] = []
+        for entry in await self._read_records(first, stop):
+            if unit_of_key(entry.key) != first:
+                break  # the next one is not there yet
+            records.append(decode_record(entry))
+            first += len(records[-1].results)
+        return records
+
+    async def record_with(self, unit: int) -> ResultRecord | None:
+        """The record that has the result of a unit."""
+        found = await self._kv.range(
+            start=self._keys.unit_key("out", unit // PAGE * PAGE),
+            end=self._keys.unit_key("out", unit + 1),
+            limit=1,
+            descending=True,
+            counted=False,
+        )
+        record = decode_record(found[0]) if found else ResultRecord(0, [])
+        return record if unit < record.first + len(record.results) else None
+
+    async def records_of(self, page: int) -> AsyncIterator[tuple[int, ResultRecord]]:
+        """All records of a page, with the revisions that stored them."""
+        first = page * PAGE
+        while True:
+            found = await self._read_records(first, self._keys.unit_key("out", (page + 1) * PAGE))
+            for entry in found:
+                record = decode_record(entry)
+                yield entry.mod_revision, record
+                first = record.first + len(record.results)
+            if len(found) < RECORDS_PER_BATCH:
+                return
+
+    async def _read_records(self, first: int, end: bytes) -> Entries[bytes]:
+        """The next few records, from unit `first` to before the key `end`."""
+        start = self._keys.unit_key("out", first)
+        return await self._kv.range(start=start, end=end, limit=RECORDS_PER_BATCH, counted=False)
+
+    async def replace(
+        self,
+        page: int,
+        before: PageState,
+        change: StoreResults,
+        first: int,
+        revision: int,
+        *conditions: Condition,
+    ) -> tuple[bool, PageState]:
+        """Store results instead of the record that begins with the unit `first`.
+
+        As `store`; the record must be the one that `revision` has stored.
+        """
+        key = self._keys.unit_key("out", first)
+        steps = (
+            [] if any(each.first == first for each in change.records) else [self._kv.op.delete(key)]
+        )
+        is_same = self._kv.key(key).mod_revision == revision
+        return await self.store(page, before, change, [is_same, *conditions], steps)
+
+    async def clear(self, page: int, before: PageState, condition: Condition) -> bool:
+        """Delete all results of a page; as `store`."""
+        start, end = (
+            self._keys.unit_key("out", page * PAGE),
+            self._keys.unit_key("out", (page + 1) * PAGE),
+        )
+        steps = [self._kv.op.delete_range(start=start, end=end)]
+        return (await self.store(page, before, StoreResults(DoneBitmap(), []), [condition], steps))[
+            0
+        ]
+
+    async def wait_for(self, unit: int) -> bool:
+        """Wait until a unit has a result, or its page has others.
+
+        Returns False if some seconds have passed without any.
+        """
+        key = self._page_key(unit // PAGE)
+        found = await self._kv.range(prefix=key, counted=False)
+        if found and _state(found[0]).bitmap.recorded >> unit % PAGE & 1:
+            return True
+        return await self._keys.wait_for_change(key, found.revision)
+
+    def feed(self) -> ResultFeed:
+        """All records, in the order in which they were stored."""
+        return ResultFeed(
+            self._kv, self._keys.data + b"out/", RECORDS_PER_BATCH, self._keys.check_s
+        )
+
+    def _page_key(self, page: int) -> bytes:
+        return self._keys.unit_key("pages", page)
+
+
+def _state(entry: Entry[bytes] | None) -> PageState:
+    if entry is None:
+        return PageState(0, DoneBitmap())
+    return PageState(entry.mod_revision, DoneBitmap.decode(entry.value or b""))

@@ -1,0 +1,160 @@
+"""Makes a table of the units of a batch that have ended: in memory, in a file, or for a notebook.
+
+Pickles, and the methods of their objects, are code of the user. They run in the calling thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+import warnings
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import aclosing
+from functools import partial
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+from raycons.errors import BadArgument
+from raycons.features.jobs.maps.results import retry_until_leader, time_limit
+from raycons.features.jobs.maps.storage.records import BatchRecords
+from raycons.features.jobs.maps.storage.selection import UnitSelection
+from raycons.features.jobs.maps.storage.spec import BatchSpec
+from raycons.features.jobs.maps.tables.destinations import Destination
+from raycons.features.jobs.maps.tables.frames import FrameBuilder
+from raycons.features.jobs.maps.tables.rows import UNREADABLE, Row, RowReader, StoredRow
+from raycons.features.jobs.maps.tables.spool import Spool
+from raycons.runtime.client.background import running_background
+from raycons.runtime.client.calling_thread import in_calling_thread
+from raycons.runtime.cluster.settings import check_seconds
+from raycons.runtime.serialization.unreadable import Unreadable
+from raycons.util.formatting import brief, html_table, shortened
+
+T = TypeVar("T")
+
+SHOWN_ROWS, SHOWN_CHARS = 5, 100
+
+
+class Table(Protocol):
+    """Takes the rows, in any order."""
+
+    def add(self, positions: Sequence[int], rows: Sequence[Row]) -> None:
+        """Take some rows, of the inputs at these positions."""
+
+    def clear(self) -> None:
+        """Forget all rows."""
+
+
+class Source(NamedTuple):
+    """A batch, as its handle knows it."""
+
+    records: BatchRecords
+    spec: BatchSpec
+    selection: UnitSelection
+
+    def reader(self) -> RowReader:
+        """A reader of its rows."""
+        return RowReader(self.records, self.selection, is_keyed=self.spec.is_keyed)
+
+
+class Counts(NamedTuple):
+    """The rows of a table."""
+
+    rows: int
+    failed: int  # of these
+    unreadable: int  # of these: this program cannot unpickle the input or the result
+    total: int  # the inputs; those without a row have not ended
+
+
+class Request(NamedTuple):
+    """What a program wants in its table."""
+
+    source: Callable[[], Awaitable[Source]]
+    is_whole: bool  # a row for each input; `source` then waits for the end of the batch
+    timeout_s: float | None
+
+    @classmethod
+    def checked(cls, source: Callable[[], Awaitable[Source]], wait: Any, timeout: Any) -> Request:
+        """With the arguments of the user; raises BadArgument."""
+        if wait not in (True, False):
+            raise BadArgument(f"wait is {wait!r}; expected True or False")
+        return cls(source, wait, None if timeout is None else check_seconds("timeout", timeout))
+
+
+async def to_frame(request: Request) -> Any:
+    """The DataFrame."""
+    builder = FrameBuilder()
+    await _fill_in_time(builder, request)
+    return await off_the_loop(builder.build)
+
+
+async def to_file(request: Request, destination: Destination) -> Counts:
+    """Write the table."""
+    with destination.errors(), await off_the_loop(destination.scratch) as file:
+        spool = Spool(file)
+        counts = await _fill_in_time(spool, request)
+        await off_the_loop(partial(destination.write, spool))
+    for column, kind in spool.reprs.items():
+        warnings.warn(
+            f"the column {column!r} of {destination.url} contains only the repr of its {kind} "
+            "objects: convert them to bytes, text or arrays, or read them with items()",
+            RuntimeWarning,
+            stacklevel=1,
+        )
+    return counts
+
+
+async def _fill_in_time(table: Table, request: Request) -> Counts:
+    async with time_limit(request.timeout_s, time.monotonic(), "its table"):
+        return await _fill(table, request)
+
+
+async def _fill(table: Table, request: Request) -> Counts:
+    """If another program changes the code meanwhile, or retries units, this begins anew."""
+    while True:
+        source = await request.source()
+        revision, _ = await retry_until_leader(source.records.code_record)
+        rows = failed = unreadable = 0
+        async with aclosing(source.reader().chunks()) as chunks:
+            async for chunk in chunks:
+                unreadable += await in_calling_thread(_add, table, chunk, source.spec.parameters)
+                rows, failed = rows + len(chunk), failed + sum(each.failed for each in chunk)
+        is_same = (await retry_until_leader(source.records.code_record))[0] == revision
+        if is_same and (rows == source.selection.total or not request.is_whole):
+            return Counts(rows, failed, unreadable, source.selection.total)
+        await off_the_loop(table.clear)
+
+
+def _add(table: Table, stored: Sequence[StoredRow], parameters: tuple[str, ...]) -> int:
+    """Returns the number of rows that this program cannot unpickle."""
+    rows = [each.decode(parameters) for each in stored]
+    table.add([each.position for each in stored], rows)
+    return sum(
+        isinstance(row.input, Unreadable) or (row.error or "").startswith(UNREADABLE)
+        for row in rows
+    )
+
+
+async def off_the_loop(work: Callable[[], T]) -> T:
+    """Long work: in the thread of a blocking call, which Ctrl-C interrupts, or in a new one."""
+    if running_background() is None:
+        return await asyncio.to_thread(work)
+    return await in_calling_thread(work)
+
+
+async def first_rows_as_html(source: Source) -> str:
+    """Some units that have ended, for a notebook; "" if there are none."""
+    async with aclosing(source.reader().chunks(SHOWN_ROWS)) as chunks:
+        chunk = await anext(chunks, None)
+    return await in_calling_thread(_as_html, sorted(chunk), source.spec.parameters) if chunk else ""
+
+
+def _as_html(stored: Sequence[StoredRow], parameters: tuple[str, ...]) -> str:
+    cells = [
+        (
+            brief(key),
+            brief(given),
+            "" if error else brief(result),
+            shortened(error or "", SHOWN_CHARS),
+        )
+        for key, given, result, error, _ in (each.decode(parameters) for each in stored)
+    ]
+    return html_table("some results; to_pandas() has all", Row._fields[:4], cells)

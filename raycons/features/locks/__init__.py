@@ -1,0 +1,13 @@
+"""Locks, semaphores, read-write locks, elections and leases.
+
+A lock is a claim under the lease of its client (`raycons.runtime.client.claims`).
+
+handles         locks and elections for asyncio
+callers         which claim a thread or task means, if several share a lock object
+lease           leases for asyncio
+blocking        all of them for blocking code
+direct          what a thread of blocking code does without the loop
+any_loop        the locks of an asyncio handle that came from another process
+claimants       the programs that hold a lock, or wait for one
+blocked_loops   warns of a blocking lock that is held across an `await`
+"""

@@ -1,0 +1,49 @@
+"""Queues for asyncio, which hand each item to one program at a time.
+
+    await queue.put({"url": "..."})
+    async with await queue.take() as item:     # back in the queue if this process dies or raises
+        await work_on(item.value)
+
+Like a lock, an item is a claim under the lease of this client (`client.claims`). If a program
+dies after its work but before it has removed the item, the next program repeats the work. Writes
+with `holding=item` are refused once another program has had the item.
+
+    handle     the queue, for asyncio
+    blocking   the same for blocking code
+    taking     takes items for blocking code
+    direct     what a thread of blocking code does without the loop
+    builder    checks arguments, and builds operations
+    items      items, and how they are taken
+    finishing  deletes or returns them
+    claims     their claims, without I/O
+    tickets    the results of items
+    listings   lengths, and the items in a queue
+    stats      ages and holders, for monitoring
+    steps      steps of transactions
+    worker     the loop of `work`, whose calls `raycons.features.user_functions` makes
+    sigterm    stops that loop
+    extending  more time for the items of a call that waits for a permit
+    rules      the ticks of a schedule
+    cron       the spellings of schedules
+    ticker     proposes these ticks
+    service    runs the ticker in the supervisor
+"""
+
+from raycons.features.queues.handle import AsyncQueue
+from raycons.features.queues.items import AsyncItem, AsyncItems
+from raycons.features.queues.listings import FailedItem, Length, Queued, SetAside, lengths
+from raycons.features.queues.rules import Schedule
+from raycons.features.queues.tickets import AsyncTicket
+
+__all__ = [
+    "AsyncItem",
+    "AsyncItems",
+    "AsyncQueue",
+    "AsyncTicket",
+    "FailedItem",
+    "Length",
+    "Queued",
+    "Schedule",
+    "SetAside",
+    "lengths",
+]

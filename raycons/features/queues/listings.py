@@ -1,0 +1,231 @@
+"""The lengths of queues, and the items in them; retries or discards failed ones."""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Iterable
+from contextlib import aclosing
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from raycons import errors
+from raycons.compatibility.constructors import former_class
+from raycons.features.queues.builder import HasItemId, item_id_of
+from raycons.runtime.client.calling_thread import in_calling_thread
+from raycons.runtime.client.names import decode_name
+from raycons.runtime.client.paging import checked_group
+from raycons.runtime.client.shell import AsyncClient
+from raycons.runtime.serialization.codecs import ValueCodec
+from raycons.runtime.state_machines.kv.coordination import (
+    DeadLetters,
+    GetQueueLengths,
+    ListDeadLetters,
+    QueueLengths,
+    RetriedOrDiscarded,
+    RetryOrDiscardAll,
+)
+from raycons.runtime.state_machines.kv.queues.messages import (
+    MAX_ITEMS,
+    ItemRow,
+    ItemsListed,
+    ItemState,
+    ListItems,
+    RetryOrDiscard,
+)
+from raycons.util.error_groups import group_id
+from raycons.util.numeric import whole_number
+
+V = TypeVar("V")
+
+
+class _Length(NamedTuple):
+    name: str
+    free: int
+    taken: int
+    aside: int
+    """@private The former name of `failed`, which `_asdict` and `_replace` still use."""
+
+
+class Length(_Length):
+    """The number of items in a queue: the tuple `name`, `free`, `taken`, `failed`.
+
+    The `delayed` attribute counts the items waiting for their start time or for a retry, and
+    `paused` indicates whether the queue is paused.
+    """
+
+    delayed = 0
+    paused = False
+
+    @property
+    def failed(self) -> int:
+        """The number of items that have no attempts left."""
+        return self.aside
+
+    def __repr__(self) -> str:
+        counts = f"free={self.free}, taken={self.taken}, failed={self.failed}"
+        delayed = f", delayed={self.delayed}" if self.delayed else ""
+        paused = ", paused=True" if self.paused else ""
+        return f"Length(name={self.name!r}, {counts}{delayed}{paused})"
+
+
+class _FailedItem(NamedTuple, Generic[V]):
+    value: V
+    deliveries: int
+
+
+class FailedItem(_FailedItem[V]):
+    """An item with no attempts left (a dead letter): the tuple `value`, `deliveries`.
+
+    The `error` attribute holds the error from its last attempt, and `id` matches its ticket.
+    """
+
+    id = 0
+    error = ""
+
+    def __repr__(self) -> str:
+        return f"{super().__repr__()[:-1]}, error={self.error!r})"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return former_class("raycons.client.queues:SetAside"), (*self,), vars(self)
+
+
+SetAside = FailedItem  # the former name
+
+
+class Queued(NamedTuple, Generic[V]):
+    """An item in a queue."""
+
+    id: int
+    state: str  # "delayed", "free", "taken", or "aside" for a failed item
+    value: V
+    priority: int
+    key: str | None
+    deliveries: int  # how often it has returned
+    error: str  # of its last attempt
+
+    @property
+    def failed(self) -> bool:
+        """Whether it has no attempts left."""
+        return self.state == "aside"
+
+
+async def lengths(
+    client: AsyncClient, prefix: bytes = b"queue/", *, timeout: float | None = None
+) -> list[Length]:
+    """The queues that have items or are paused, by name."""
+    answer: QueueLengths = await client.ask(GetQueueLengths(prefix), timeout)
+    found = []
+    for each in answer.queues:
+        found.append(Length(queue_name(each.name), each.free, each.taken, each.aside))
+        found[-1].delayed, found[-1].paused = each.delayed, each.paused
+    return found
+
+
+async def list_items(
+    client: AsyncClient,
+    label: bytes,
+    *,
+    only_dead_letters: bool,
+    timeout: float | None,
+    after: int = 0,
+) -> AsyncGenerator[ItemRow, None]:
+    """The items of a queue in the order in which they were put, read a part at a time."""
+    while part := await _read_page(client, ListItems(label, after, only_dead_letters), timeout):
+        for item in part:
+            yield item
+        after = part[-1].item_id
+
+
+async def list_failed(
+    client: AsyncClient, label: bytes, group: object, timeout: float | None, after: int = 0
+) -> AsyncGenerator[ItemRow, None]:
+    """The failed items, or those whose error is in a group."""
+    id = checked_group(group)
+    items = list_items(client, label, only_dead_letters=True, timeout=timeout, after=after)
+    async with aclosing(items):
+        async for item in items:
+            if id is None or group_id(item.error) == id:
+                yield item
+
+
+async def retry_or_discard(
+    client: AsyncClient,
+    label: bytes,
+    items: Iterable[HasItemId | int] | None,
+    group: object,
+    retry: bool,
+    timeout: float | None,
+) -> int:
+    """See `AsyncQueue.retry` and `AsyncQueue.discard`."""
+    total = 0
+    settled: RetriedOrDiscarded
+    if items is None and group is None:
+        while (settled := await client.submit(RetryOrDiscardAll(label, retry), timeout)).items:
+            total += settled.items
+        return total
+    if items is None:
+        ids = tuple([each.item_id async for each in list_failed(client, label, group, timeout)])
+    elif group is None:
+        is_one = hasattr(items, "id") or not isinstance(items, Iterable)
+        chosen: Any = [items] if is_one else items  # an item of a listing is a tuple itself
+        ids = await in_calling_thread(lambda: tuple(map(item_id_of, chosen)))
+    else:
+        raise errors.BadArgument("pass either items or a group, not both")
+    for first in range(0, len(ids), MAX_ITEMS):
+        some = RetryOrDiscard(label, ids[first : first + MAX_ITEMS], retry)
+        settled = await client.submit(some, timeout)
+        total += settled.items
+    return total
+
+
+async def first_of(items: AsyncGenerator[ItemRow, None], limit: int) -> list[ItemRow]:
+    """The first `limit` items of a listing; 0: all."""
+    most = whole_number(limit)
+    if most is None or most < 0:
+        raise errors.BadArgument(f"limit is {limit!r}; expected a number of items, or 0 for all")
+    found: list[ItemRow] = []
+    async with aclosing(items):
+        async for item in items:
+            found.append(item)
+            if len(found) == most:
+                break
+    return found
+
+
+async def _read_page(
+    client: AsyncClient, asked: ListItems, timeout: float | None
+) -> tuple[ItemRow, ...]:
+    try:
+        contents: ItemsListed = await client.ask(asked, timeout)
+    except errors.Unsupported:  # by a member of an earlier release
+        if not asked.only_dead_letters:
+            raise
+    else:
+        return contents.items
+    aside: DeadLetters = await client.ask(ListDeadLetters(asked.name, asked.after), timeout)
+    return tuple(
+        ItemRow(each.item_id, ItemState.DEAD_LETTER, each.deliveries, each.value, b"", 0, "")
+        for each in aside.items
+    )
+
+
+def decode_failed_item(item: ItemRow, codec: ValueCodec[V]) -> FailedItem[V]:
+    """A failed item in readable form."""
+    made = FailedItem(codec.decode(item.value), item.deliveries)
+    made.id, made.error = item.item_id, item.error
+    return made
+
+
+def decode_queued_item(item: ItemRow, codec: ValueCodec[V]) -> Queued[V]:
+    """An item in readable form."""
+    state, value, key = (
+        item.stage.label,
+        codec.decode(item.value),
+        decode_name(item.key) or None,
+    )
+    return Queued(item.item_id, state, value, item.priority, key, item.deliveries, item.error)
+
+
+def queue_name(label: bytes) -> str:
+    """The name of the queue with this label."""
+    return decode_name(label).removeprefix("queue/")

@@ -1,0 +1,33 @@
+"""Checks the arguments of the listings for monitoring."""
+
+from __future__ import annotations
+
+from raycons.errors import BadArgument
+from raycons.runtime.state_machines.kv.stats.messages import MAX_ROWS
+from raycons.util.error_groups import ErrorGroup, is_group_id
+from raycons.util.formatting import brief
+from raycons.util.numeric import whole_number
+
+
+def page_limit(limit: object) -> int:
+    """The number of rows; raises BadArgument unless one answer can hold them."""
+    rows = whole_number(limit)
+    if rows is None or not 0 <= rows <= MAX_ROWS:
+        raise BadArgument(f"limit is {brief(limit)}; expected a number of rows up to {MAX_ROWS}")
+    return rows
+
+
+def listing_limit(limit: object) -> int:
+    """The length of a listing that may need several answers, or 0 for all; raises BadArgument."""
+    rows = whole_number(limit)
+    if rows is None or rows < 0:
+        raise BadArgument(f"limit is {brief(limit)}; expected a number, or 0 for all")
+    return rows
+
+
+def checked_group(group: object) -> str | None:
+    """The id of a group of errors, or None for all groups; raises BadArgument."""
+    id = group.id if isinstance(group, ErrorGroup) else group
+    if id is None or (isinstance(id, str) and is_group_id(id)):
+        return id
+    raise BadArgument(f"group is {brief(group)}; expected one that error_groups() lists, or its id")

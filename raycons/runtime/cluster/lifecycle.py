@@ -1,0 +1,444 @@
+"""Starts and stops clusters. `features.api.lifecycle` adds the features' parts, and the handle.
+
+start     ask the supervisor, which creates, resumes, or finds the cluster
+stop      end the supervisor, the features' actors, then the members; perhaps delete their stores
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import warnings
+from collections.abc import Awaitable, Callable, Collection, Coroutine
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+from raycons.errors import (
+    ClusterError,
+    ClusterHeld,
+    ClusterNotFound,
+    MembersMissing,
+    RayconsError,
+)
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.client.shell import AsyncClient
+from raycons.runtime.cluster import store_holders
+from raycons.runtime.cluster.deadline import MARGIN_S, with_deadline
+from raycons.runtime.cluster.host_count import (
+    NO_PERSISTENCE_WARNING,
+    wait_for_machines,
+    warn_of_shared_hosts,
+)
+from raycons.runtime.cluster.hosts import (
+    destroy_everywhere,
+    destroy_here,
+    inspect_hosts,
+    install_raycons,
+)
+from raycons.runtime.cluster.joining import Connection, not_found_error
+from raycons.runtime.cluster.listing import local_cluster
+from raycons.runtime.cluster.lost_quorum import lost_by_stop_note
+from raycons.runtime.cluster.member_actors import (
+    CALLS,
+    PAUSE_S,
+    ClusterSpec,
+    MemberActors,
+    find_member_actors,
+    kill_members,
+)
+from raycons.runtime.cluster.naming import check_name, running_clusters
+from raycons.runtime.cluster.ray_connection.connecting import (
+    join_ray,
+    shutdown_unused_ray,
+    unwrap_ray_error,
+)
+from raycons.runtime.cluster.ray_connection.nodes import ON_HEAD
+from raycons.runtime.cluster.ray_connection.shipping import lacks_raycons, worker_runtime_env
+from raycons.runtime.cluster.settings import COMPARED, ClusterSettings
+from raycons.runtime.cluster.supervision.initial_state import InitialState
+from raycons.runtime.cluster.supervision.opening import free_stores
+from raycons.runtime.member.ray_support.lookup import (
+    actor_named,
+    call_in_thread,
+    translate_ray_error,
+)
+from raycons.runtime.member.ray_support.naming import NAMESPACE, supervisor_name
+from raycons.runtime.member.ray_support.portable import portable
+from raycons.runtime.member.ray_support.rediscovery import REPLY_TIMEOUT_S
+from raycons.runtime.store.host import expanded
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+NOTES_S = 1.0  # how long a start waits for the supervisor's warnings
+HALT_S = 30.0  # a supervisor finishes a change in progress first
+
+
+Configure = Callable[[Any, float], Awaitable[None]]  # gets the supervisor, and the seconds left
+
+
+class StopHooks(NamedTuple):
+    """What the features do during a stop; each gets the cluster's name."""
+
+    before_supervisor: Callable[[str], Awaitable[None]]
+    before_members: Callable[[str], Awaitable[None]]
+
+
+async def start(
+    name: str,
+    settings: ClusterSettings,
+    supervisor_class: type,
+    configure: Configure,
+    *,
+    timeout_s: float,
+    asked: Collection[str] = COMPARED,
+    client: ClientSettings | None = None,
+    machines: int = 1,
+    prepare: Configure | None = None,
+) -> Connection:
+    """Create the cluster `name`, resume it from its stores, or find it running.
+
+    `asked` names the settings that the user chose; an existing cluster keeps its own values for the
+    others. A new one is created only when Ray has `machines` hosts. `configure` runs once
+    the cluster has a leader; `prepare` before anything else, for as long as it takes. Raises
+    ClusterExists, MembersMissing, ClusterError.
+    """
+    import ray
+
+    attempt = partial(
+        _start_and_open,
+        name,
+        settings,
+        supervisor_class,
+        configure,
+        timeout_s,
+        asked,
+        client,
+        machines,
+        prepare,
+    )
+    try:
+        return await shutdown_ray_on_failure(with_raycons(attempt))
+    except ClusterHeld as held:
+        if ray.is_initialized():
+            raise
+        # Another program on this host was faster to start it.
+        try:
+            await asyncio.to_thread(join_ray, name, settings.path)
+        except ClusterNotFound:
+            raise held from None
+    return await with_raycons(attempt)
+
+
+async def shutdown_ray_on_failure(starting: Coroutine[Any, Any, T]) -> T:
+    """The result of `starting`; if it fails, no Ray goes on that was started for it."""
+    try:
+        return await starting
+    except RayconsError:
+        await asyncio.to_thread(shutdown_unused_ray)
+        raise
+
+
+async def with_raycons(attempt: Callable[[], Awaitable[T]]) -> T:
+    """The result of `attempt`, in a Ray whose workers may lack raycons at first."""
+    try:
+        return await attempt()
+    except ClusterError as error:
+        if not lacks_raycons(error):
+            raise
+    await install_raycons()
+    return await attempt()
+
+
+async def _start_and_open(
+    name: str,
+    settings: ClusterSettings,
+    supervisor_class: type,
+    configure: Configure,
+    timeout_s: float,
+    asked: Collection[str],
+    client: ClientSettings | None,
+    machines: int,
+    prepare: Configure | None,
+) -> Connection:
+    if prepare is not None:
+        supervisor = await supervisor_with_hosts(
+            name, settings, supervisor_class, machines, timeout_s
+        )
+        await prepare(supervisor, timeout_s)
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + timeout_s
+    silent = f"cluster {name!r} did not start: Ray or the cluster's supervisor is not responding"
+    async with with_deadline(timeout_s, silent, ClusterError, MARGIN_S):
+        if machines > 1:
+            await wait_for_machines(name, settings, machines, timeout_s)
+        supervisor = await call_in_thread(_supervisor, check_name(name), supervisor_class)
+        cluster_spec = await _start(supervisor, settings, deadline - loop.time(), asked)
+        await configure(supervisor, deadline - loop.time())
+        if settings.path is None and settings.storage == "disk" and "RAYCONS_HOME" in os.environ:
+            await _warn_of_other_root(name, supervisor)
+        connection = await Connection.open(cluster_spec, client)
+        try:
+            await warn_of_shared_hosts(connection.cluster_spec, connection.client)
+            await _emit_warnings(supervisor, connection.client)
+        except BaseException:
+            connection.client.drop()
+            raise
+        return connection
+
+
+async def restore(
+    name: str,
+    settings: ClusterSettings,
+    seed: InitialState,
+    supervisor_class: type,
+    *,
+    timeout_s: float,
+    machines: int,
+) -> Connection:
+    """Create the cluster `name` with the state of a backup.
+
+    `timeout_s` is for the hosts, and for a leader once the state is loaded. Raises ClusterExists,
+    MembersMissing, ClusterError.
+    """
+    import ray
+
+    supervisor = await supervisor_with_hosts(name, settings, supervisor_class, machines, timeout_s)
+    try:
+        cluster_spec = await _await(supervisor.restore.remote(settings, timeout_s, seed))
+    except ray.exceptions.RayTaskError as error:
+        raise unwrap_ray_error(error) from None
+    except ray.exceptions.RayError as error:
+        what = "the supervisor died while restoring the cluster; restore it again"
+        raise ClusterError(f"{what}: {error}") from error
+    return await Connection.open(cluster_spec, None)
+
+
+async def supervisor_with_hosts(
+    name: str, settings: ClusterSettings, kind: type, machines: int, timeout_s: float
+) -> Any:
+    """The cluster's supervisor, once Ray has `machines` hosts."""
+    silent = f"cluster {name!r} was not restored or started: Ray is not responding"
+    async with with_deadline(timeout_s, silent, ClusterError, MARGIN_S):
+        if machines > 1:
+            await wait_for_machines(name, settings, machines, timeout_s)
+        return await call_in_thread(_supervisor, check_name(name), kind)
+
+
+def _supervisor(name: str, kind: type) -> Any:
+    import ray
+
+    made = ray.remote(num_cpus=0, max_restarts=-1, max_task_retries=0)(portable(kind)).options(
+        # Nothing can be repaired without Ray's head. If another host is cut off, Ray restarts its
+        # actors only after a minute.
+        resources={ON_HEAD: 0.001},
+        name=supervisor_name(name),
+        namespace=NAMESPACE,
+        lifetime="detached",
+        get_if_exists=True,
+        runtime_env=worker_runtime_env() or {},
+    )
+    try:
+        return made.remote(name)
+    except (ray.exceptions.RayError, ConnectionError) as error:
+        raise translate_ray_error(error) from error
+
+
+async def _start(
+    supervisor: Any, settings: ClusterSettings, timeout_s: float, asked: Collection[str]
+) -> ClusterSpec:
+    import ray
+
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + timeout_s
+    more: tuple[Collection[str], ...] = (asked,)
+    for left in reversed(range(CALLS)):
+        try:
+            cluster_spec: ClusterSpec = await supervisor.start.remote(
+                settings, deadline - clock(), *more
+            )
+        except TypeError:
+            if not more:
+                raise
+            more = ()  # an older release, which treats all settings as chosen
+            continue
+        except ray.exceptions.RayTaskError as error:
+            raise unwrap_ray_error(error) from None
+        except ray.exceptions.RayError as error:
+            # Ask again: if the lost call did start the cluster, this one finds it running.
+            if left and isinstance(error, ray.exceptions.ActorUnavailableError):
+                await asyncio.sleep(PAUSE_S)
+                continue
+            what = "the supervisor died while starting the cluster"
+            raise ClusterError(f"{what}: {error}") from error
+        break
+    return cluster_spec
+
+
+async def has_method(supervisor: Any, method: str) -> bool:
+    """Whether the supervisor's release has a method: calling one that it lacks ends its process.
+
+    The handle does not tell, because it has the methods of this process's release, too.
+    """
+
+    def has(actor: Any) -> bool:  # defined in a function, so that Ray pickles it as a whole
+        return hasattr(type(actor).__mro__[-2], method)  # the class below Ray's subclasses
+
+    return bool(await supervisor.__ray_call__.remote(has))
+
+
+async def _emit_warnings(supervisor: Any, client: AsyncClient) -> None:
+    """Issue the warnings that the supervisor collected at the start, such as slow disks."""
+    import ray
+
+    with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
+        for note in await asyncio.wait_for(_await(supervisor.notes.remote()), NOTES_S):
+            if note != NO_PERSISTENCE_WARNING or not client.has_archive:  # that outlives Ray
+                warnings.warn(note, stacklevel=3)
+
+
+async def _warn_of_other_root(name: str, supervisor: Any) -> None:
+    """Warn if the data is not in this process's RAYCONS_HOME, because Ray's nodes have another
+    one.
+    """
+    import ray
+
+    ours = os.environ["RAYCONS_HOME"]
+    with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
+        if not await asyncio.wait_for(has_method(supervisor, "default_root"), NOTES_S):
+            return
+        theirs = await asyncio.wait_for(_await(supervisor.default_root.remote()), NOTES_S)
+        if theirs != str(expanded(ours).absolute()):
+            warnings.warn(
+                f"RAYCONS_HOME={ours} is not used: Ray was already running, and the data of "
+                f"cluster {name!r} is in {theirs}; set it where Ray is started, or call "
+                "start(path=...)",
+                stacklevel=3,
+            )
+
+
+def stop_without_ray(name: str, *, destroy: bool, path: str | None) -> bool:
+    """Join the running Ray. If there is none, stop and destroy what is here, and return True.
+
+    Raises ClusterNotFound if there is nothing; ClusterHeld if another Ray runs the cluster;
+    ClusterError if other hosts have data of it, because only Ray can reach them.
+    """
+    try:
+        join_ray(name, path)
+    except ClusterNotFound:
+        found = local_cluster(name, path)
+        if found is None:
+            raise ClusterNotFound(
+                f"this host holds no cluster {name!r}, and Ray is not running here; set "
+                "RAY_ADDRESS to stop one that runs elsewhere"
+            ) from None
+    else:
+        return False
+    if found.holder is not None and not found.holder.orphaned:
+        raise store_holders.cluster_held_error(name, "this host", found.holder)
+    if destroy and found.others:
+        raise ClusterError(
+            f"cluster {name!r} is stopped, and {found.others} other host(s) also hold its data: "
+            "start Ray on all of them, join it, and then destroy the cluster; nothing was removed"
+        )
+    if destroy:
+        destroy_here(name, str(found.root), "")
+    return True
+
+
+async def stop(
+    name: str, features: StopHooks, *, destroy: bool, path: str | None, timeout_s: float
+) -> str:
+    """End the cluster's actors once everything is on disk; with `destroy`, delete its stores.
+
+    Returns a note on data that should have been kept, but has ended with its members; usually "".
+
+    Raises ClusterNotFound if there is nothing to stop or destroy, ClusterHeld if another Ray runs
+    the cluster, Unavailable if Ray does not answer, ClusterError if it takes longer than
+    `timeout_s`.
+    """
+    check_name(name)
+    late = f"cluster {name!r} was not stopped completely; Ray's head may be down: stop it again"
+    async with with_deadline(timeout_s, late, ClusterError):
+        return await _stop(name, features, destroy=destroy, path=path)
+
+
+async def _stop(name: str, features: StopHooks, *, destroy: bool, path: str | None) -> str:
+    await call_in_thread(running_clusters)  # raises if Ray does not answer; then end nothing
+    await features.before_supervisor(name)
+    ran = await _stop_supervisor(name)
+    await features.before_members(name)
+    actors, lost = await _responsive_members(name), ""
+    if actors is not None:
+        ran = True
+        path = path if path is not None else actors.cluster_spec.settings.path
+        await actors.refresh()
+        if not destroy:
+            lost = lost_by_stop_note(name, await actors.statuses())
+        await actors.close(actors.ids)
+    ran = await kill_members(name) or ran
+    if destroy or actors is None:
+        for place in {path} if path is not None else await data_roots(name):
+            found = actors is None and await _has_data_left(name, place)
+            if destroy:
+                removed = await destroy_everywhere(name, place)
+                log.info("event=cluster-destroyed name=%s removed=%d", name, len(removed))
+                found = bool(removed)
+            ran = ran or found
+    if not ran:
+        raise await not_found_error(name, "No host has any of its data, either")
+    return lost
+
+
+async def _responsive_members(name: str) -> MemberActors | None:
+    """The members that serve under `name`; None if there are actors, but no member answers in
+    time.
+    """
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + REPLY_TIMEOUT_S
+    while True:
+        try:
+            return await find_member_actors(name)
+        except MembersMissing:
+            if clock() >= deadline:
+                return None
+        await asyncio.sleep(PAUSE_S)
+
+
+async def _stop_supervisor(name: str) -> bool:
+    """Prevent the supervisor from restoring members that are about to end; return whether it
+    existed.
+    """
+    import ray
+
+    supervisor = await call_in_thread(actor_named, supervisor_name(name))
+    if supervisor is None:
+        return False
+    with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
+        await asyncio.wait_for(_await(supervisor.halt.remote()), HALT_S)
+    ray.kill(supervisor, no_restart=True)
+    return True
+
+
+async def _await(reference: Any) -> Any:
+    return await reference
+
+
+async def data_roots(name: str) -> set[str | None]:
+    """The data roots that the hosts remember for `name`, or the default one."""
+    hosts = await inspect_hosts(name, ClusterSettings())
+    return {host.marker.path for host in hosts if host.marker is not None} or {None}
+
+
+async def _has_data_left(name: str, path: str | None) -> bool:
+    """Whether hosts have data or markers of the cluster, once orphans have released it.
+
+    Raises ClusterHeld if another Ray runs it.
+    """
+    settings = ClusterSettings(path=path)
+    hosts = await inspect_hosts(name, settings)
+    await free_stores(name, settings, hosts)
+    return any(host.stores or host.marker for host in hosts)

@@ -1,0 +1,636 @@
+"""A member's engine carries out the replica's effects on store, transport and state machine.
+
+It is pure, without clock, threads, sockets and Ray. The member's shell runs it on an event loop,
+and the simulator runs the same object in virtual time.
+
+    events                                   effects of the replica
+    receive, client, durable, tick, ...      Persist        -> store.write, ports.sync
+        |                                    Send           -> ports.send, when its write is durable
+        v                                    Apply          -> machine.apply, answers to clients
+    replica --drain, once a turn-->          ReadReady      -> machine.query
+                                             StageChunk, InstallSnapshot, StreamSnapshot
+
+`end_of_turn` carries out the effects of all events since the last call. Call it after every event,
+or after several that arrived together. After an answer from a follower or from the disk, or a
+command, the call may be unnecessary: `receive`, `durable` and `handle_client` return whether it is
+needed.
+
+Writing and applying take the most time, so messages leave before both. A follower defers applying
+until its disk has begun the last write, or for 20 ms. Applying holds the interpreter's lock, which
+a thread needs to begin a sync, and occupies a core that the leader may need. A member with waiting
+clients, usually the leader, applies at once.
+
+The applied state is written later (see `applier` and `state`). The log keeps all entries that are
+not in the durable state, so a restart replays only the latest ones.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection
+from functools import partial
+from random import Random
+from typing import Any
+
+import msgspec
+
+from raycons.config import MIB, MemberSettings, RaftSettings
+from raycons.consensus.configuration import Configuration, Duty
+from raycons.consensus.contract import (
+    NEVER,
+    Apply,
+    EntryId,
+    InstallSnapshot,
+    Outdated,
+    Persist,
+    PersistAccepted,
+    ReadFailed,
+    ReadReady,
+    Refusal,
+    Retired,
+    RoleChanged,
+    Send,
+    StageChunk,
+    StreamSnapshot,
+    WriteNumber,
+)
+from raycons.consensus.quorum import Index, ReplicaId
+from raycons.runtime.member.contract import Addresses
+from raycons.runtime.member.monitoring.report import (
+    CommitHistory,
+    RoleChange,
+    RoleHistory,
+    replica_status,
+    timeout_warning,
+)
+from raycons.runtime.member.ports import EnginePorts
+from raycons.runtime.member.protocol import StatusReply, Submit
+from raycons.runtime.member.protocols import ANSWERS, PROTOCOLS, MakeReplica
+from raycons.runtime.member.serving.announced_digests import AnnouncedDigests
+from raycons.runtime.member.serving.applier import BACKLOG_BYTES, MACHINE, Applier, OutdatedRelease
+from raycons.runtime.member.serving.backups import Backups
+from raycons.runtime.member.serving.digests import Digests
+from raycons.runtime.member.serving.gathering import MAX_COMMANDS, SMALL_BYTES
+from raycons.runtime.member.serving.linger import Linger
+from raycons.runtime.member.serving.requests import PendingRequests
+from raycons.runtime.member.serving.separate_roles import (
+    PeersAsClients,
+    ProposerService,
+    ReplicaService,
+)
+from raycons.runtime.member.serving.service import ClientService
+from raycons.runtime.member.serving.snapshots import SnapshotTransfers
+from raycons.runtime.member.serving.streams import StateStreams
+from raycons.runtime.member.storage.layout import bootstrap, read_identity
+from raycons.runtime.member.storage.log_size import NeededLog
+from raycons.runtime.member.storage.snapshot_room import SnapshotRoom
+from raycons.runtime.state_machines.contract import VERSION, Machine, State
+from raycons.runtime.state_machines.null_machine import NullMachine
+from raycons.runtime.store.contract import Store
+from raycons.runtime.transport.contract import ClientId
+
+__all__ = ["ANSWERS", "Engine", "bootstrap"]
+
+DUE_INTERVAL_S = 1.0  # how often a leader asks its state machine for a command that is due
+WARN_AGAIN_S = 600.0  # about an election timeout that is too short
+CHUNKS_BEFORE_VIEW = 2  # written in one turn, so that a view can open under constant writes
+# Sync a received snapshot in parts: one large sync would delay all others on that disk.
+UNSYNCED_BYTES = MIB // 2
+WHOLE_LOG = NeededLog()
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class Engine:
+    """One replica of one group, with its log, state and clients."""
+
+    def __init__(
+        self,
+        *,
+        group: int,
+        store: Store,
+        make_machine: Callable[[State], Machine],
+        ports: EnginePorts,
+        raft: RaftSettings,
+        member: MemberSettings,
+        random: Random,
+        now: float,
+        version: int = VERSION,
+        make_replica: MakeReplica | None = None,
+    ) -> None:
+        """Open the group's replica in `store`, which `bootstrap` created.
+
+        `version` is the newest format that this release can decode. `make_replica` replaces the
+        protocol's own replica in an experiment.
+
+        Raises StoreCorrupt if the records are inconsistent, and OutdatedRelease if the group uses a
+        newer format.
+        """
+        self.group = group
+        self.settings = member
+        self._store = store
+        self._ports = ports
+        self.identity = read_identity(store, group)
+        protocol = PROTOCOLS[self.identity.protocol]
+        self._peer_messages = protocol.messages
+        self._storage = protocol.storage(store, group, member)
+        _, configuration = self._storage.start.configurations[-1]
+        if configuration.version > version:
+            raise OutdatedRelease(configuration.version, version)
+        self.state = self._storage.state
+        duty = self.identity.duty
+        self._machine = make_machine(self.state) if duty.applies else NullMachine()
+        self._machine.load()
+        self.replica = (make_replica or protocol.replica)(
+            self.identity.id, self._storage.start, raft, random, now, version
+        )
+
+        make_service: Callable[..., ClientService] = ClientService
+        if duty == Duty.REPLICA:
+            make_service = partial(ReplicaService, random=random)
+        elif duty != Duty.ALL:
+            make_service, ports = ProposerService, PeersAsClients(ports)
+        self._requests = PendingRequests(ports)
+        self._held: deque[Send] = deque()  # messages that wait for the disk, in the order of writes
+        self._persisted: WriteNumber = 0  # the newest write with a requested sync
+        self._durable: WriteNumber = 0  # the newest write that is on disk
+        self._staged_bytes = 0  # of a snapshot, since the last sync for it
+        self._disk_idle = True  # False: the last write may not have begun
+
+        # The engine's own deadlines.
+        self._due_at = now + DUE_INTERVAL_S if duty == Duty.REPLICA else NEVER
+        self._due_proposed: Index = 0
+        self._due_term = 0  # in which the state machine was last asked
+        self._check_timeout_at = now  # with the first tick after this time
+
+        self._roles = RoleHistory()
+        self._commits = CommitHistory(raft, now)
+        self._opened_at = now
+        self.snapshots_installed = 0
+        self.messages_ignored = 0  # known messages that this sender should not send
+        chunk_bytes = member.snapshot_chunk_bytes
+        self._snapshots = SnapshotTransfers(
+            self.replica, self.state, ports, random, chunk_bytes, self._storage.state_bytes
+        )
+        self._digests = Digests(self.state, self._machine)
+        backups = Backups(self.state, ports, chunk_bytes)
+        self._announced = AnnouncedDigests(self._storage, self._machine)
+        self._streams = StateStreams(self._snapshots, backups, self._digests, self._announced)
+        self._room = SnapshotRoom()
+        self.replica.admit_chunk = self._room.admit
+        self._service = make_service(
+            self.replica,
+            self._machine,
+            self.state,
+            self._requests,
+            self._streams,
+            ports,
+            self.status,
+            member,
+        )
+        self._linger = Linger(self._service.in_flight, self._service.window, duty)
+        self._watches = self._service.watches
+        self._bounded = self._service.bounded
+        self._read_pacer = self._service.read_pacer
+        self._held_commands = self._service.command_pacer.held
+        self._applier = Applier(
+            self._storage,
+            self._machine,
+            self._requests,
+            ports,
+            member,
+            version,
+            self._service.configuration_changed,
+        )
+        self._applier.after_entry = self._announced.awaited
+
+    # --- events -----------------------------------------------------------------------------------
+
+    def receive(self, sender: ReplicaId, message: Any, now: float) -> bool:
+        """See GroupEngine.
+
+        Acknowledgements beyond a quorum need no end of turn, and neither do most answers to
+        heartbeats, which are all that an idle leader receives. Other work has its own event or
+        deadline.
+        """
+        if type(message) in self._peer_messages:
+            self.replica.receive(sender, message, now)
+        elif not self._service.handle_peer(sender, message, now):
+            self.messages_ignored += 1
+        return type(message) not in ANSWERS or self._has_work()
+
+    def client_connected(self, client: ClientId) -> None:
+        """See GroupEngine: the member tells the client who the leader is."""
+        self._service.connected(client)
+
+    def client_disconnected(self, client: ClientId, died: bool = False) -> None:
+        """See GroupEngine."""
+        self._service.disconnected(client, died)
+
+    def handle_client(self, client: ClientId, message: Any, now: float) -> bool:
+        """See GroupEngine.
+
+        A small command needs no end of turn while the leader syncs an uncommitted entry, because
+        its own sync could not begin anyway. It shares an entry with those that arrive until that
+        sync or that commit ends the turn. If the followers' disks are faster, it does not wait.
+        A busy leader may wait longer (see `linger`).
+        """
+        if not self._service.handle_request(client, message, now):
+            self.messages_ignored += 1
+        is_small = type(message) is Submit and len(message.payload) <= SMALL_BYTES
+        return not (is_small and self._keeps_gathering())
+
+    def update_addresses(self, addresses: Addresses) -> None:
+        """See GroupEngine: the member sends them to its clients."""
+        self._service.update_addresses(addresses)
+
+    def all_connected(self, now: float) -> None:
+        """See GroupEngine."""
+        self.replica.all_connected(now)
+
+    def connection_lost(self, peer: ReplicaId, now: float) -> None:
+        """See GroupEngine."""
+        self.replica.connection_lost(peer, now)
+
+    def durable(self, number: int, now: float) -> bool:
+        """See GroupEngine: sends the messages that waited for these writes."""
+        self._disk_idle = True
+        if number > self._durable:
+            self._durable = number
+        self.replica.durable(number, now)
+        held = self._held
+        while held and held[0].after <= number:
+            send = held.popleft()
+            self._ports.send(send.to, send.message)
+        storage = self._storage
+        needed = self._snapshots.retention.needed(now) if storage.log_is_long else WHOLE_LOG
+        cut = storage.durable(number, needed)
+        if cut is not None:
+            fields = {"through": cut, "log_bytes": self._storage.log_bytes}
+            self._ports.event("log-compacted", fields)
+        return self._has_work()
+
+    def _has_work(self) -> bool:
+        if self._service.gathered and not self._keeps_gathering():
+            return True
+        return self.replica.pending or bool(self._applier.waiting)
+
+    def _keeps_gathering(self) -> bool:
+        if self._linger.until < NEVER:
+            return self._linger.wants_more(len(self._service.gathered))
+        replica = self.replica
+        return (
+            self._durable < self._persisted
+            and replica.uncommitted_bytes > 0
+            and not replica.disk_lags
+            and len(self._service.gathered) < MAX_COMMANDS
+        )
+
+    def tick(self, now: float) -> None:
+        """See GroupEngine."""
+        replica = self.replica
+        replica.tick(now)
+        if now >= self._due_at:
+            self._propose_due(now)
+        if self._watches.in_use:
+            for command in self._watches.due_revocations(now):
+                self._revoke(command, now)
+        if self._bounded.in_use or now >= self._bounded.check_at:
+            self._bounded.tick(now)
+        if self._requests.transferring and replica.role == "leader" and not replica.transferee:
+            self._requests.transfers_ended(0)
+        for client, request in self._service.probes.take_due(now):
+            self._service.answer_probe(client, request)
+        if now >= self._check_timeout_at:
+            self._check_election_timeout(now)
+
+    def _check_election_timeout(self, now: float) -> None:
+        warning = timeout_warning(self.replica, now)
+        self._check_timeout_at = now + (WARN_AGAIN_S if warning else DUE_INTERVAL_S)
+        if warning:
+            self._ports.event("election-timeout-too-short", {"warning": warning})
+
+    def next_deadline(self) -> float:
+        """See GroupEngine."""
+        applier, streams = self._applier, self._streams
+        deadline = min(
+            self.replica.next_deadline(),
+            applier.apply_at,
+            applier.write_out_at,
+            self._due_at,
+            self._linger.until,
+            self._service.probes.due_at,
+            self._bounded.check_at,
+            self._read_pacer.resume_at,
+            self._held_commands.resume_at,
+        )
+        if self._watches.in_use:
+            deadline = min(deadline, self._watches.next_deadline())
+        if self._bounded.in_use:
+            deadline = min(deadline, self._bounded.next_deadline())
+        if streams.in_use:
+            return 0.0 if streams.has_work else min(deadline, streams.read_at)
+        return deadline
+
+    @property
+    def is_leader(self) -> bool:
+        """See GroupEngine."""
+        role: str = self.replica.role
+        return role == "leader"
+
+    def end_of_turn(self, now: float) -> None:
+        """See GroupEngine."""
+        if now >= self._held_commands.resume_at:
+            self._service.command_pacer.resume(now)
+        gathered = self._service.gathered
+        if gathered and not (self._service.takes_commands() and self._linger.holds(gathered, now)):
+            self._propose_gathered(now)
+        for effect in self.replica.drain(now):
+            _PERFORM[type(effect)](self, effect, now)
+        if self._storage.staging and not self.replica.incoming:
+            self._storage.unstage()
+        applier, requests = self._applier, self._requests
+        if applier.waiting and (
+            self._disk_idle
+            or self.replica.role == "leader"
+            or requests.commands
+            or requests.reads
+            or self._bounded.in_use
+            or now >= applier.apply_at
+        ):
+            applier.apply(now)
+            if self._due_at < NEVER and self._machine.has_urgent_work:
+                self._due_at = min(self._due_at, now + self.settings.due_pause_s)
+        if applier.waiting_bytes > BACKLOG_BYTES and self.replica.role != "leader":
+            applier.shorten_backlog(self.replica.settings.max_inflight_bytes, now)
+        if self._watches.in_use:
+            self._watches.serve(now)
+        if self._bounded.in_use:
+            self._bounded.serve(now)
+        if requests.reads:
+            self._service.serve_reads(now)
+        if now >= self._read_pacer.resume_at:
+            self._read_pacer.resume(now)
+        if requests.reads:
+            self._ports.flush()  # send the leadership check, and prepare the answers meanwhile
+            self._service.prepare_reads()
+        if now >= applier.write_out_at:
+            applier.flush_chunk(now)
+        if self._streams.in_use:
+            if self._streams.has_work:
+                self._work_on_views(now)
+            self._streams.send_pieces(now)
+            self._streams.read_ahead(now)
+        if now >= self._commits.due_at:
+            self._commits.add(self.replica.commit, now)
+
+    def set_load(self, load: float) -> None:
+        """See GroupEngine: a busy member that takes commands waits for fuller entries."""
+        if self._service.shares_entries(self.configuration.version):
+            self._linger.set_load(load)
+
+    def set_disk_pressure(self, *, scarce: bool) -> None:
+        """See GroupEngine: keep a shorter log."""
+        self._storage.set_disk_pressure(scarce=scarce)
+
+    def set_free_space(self, free_bytes: int, margin_bytes: int) -> None:
+        """See GroupEngine: decline snapshots that do not fit."""
+        self._room.measured(free_bytes, margin_bytes)
+
+    def shutdown(self) -> None:
+        """See GroupEngine: write the state, so that a restart replays almost nothing."""
+        self._applier.shutdown()
+        self._streams.close()
+
+    # --- effects ----------------------------------------------------------------------------------
+
+    def _persist(self, effect: Persist | PersistAccepted, now: float) -> None:
+        self._ports.flush()
+        self._storage.persist(effect)
+        self._ports.sync(effect.number)
+        self._persisted = effect.number
+        self._disk_idle = False
+
+    def _send(self, effect: Send, now: float) -> None:
+        if effect.after <= self._durable:
+            self._ports.send(effect.to, effect.message)
+        else:
+            self._held.append(effect)
+
+    def _apply(self, effect: Apply, now: float) -> None:
+        self._applier.add(effect.entries, now)
+        self._room.declined_bytes = 0  # the log has reached this member after all
+
+    def _read_ready(self, effect: ReadReady, now: float) -> None:
+        if effect.context < 0:  # a question of `bounded`
+            self._bounded.confirmed(effect.context, effect.index)
+        else:
+            self._requests.confirm_read(effect.context, effect.index)
+
+    def _read_failed(self, effect: ReadFailed, now: float) -> None:
+        if effect.context < 0:
+            self._bounded.failed(effect.context, effect.reason, now)
+            return
+        leader = self._service.leader_hint(self.replica.leader)
+        self._requests.fail_read(effect.context, leader, effect.reason)
+
+    def _role_changed(self, effect: RoleChanged, now: float) -> None:
+        if effect.role != "leader":
+            while (self._requests.commands or self._requests.changes) and self._applier.waiting:
+                self._applier.apply(now)  # answer committed requests before failing the rest
+        if self._roles.is_leader:
+            self._service.led_until = now
+        fields = msgspec.structs.asdict(effect)
+        led_at = max(self.replica.leader_heard_at, self._service.led_until)
+        self._roles.add(RoleChange(now, **fields), led_at)
+        self._ports.event("role-changed", fields)
+        if effect.role == "leader":
+            self._due_at = now + DUE_INTERVAL_S
+        else:
+            if self.identity.duty != Duty.REPLICA:
+                self._due_at = NEVER
+            self._due_proposed = 0
+            self._service.leadership_lost(effect.leader)
+        if effect.leader:
+            self._requests.transfers_ended(effect.leader)
+            self._service.announce_leader(effect.term, effect.leader)
+
+    def _retired(self, effect: Retired, now: float) -> None:
+        self._held.clear()
+        self._ports.event("retired", {"reason": effect.reason})
+
+    def _outdated(self, effect: Outdated, now: float) -> None:
+        raise OutdatedRelease(effect.group, effect.handled)
+
+    def _stage_chunk(self, effect: StageChunk, now: float) -> None:
+        # Writing a piece takes a while, so let other processes on this core commit first.
+        self._storage.stage(effect, self._ports.flush_and_yield)
+        self._snapshots.received(effect.sequence, len(effect.data))
+        self._staged_bytes += len(effect.data)
+        if self._staged_bytes >= UNSYNCED_BYTES:
+            self._staged_bytes = 0
+            self._ports.sync(self._persisted)  # the same number again, for the staged data
+
+    def _install_snapshot(self, effect: InstallSnapshot, now: float) -> None:
+        self._storage.install(effect)
+        self._ports.sync(effect.number)
+        self._persisted = effect.number
+        self._applier.snapshot_installed()
+        self.snapshots_installed += 1
+        self._snapshots.installed()
+        index, term = effect.meta.last
+        self._ports.event("snapshot-installed", {"index": index, "term": term})
+
+    def _stream_snapshot(self, effect: StreamSnapshot, now: float) -> None:
+        self._streams.request_snapshot(effect, now)
+
+    # --- snapshots and digests --------------------------------------------------------------------
+
+    def _work_on_views(self, now: float) -> None:
+        """Open views once the store has the whole state, and continue a digest."""
+        if self._streams.needs_view:
+            for _ in range(CHUNKS_BEFORE_VIEW):
+                if self.state.pending_chunks():
+                    self._applier.flush_chunk(now)
+            if not self.state.pending_chunks():
+                self._streams.open_views(self._storage.snapshot_meta(), now)
+        if not self._digests.has_work:
+            self._announced.step()
+        task = self._digests.step()
+        if task is not None:
+            status = self.status(now)
+            status["digest"] = task.digest.hexdigest()
+            status["digest_at"] = task.applied
+            status["digest_records"] = task.digest.counted
+            self._ports.respond(task.client, StatusReply(task.request, _encode(status)))
+
+    # --- commands of the state machine ------------------------------------------------------------
+
+    def _propose_gathered(self, now: float) -> None:
+        self._linger.release(self._service.gathered)
+        self._service.propose_gathered(now)
+
+    def _propose_own(self, command: bytes, now: float) -> EntryId | Refusal:
+        """Propose an expiry or a revocation, which must not overtake its holder's commands."""
+        if self._linger.until < NEVER:
+            self._propose_gathered(now)
+        return self.replica.propose(command, MACHINE, self.configuration.version, now)
+
+    def _revoke(self, command: bytes, now: float) -> None:
+        """End the lease of a dead client, after its last commands."""
+        if isinstance(self._service, ReplicaService):
+            if self._service.gathered:
+                self._propose_gathered(now)
+            self._service.submit_revocation(command, now)
+        elif self.replica.role == "leader" and isinstance(self._propose_own(command, now), Refusal):
+            self._watches.revocation_refused(command, now)
+
+    def _propose_due(self, now: float) -> None:
+        """Propose the command that the state machine has due, one at a time."""
+        replica, service = self.replica, self._service
+        again_at = now + min(replica.reply_timeout_s(now), DUE_INTERVAL_S)  # if one is in flight
+        if isinstance(service, ReplicaService):
+            self._due_at = again_at
+            if service.due_placed <= self.state.applied[0]:
+                data = self._due_command(now)
+                if data is None:
+                    self._due_at = self._next_due_at(now)
+                else:  # other replicas may forward the same command, which does no harm
+                    if service.gathered:  # an expiry must not overtake its holder's commands
+                        self._propose_gathered(now)
+                    service.submit_due(data, now)
+                    self._due_at = now + self.settings.due_pause_s
+            return
+        if replica.role != "leader":
+            self._due_at = NEVER
+            return
+        if self.state.applied[0] < max(self._due_proposed, replica.term_start):
+            self._due_at = again_at
+            return
+        self._due_at = now + DUE_INTERVAL_S
+        data = self._due_command(now)
+        if data is None:
+            self._due_at = self._next_due_at(now)
+            return
+        outcome = self._propose_own(data, now)
+        if isinstance(outcome, EntryId):
+            self._due_proposed = outcome.index
+            self._due_at = now + self.settings.due_pause_s
+
+    def _due_command(self, now: float) -> bytes | None:
+        if self._due_term != self.replica.term:
+            self._due_term = self.replica.term
+            self._machine.leader_changed()
+        time_us = self.replica.replicated_time_us(now)
+        return self._machine.keep_alive_command(
+            time_us, self._ports.is_connected
+        ) or self._machine.due_command(time_us)
+
+    def _next_due_at(self, now: float) -> float:
+        """When to ask the state machine again, early enough for the end of a lease."""
+        time_us = self.replica.replicated_time_us(now)
+        next_us = self._machine.next_due_us(time_us)
+        left_s = DUE_INTERVAL_S if next_us is None else (next_us - time_us) / 1e6
+        return now + min(max(left_s, self.settings.due_pause_s), DUE_INTERVAL_S)
+
+    # --- status -----------------------------------------------------------------------------------
+
+    @property
+    def configuration(self) -> Configuration:
+        """See GroupEngine: the latest one, with the members that vote until it is in force."""
+        return self.replica.listed
+
+    @property
+    def needed_peers(self) -> Collection[ReplicaId]:
+        """See GroupEngine."""
+        return self.replica.needed_peers
+
+    def status(self, now: float) -> dict[str, Any]:
+        """See GroupEngine; a leader includes its followers."""
+        return {
+            **replica_status(self.replica, now),
+            "applied": self.state.applied[0],
+            "applied_in_store": self.state.applied_in_store[0],
+            "log_bytes": self._storage.log_bytes,
+            "store_bytes": self._store.size_bytes(),
+            "pending_commands": self._requests.count_commands() + self._held_commands.waiting,
+            "pending_reads": len(self._requests.reads) + self._read_pacer.waiting,
+            "clients": self._service.clients,
+            "snapshots_sent": self._snapshots.snapshots_sent,
+            "snapshots_installed": self.snapshots_installed,
+            "snapshot_bytes_moved": self._snapshots.bytes_moved,
+            "last_snapshot_bytes": self._snapshots.last_snapshot_bytes,
+            "messages_ignored": self.messages_ignored,
+            "lag_s": self._service.lag_s(now) if self.replica.leader else None,
+            "leaderless_s": min(self._service.lag_s(now), now - self._opened_at),
+            "earlier_commit": self._commits.earlier,
+            **self._snapshot_status(),
+            **self._roles.describe(now),
+        }
+
+    def _snapshot_status(self) -> dict[str, Any]:
+        """Whether a snapshot is arriving, and the room that the next one lacks."""
+        room, missing_bytes = self._room, 0
+        if room.is_limited and self.identity.duty.applies and len(self.configuration.peers) != 1:
+            missing_bytes = room.missing_bytes(room.declined_bytes or self._storage.state_bytes())
+        return {
+            "receives_snapshot": bool(self.replica.incoming),
+            "declines_snapshot": bool(room.declined_bytes and missing_bytes),
+            "snapshot_missing_bytes": missing_bytes,
+        }
+
+
+_PERFORM: dict[type, Callable[[Engine, Any, float], None]] = {
+    Persist: Engine._persist,
+    PersistAccepted: Engine._persist,
+    Send: Engine._send,
+    Apply: Engine._apply,
+    ReadReady: Engine._read_ready,
+    ReadFailed: Engine._read_failed,
+    StageChunk: Engine._stage_chunk,
+    InstallSnapshot: Engine._install_snapshot,
+    StreamSnapshot: Engine._stream_snapshot,
+    RoleChanged: Engine._role_changed,
+    Retired: Engine._retired,
+    Outdated: Engine._outdated,
+}

@@ -1,0 +1,34 @@
+"""Reads the protocol and the members of a cluster from a store, without serving it.
+
+It is needed only if the files with the cluster's settings, one beside each store, are all lost.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from raycons.consensus.configuration import Configuration
+from raycons.runtime.member.caspaxos.register_storage import RegisterStorage
+from raycons.runtime.member.protocol import GROUP
+from raycons.runtime.member.storage.layout import GroupKeys, read_identity, read_state_header
+from raycons.runtime.store.contract import Space, Store
+
+
+class StoreOrigin(msgspec.Struct, frozen=True):
+    """The protocol and the members of a cluster, according to one store."""
+
+    protocol: str
+    age: int  # increases with each configuration
+    configuration: Configuration  # without peers if the replica has not learned it yet
+
+
+def read_origin(store: Store) -> StoreOrigin | None:
+    """The origin of a store; None if its replica never started. Raises StoreCorrupt."""
+    if store.get(Space.META, GroupKeys(GROUP).identity) is None:
+        return None
+    protocol = read_identity(store, GROUP).protocol
+    if protocol == "caspaxos":
+        known = RegisterStorage(store, GROUP).known
+        return StoreOrigin(protocol, known.epoch, known.configuration)
+    header = read_state_header(store, GROUP)
+    return StoreOrigin(protocol, header.configuration_index, header.configuration)

@@ -1,0 +1,87 @@
+"""Tracks the size of a group's log, and decides where to cut it.
+
+It records the size at a few positions up to which the state was written. So the cut is a look-up,
+and no entry must be read for its size.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import NamedTuple
+
+from raycons.consensus.quorum import Index
+from raycons.util.buggify import buggify
+
+MARKS = 16  # recorded positions between an empty and a full log
+FAR_TOO_LONG = 4  # times the limit; a longer log is cut even if followers need it
+
+SCARCE_SHARE = 16  # on a disk that is nearly full, the limit is divided by this
+
+
+class LogTruncation(NamedTuple):
+    """Remove the entries up to `through`, which have about `size_bytes`."""
+
+    through: Index
+    size_bytes: int
+
+
+class NeededLog(NamedTuple):
+    """Peers need the entries after `after`, for which the log may grow by `extra_bytes` more."""
+
+    after: Index = 0
+    extra_bytes: int = 0
+
+
+class LogSize:
+    """The log's size in bytes, as the sum of its encoded entries."""
+
+    def __init__(self, size_bytes: int, limit_bytes: int) -> None:
+        self.bytes = size_bytes
+        self._limit = self._usual_limit = limit_bytes
+        self._marks: deque[LogTruncation] = deque()
+
+    def set_disk_pressure(self, *, scarce: bool) -> None:
+        """Keep a shorter log while the disk is nearly full."""
+        self._limit = self._usual_limit // SCARCE_SHARE if scarce else self._usual_limit
+
+    def note_flushed(self, index: Index) -> None:
+        """The state was written up to `index`, not necessarily to disk."""
+        if not self._marks or self.bytes - self._marks[-1].size_bytes >= self._limit // MARKS:
+            self._marks.append(LogTruncation(index, self.bytes))
+
+    @property
+    def exceeds_limit(self) -> bool:
+        """Whether the log exceeds its limit."""
+        return self.bytes > self._limit
+
+    @buggify("early-compaction")
+    def truncation_point(self, durable_state: Index, needed: NeededLog) -> LogTruncation | None:
+        """Where to cut the log; None if this is unnecessary or impossible.
+
+        About half of the limit remains, so that a follower that was away for a moment needs no
+        snapshot. Only entries in the durable state are removed. The `needed` entries also
+        remain, up to four times the limit, plus their extra bytes unless the disk is nearly full.
+        """
+        if not self.exceeds_limit:
+            return None
+        through = durable_state
+        extra_bytes = needed.extra_bytes if self._limit == self._usual_limit else 0
+        if self.bytes <= FAR_TOO_LONG * self._limit + extra_bytes:
+            through = min(through, needed.after)
+        best: LogTruncation | None = None
+        while self._marks and self._marks[0].through <= through:
+            if best is not None and self.bytes - self._marks[0].size_bytes < self._limit // 2:
+                break
+            best = self._marks.popleft()
+        if best is not None:
+            self.bytes -= best.size_bytes
+            self._marks = deque(
+                LogTruncation(mark.through, mark.size_bytes - best.size_bytes)
+                for mark in self._marks
+            )
+        return best
+
+    def reset(self) -> None:
+        """Start again with an empty log."""
+        self.bytes = 0
+        self._marks.clear()

@@ -1,0 +1,128 @@
+"""Starts a synod: acceptors and learners, then proposers, which need the ids of the stores."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import uuid
+from collections.abc import Callable
+from itertools import cycle
+from typing import Any, TypeVar
+
+from raycons.errors import ClusterError
+from raycons.runtime.cluster.hosts import install_raycons
+from raycons.runtime.cluster.ray_connection.connecting import unwrap_ray_error
+from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
+from raycons.runtime.cluster.ray_connection.shipping import lacks_raycons, worker_runtime_env
+from raycons.runtime.member.ray_support.lookup import call_in_thread
+from raycons.runtime.serialization.codecs import ValueCodec
+from raycons.runtime.single_paxos.actors import (
+    AcceptorActor,
+    LearnerActor,
+    ProposerActor,
+    actor_class,
+)
+from raycons.runtime.single_paxos.arguments import SynodSettings
+from raycons.runtime.single_paxos.handle import AsyncSynod, end_actors
+from raycons.runtime.single_paxos.hosts import remove_everywhere
+from raycons.runtime.single_paxos.spec import SynodSpec, acceptor_name
+
+CLEANUP_TIMEOUT_S = 10.0  # additional time to clean up after a failed start
+
+V = TypeVar("V")
+T = TypeVar("T")
+
+
+async def start_synod(
+    settings: SynodSettings, codec: ValueCodec[V], timeout_s: float
+) -> AsyncSynod[V]:
+    """Start the actors and create the acceptors' stores; see `raycons.synod`."""
+    spec = SynodSpec(f"synod-{secrets.token_hex(6)}", str(uuid.uuid4()), settings)
+    made: list[Any] = []
+    sent = worker_runtime_env()
+    try:
+        async with asyncio.timeout(timeout_s):
+            return await _start(spec, codec, made)
+    except BaseException as error:  # noqa: BLE001  whatever it was, nothing is left behind
+        with contextlib.suppress(TimeoutError):  # the actors will end with this program
+            async with asyncio.timeout(CLEANUP_TIMEOUT_S):
+                await end_actors(made)
+                await remove_everywhere(spec)
+        if sent is not None or not lacks_raycons(error):
+            raise _explain_error(error, timeout_s) from None
+    await install_raycons()
+    return await start_synod(settings, codec, timeout_s)
+
+
+async def _start(spec: SynodSpec, codec: ValueCodec[V], made: list[Any]) -> AsyncSynod[V]:
+    acceptors, learners = await _in_thread(_start_acceptors_and_learners, spec, made)
+    nonces = await _gather({id: actor.make.remote() for id, actor in acceptors.items()})
+    proposers = await _in_thread(_start_proposers, spec, nonces, made)
+    askers = {**proposers, **learners}
+    await _gather({id: actor.__ray_ready__.remote() for id, actor in askers.items()})
+    return AsyncSynod(spec, codec, nonces, acceptors, proposers, learners)
+
+
+async def _in_thread(make: Callable[..., T], *arguments: Any) -> T:
+    """Start actors in a thread.
+
+    After a cancellation, wait for the thread, so that the caller can end all actors it started.
+    """
+    made = asyncio.ensure_future(call_in_thread(make, *arguments))
+    try:
+        return await asyncio.shield(made)
+    except asyncio.CancelledError:
+        await asyncio.wait((made,), timeout=CLEANUP_TIMEOUT_S)
+        raise
+
+
+def _start_acceptors_and_learners(
+    spec: SynodSpec, made: list[Any]
+) -> tuple[dict[int, Any], dict[int, Any]]:
+    """Start the acceptors and the learners."""
+    acceptors, learners = {}, {}
+    nodes = [node["NodeID"] for node in ray_nodes() if node["Alive"]]
+    for id, node in zip(spec.acceptor_ids(), cycle(nodes), strict=False):
+        # Pin an acceptor to its node, which has its store.
+        kind = actor_class(AcceptorActor, spec.actor(acceptor_name(id)), node)
+        acceptors[id] = kind.remote(spec, id)
+        made.append(acceptors[id])
+    for id in spec.learner_ids():
+        kind = actor_class(LearnerActor, spec.actor(spec.asker_name(id)))
+        learners[id] = kind.remote(spec, id)
+        made.append(learners[id])
+    return acceptors, learners
+
+
+def _start_proposers(spec: SynodSpec, nonces: dict[int, int], made: list[Any]) -> dict[int, Any]:
+    """Start the proposers."""
+    proposers = {}
+    for id in spec.proposer_ids():
+        kind = actor_class(ProposerActor, spec.actor(spec.asker_name(id)))
+        proposers[id] = kind.remote(spec, id, nonces)
+        made.append(proposers[id])
+    return proposers
+
+
+async def _gather(references: dict[int, Any]) -> dict[int, Any]:
+    async def answer(reference: Any) -> Any:
+        return await reference
+
+    answers = await asyncio.gather(*map(answer, references.values()))
+    return dict(zip(references, answers, strict=True))
+
+
+def _explain_error(error: BaseException, timeout_s: float) -> BaseException:
+    import ray
+
+    if isinstance(error, TimeoutError):
+        return ClusterError.timed_out(
+            f"not all of the synod's actors started within {timeout_s:g} s, so all were stopped; "
+            "give it more time with timeout=..., or fewer actors"
+        )
+    if isinstance(error, ray.exceptions.RayTaskError):
+        return unwrap_ray_error(error)
+    if isinstance(error, ray.exceptions.RayError):
+        return ClusterError(f"an actor of the synod did not start: {error}")
+    return error

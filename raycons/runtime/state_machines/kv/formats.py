@@ -1,0 +1,263 @@
+"""Which operations, questions and results each format of commands has.
+
+An entry contains only operations of its format or an earlier one, because members of earlier
+releases cannot decode later ones. Clients therefore wait for the group's format (`first_format`).
+Earlier releases ignore fields that they do not know, so an operation with a new field is a type of
+its own.
+
+    format 1    `commands`
+    format 2    leases, claims, queues and counters: `coordination`
+    format 3    resumed claims, keys of items, work in slices: `coordination`, `format3`
+    format 4    what clients of etcd need: `etcd.messages`; rate limits: `rate_limits`;
+                priorities, delays, results and schedules of queues: `queues.messages`
+    format 5    corrections of permits: `rate_limits`; a history that is limited by bytes:
+                `history_size`; secrets that clients of etcd cannot compare: `etcd.transactions`;
+                replaced and resumed schedules, rules for failed and discarded items: `queues`;
+                the ages of items, and questions for monitoring: `stats`
+    format 6    a rate limit joins its rules if it has too many: `rate_limits`; more time for
+                the claims on items: `queues.messages`; entries that several sessions share:
+                `sessions.commands`
+    format 7    no new operation; MultiPaxos voids entries that a later leader has overtaken
+
+The released formats list their operations by name. An operation or question that joins the union
+of its subject, such as `QueueOperation`, therefore belongs to the newest format.
+"""
+
+from __future__ import annotations
+
+from typing import Any, get_args
+
+from raycons.runtime.state_machines.contract import VERSION
+from raycons.runtime.state_machines.kv.commands import Failed, Operation, Operations, Range, Result
+from raycons.runtime.state_machines.kv.coordination import (
+    ApplyDeferred,
+    CancelTake,
+    ChangesDone,
+    ChangesPart,
+    Claim,
+    ClaimsListed,
+    ClaimState,
+    DeadLetters,
+    DeferredWrite,
+    DeletedCount,
+    ExpireDue,
+    FencedWrite,
+    GetChanges,
+    GetClaimState,
+    GetDeletedCount,
+    GetQueueLengths,
+    GrantLease,
+    Increment,
+    Incremented,
+    LeaseGranted,
+    LeasesRenewed,
+    ListClaims,
+    ListDeadLetters,
+    Push,
+    Pushed,
+    PutAttached,
+    QueueLengths,
+    Release,
+    RenewLeases,
+    RetriedOrDiscarded,
+    RetryOrDiscardAll,
+    Revoked,
+    RevokeLease,
+    Take,
+    WaitForLeaseEnd,
+    WriteWithTtl,
+)
+from raycons.runtime.state_machines.kv.etcd.messages import (
+    EtcdCompact,
+    EtcdLeaseGrant,
+    EtcdLeaseInspect,
+    EtcdLeaseList,
+    EtcdLeaseRenew,
+    EtcdLeaseRevoke,
+    EtcdOperation,
+    EtcdRange,
+    EtcdResult,
+    EtcdTxn,
+    EventsDone,
+    EventsPart,
+    GetEvents,
+    InitRevision,
+    ProgressRequested,
+    RequestProgress,
+)
+from raycons.runtime.state_machines.kv.format3 import PushDeduplicated, ResumeClaim, TakeAnother
+from raycons.runtime.state_machines.kv.queues.messages import (
+    Enqueue,
+    ExtendClaims,
+    FinishItems,
+    FireTimers,
+    GetItemState,
+    ListItems,
+    ListSchedules,
+    Postpone,
+    QueueOperation,
+    QueueQuestion,
+    QueueReply,
+    QueueResult,
+    QueueTransaction,
+    RejectItems,
+    ReplaceSchedule,
+    ResumeSchedule,
+    RetryOrDiscard,
+    SetPaused,
+    SetSchedule,
+    StartSchedule,
+    TakeMany,
+    TakeShared,
+    Tick,
+    Unschedule,
+)
+from raycons.runtime.state_machines.kv.rate_limits.messages import (
+    AdvanceClock,
+    BorrowPermits,
+    CorrectUsage,
+    RateLimitOperation,
+    RateLimitResult,
+)
+from raycons.runtime.state_machines.kv.stats.messages import (
+    GetTtls,
+    ListHolders,
+    ListLimits,
+    ListQueues,
+    StatsQuestion,
+    StatsReply,
+)
+
+COORDINATION = 2  # the first format with more than `commands`
+ALL_OPERATIONS = 6  # the first format with every operation of this release
+
+_Format2 = (
+    GrantLease
+    | RenewLeases
+    | RevokeLease
+    | ExpireDue
+    | Claim
+    | Release
+    | PutAttached
+    | Increment
+    | FencedWrite
+    | Push
+    | Take
+    | RetryOrDiscardAll
+)
+_Format3 = (
+    ResumeClaim
+    | TakeAnother
+    | CancelTake
+    | PushDeduplicated
+    | DeferredWrite
+    | ApplyDeferred
+    | WriteWithTtl
+)
+_Format4Etcd = (
+    InitRevision
+    | EtcdTxn
+    | EtcdCompact
+    | EtcdLeaseGrant
+    | EtcdLeaseRenew
+    | EtcdLeaseRevoke
+    | EtcdLeaseInspect
+    | EtcdLeaseList
+)
+_Format4Queues = (
+    Enqueue
+    | FinishItems
+    | RetryOrDiscard
+    | TakeMany
+    | FireTimers
+    | QueueTransaction
+    | SetSchedule
+    | Unschedule
+    | Tick
+)
+_Format4 = _Format4Etcd | BorrowPermits | AdvanceClock | _Format4Queues
+_Format5 = (
+    CorrectUsage
+    | TakeShared
+    | RejectItems
+    | Postpone
+    | SetPaused
+    | ReplaceSchedule
+    | ResumeSchedule
+    | StartSchedule
+)
+
+Coordination = _Format2 | _Format3 | EtcdOperation | RateLimitOperation | QueueOperation
+AnyOperation = Operation | Coordination
+_Format2Result = (
+    LeaseGranted | LeasesRenewed | Revoked | ClaimState | Incremented | Pushed | RetriedOrDiscarded
+)
+AnyResult = Result | _Format2Result | EtcdResult | RateLimitResult | QueueResult
+Question = (
+    GetChanges
+    | GetClaimState
+    | ListClaims
+    | WaitForLeaseEnd
+    | GetQueueLengths
+    | ListDeadLetters
+    | GetDeletedCount
+    | GetEvents
+    | RequestProgress
+    | QueueQuestion
+    | StatsQuestion
+)
+Reply = (
+    ChangesDone
+    | ChangesPart
+    | ClaimState
+    | ClaimsListed
+    | LeasesRenewed
+    | QueueLengths
+    | DeadLetters
+    | DeletedCount
+    | EventsDone
+    | EventsPart
+    | ProgressRequested
+    | QueueReply
+    | StatsReply
+    | Failed
+)
+
+# The bodies of entries, queries and their answers.
+AnyOperations = tuple[AnyOperation, ...]
+AnyQueries = tuple[Range | EtcdRange, ...]
+AnyResults = tuple[AnyResult, ...]
+Replies = tuple[Reply, ...]
+
+# The body of an entry in each format. In older entries, later operations must stay unreadable, as
+# they were to the releases that wrote these.
+OPERATIONS: dict[int, Any] = {
+    1: Operations,
+    2: tuple[Operation | _Format2, ...],
+    3: tuple[Operation | _Format2 | _Format3, ...],
+    4: tuple[Operation | _Format2 | _Format3 | _Format4, ...],
+    5: tuple[Operation | _Format2 | _Format3 | _Format4 | _Format5, ...],
+    6: tuple[Operation | _Format2 | _Format3 | _Format4 | _Format5 | ExtendClaims, ...],
+    7: AnyOperations,
+}
+
+# of the operations and questions of released formats
+_FIRST_FORMATS: dict[type, int] = {
+    **dict.fromkeys(get_args(Operation | _Format2), COORDINATION),
+    **dict.fromkeys(
+        (GetChanges, GetClaimState, ListClaims, WaitForLeaseEnd, GetQueueLengths, ListDeadLetters),
+        COORDINATION,
+    ),
+    **dict.fromkeys((*get_args(_Format3), GetDeletedCount), 3),
+    **dict.fromkeys(
+        (*get_args(_Format4), GetEvents, RequestProgress, GetItemState, ListItems, ListSchedules), 4
+    ),
+    **dict.fromkeys((*get_args(_Format5), ListQueues, ListHolders, ListLimits, GetTtls), 5),
+    ExtendClaims: 6,
+}
+
+
+def first_format(asked: Coordination | Question) -> int:
+    """The first format of commands with this operation or question."""
+    kind = type(asked.operation) if isinstance(asked, FencedWrite) else type(asked)
+    return _FIRST_FORMATS.get(kind, VERSION)

@@ -1,0 +1,137 @@
+"""The operations that set or delete keys outside of a transaction, each at its own revision."""
+
+from __future__ import annotations
+
+from raycons.runtime.state_machines.kv.claim_operations import ClaimOperations
+from raycons.runtime.state_machines.kv.commands import (
+    Append,
+    CompareAndSwap,
+    Delete,
+    DeleteDeferred,
+    DeleteDone,
+    Failed,
+    KeyValue,
+    PutDone,
+    SwapDone,
+)
+from raycons.runtime.state_machines.kv.coordination import (
+    Increment,
+    Incremented,
+    PutAttached,
+    WriteWithTtl,
+)
+from raycons.runtime.state_machines.kv.leases import LeaseTable
+from raycons.runtime.state_machines.kv.mvcc.versions import MvccStore
+from raycons.runtime.state_machines.kv.settings import (
+    KeyValueSettings,
+    appended_value,
+    incremented_value,
+    invalid_failure,
+    validate_pair,
+    validate_span,
+)
+
+
+class WriteOperations:
+    """Checks and carries out such operations."""
+
+    def __init__(
+        self,
+        versions: MvccStore,
+        leases: LeaseTable,
+        claiming: ClaimOperations,
+        settings: KeyValueSettings,
+    ) -> None:
+        self._versions = versions
+        self._leases = leases
+        self._claiming = claiming
+        self._settings = settings
+
+    def put(self, key: bytes, value: bytes) -> PutDone | Failed:
+        """Set a key."""
+        refused = validate_pair(self._settings, key, value)
+        if refused is not None:
+            return refused
+        versions = self._versions
+        versions.revision += 1
+        versions.put(key, value, versions.revision)
+        return PutDone(versions.revision)
+
+    def _replace(self, key: bytes, old: KeyValue | None, value: bytes) -> PutDone | Failed:
+        """Set a key to its changed value; it keeps its lease or time to live."""
+        # A deleted key may still have an attachment, which is removed later (`range_deletions`).
+        attachment = None if old is None else self._versions.attachments.preserved(key)
+        done = self.put(key, value)
+        if attachment is not None and isinstance(done, PutDone):
+            self._versions.attachments.attach(*attachment)
+        return done
+
+    def change_with_ttl(
+        self, asked: WriteWithTtl, time_us: int
+    ) -> Incremented | PutDone | SwapDone | Failed:
+        """Change a key that is deleted after a time, if the claims are granted."""
+        if asked.ttl_us < 1:
+            return invalid_failure("a time to live is above 0")
+        done = self._claiming.validate_held(asked.claims) or self.change(asked.operation)
+        attachments, key = self._versions.attachments, asked.operation.key
+        failed = isinstance(done, Failed) or (isinstance(done, SwapDone) and not done.succeeded)
+        if not failed and attachments.preserved(key) is None:
+            attachments.attach(key, ends_us=time_us + asked.ttl_us)
+        return done
+
+    def change(
+        self, asked: Increment | Append | CompareAndSwap
+    ) -> Incremented | PutDone | SwapDone | Failed:
+        """Give a key a value that depends on its present one."""
+        match asked:
+            case Increment():
+                return self._add(asked)
+            case Append():
+                return self._append(asked)
+            case CompareAndSwap():
+                return self._swap(asked)
+
+    def _append(self, asked: Append) -> PutDone | Failed:
+        pair = self._versions.get(asked.key)
+        longer = appended_value(self._settings, asked, None if pair is None else pair.value)
+        return longer if isinstance(longer, Failed) else self._replace(asked.key, pair, longer)
+
+    def attach(self, asked: PutAttached, time_us: int) -> PutDone | Failed:
+        """Set a key that is deleted with a lease, or after a time."""
+        refused = self._leases.validate_attachment(asked)
+        if refused is not None:
+            return refused
+        key = asked.put.key
+        done = self.put(key, asked.put.value)
+        if isinstance(done, PutDone):
+            ends_us = time_us + asked.ttl_us if asked.ttl_us else 0
+            self._versions.attachments.attach(key, lease=asked.lease, ends_us=ends_us)
+        return done
+
+    def _add(self, asked: Increment) -> Incremented | Failed:
+        pair = self._versions.get(asked.key)
+        total = incremented_value(asked, None if pair is None else pair.value)
+        if isinstance(total, Failed):
+            return total
+        done = self._replace(asked.key, pair, b"%d" % total)
+        return done if isinstance(done, Failed) else Incremented(done.revision, total)
+
+    def delete(self, asked: Delete) -> DeleteDone | DeleteDeferred | Failed:
+        """Delete a key, or a range."""
+        refused = validate_span(asked.key, asked.end)
+        if refused is not None:
+            return refused
+        versions = self._versions
+        done = versions.delete_all(asked, versions.revision, versions.revision + 1)
+        versions.revision = done.revision
+        return done
+
+    def _swap(self, asked: CompareAndSwap) -> SwapDone | Failed:
+        refused = validate_pair(self._settings, asked.key, asked.value)
+        if refused is not None:
+            return refused
+        pair = self._versions.get(asked.key)
+        if asked.expect != (None if pair is None else pair.value):
+            return SwapDone(self._versions.revision, False)
+        self.put(asked.key, asked.value)
+        return SwapDone(self._versions.revision, True)

@@ -1,0 +1,329 @@
+"""The session table, which passes every command from the log to a state machine exactly once.
+
+A client opens a session and numbers its commands. The table stores the answer to each number until
+the client acknowledges it, so a retry gets the answer of the first attempt. This deduplicates
+retries. The table is part of the replicated state, so answers survive a change of the leader.
+
+A session expires after its time to live without a command. Only replicated time counts: the time in
+each entry, which leaders measure with monotonic clocks. An expired session ends when the leader's
+`ExpireSessions` entry is applied, at the same point on every replica, unless one of its commands
+comes first.
+
+The commands of several sessions may share an entry (`ExecuteAll`). The table checks each by itself,
+passes the operations of the new ones on as one command, and divides the results.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from typing import assert_never
+
+import msgspec
+from msgspec.structs import replace
+
+from raycons.runtime.state_machines.contract import (
+    Client,
+    Command,
+    Live,
+    Machine,
+    Notify,
+    State,
+    Ticket,
+)
+from raycons.runtime.state_machines.sessions.commands import (
+    SHARED_FORMAT,
+    AlreadyAcknowledged,
+    CloseSession,
+    Execute,
+    ExecuteAll,
+    Executed,
+    ExecutedAll,
+    ExpireSessions,
+    InternalCommand,
+    InvalidCommand,
+    KeepAlive,
+    OpenSession,
+    SessionAnswer,
+    SessionCommand,
+    SessionOk,
+    SessionOpened,
+    SessionTableFull,
+    SharedExecute,
+    UnknownSession,
+)
+from raycons.runtime.state_machines.sessions.records import Session, SessionSettings, load_sessions
+
+_NONCE_BYTES = 16
+_NEVER_US = 2**63
+
+# msgspec raises these for invalid bytes; RecursionError is for deep nesting.
+_MALFORMED = (msgspec.DecodeError, RecursionError)
+
+
+class SessionTable:
+    """Passes each command of a session to `inner` exactly once; a `Machine`.
+
+    Its commands are encoded `SessionCommand`s, and its answers `SessionAnswer`s. Queries go to
+    `inner` unchanged. Call `load` first if the state may not be empty.
+    """
+
+    def __init__(
+        self, inner: Machine, state: State, settings: SessionSettings | None = None
+    ) -> None:
+        self._inner = inner
+        self._state = state
+        self._settings = settings or SessionSettings()
+        self._sessions: dict[int, Session] = {}  # by id, which is also the order of registration
+        self._by_nonce: dict[bytes, Session] = {}
+        self._first_end_us = _NEVER_US  # no session ends before this
+        self._encoder = msgspec.msgpack.Encoder()
+        self._decoder = msgspec.msgpack.Decoder(SessionCommand | ExecuteAll)
+        self._results = msgspec.msgpack.Decoder(list[msgspec.Raw])
+
+    def __len__(self) -> int:
+        """The number of sessions."""
+        return len(self._sessions)
+
+    @property
+    def revision(self) -> int:
+        """That of the inner machine."""
+        return self._inner.revision
+
+    def load(self) -> None:
+        """Read the table from the state."""
+        self._inner.load()
+        self._sessions = load_sessions(self._state)
+        self._by_nonce = {session.nonce: session for session in self._sessions.values()}
+        self._first_end_us = self._earliest_end_us()
+
+    def prepare(self, command: Command) -> bool:
+        """See Machine."""
+        try:
+            asked = self._decoder.decode(command.data)
+        except _MALFORMED:
+            return False
+        return type(asked) is Execute and self._inner.prepare(
+            replace(command, data=bytes(asked.body))
+        )
+
+    def apply(self, command: Command, tell: Notify | None = None) -> bytes:
+        """Carry out an encoded `SessionCommand`; returns the encoded `SessionAnswer`.
+
+        If the inner machine answers a new command early, so does the table.
+        """
+        try:
+            asked = self._decoder.decode(command.data)
+        except _MALFORMED as error:
+            return self._encoder.encode(
+                InvalidCommand(f"these bytes are no session command: {error}")
+            )
+        if type(asked) is Execute:
+            return self._execute(asked, command, tell)
+        if type(asked) is ExecuteAll:
+            return self._encoder.encode(self._execute_all(asked.commands, command))
+        return self._encoder.encode(self._apply_command(asked, command))
+
+    def query(self, data: bytes) -> bytes:
+        """Pass the question to the inner machine."""
+        return self._inner.query(data)
+
+    def long_poll(self, ticket: Ticket, data: bytes) -> bytes | None:
+        """Pass the question to the inner machine."""
+        return self._inner.long_poll(ticket, data)
+
+    def delay_poll(self, ticket: Ticket) -> None:
+        """See Machine."""
+        self._inner.delay_poll(ticket)
+
+    def cancel_poll(self, ticket: Ticket) -> None:
+        """See Machine."""
+        self._inner.cancel_poll(ticket)
+
+    def poller_disconnected(self, ticket: Ticket) -> tuple[int, bytes] | None:
+        """See Machine."""
+        due = self._inner.poller_disconnected(ticket)
+        return None if due is None else (due[0], self._internal_command(due[1]))
+
+    def note_held_leases(self, client: Client, data: bytes) -> None:
+        """See Machine."""
+        self._inner.note_held_leases(client, data)
+
+    def leader_changed(self) -> None:
+        """See Machine."""
+        self._inner.leader_changed()
+
+    def keep_alive_command(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
+        """See Machine."""
+        body = self._inner.keep_alive_command(time_us, reaches)
+        return None if body is None else self._internal_command(body)
+
+    def woken_tickets(self) -> Sequence[Ticket]:
+        """See Machine."""
+        return self._inner.woken_tickets()
+
+    def due_command(self, time_us: int) -> bytes | None:
+        """An `ExpireSessions` if a session has expired, else the inner machine's command."""
+        if time_us > self._first_end_us:
+            # This time may be too early, because activity does not update it: compute it again.
+            self._first_end_us = self._earliest_end_us()
+            if time_us > self._first_end_us:
+                return self._encoder.encode(ExpireSessions(self._settings.expired_at_once))
+        body = self._inner.due_command(time_us)
+        return None if body is None else self._internal_command(body)
+
+    @property
+    def has_urgent_work(self) -> bool:
+        """See Machine."""
+        return self._inner.has_urgent_work
+
+    def next_due_us(self, time_us: int) -> int | None:
+        """See Machine: only the inner machine's, because no client waits for a session to end."""
+        return self._inner.next_due_us(time_us)
+
+    def _internal_command(self, body: bytes) -> bytes:
+        return self._encoder.encode(InternalCommand(msgspec.Raw(body)))
+
+    def liveness(self) -> Live:
+        """See Machine: all records of the table belong to the logical state."""
+        return self._inner.liveness()
+
+    def _execute(self, do: Execute, command: Command, tell: Notify | None) -> bytes:
+        answer = self._admit(do, command)
+        if answer is None:
+            inner = replace(command, data=bytes(do.body))
+            early = None if tell is None else lambda body: tell(self._done(body))
+            answer = self._done(self._inner.apply(inner, early))
+            self._sessions[do.session].cache_answer(do.number, answer)
+        return answer
+
+    def _execute_all(
+        self, shared: Sequence[SharedExecute], command: Command
+    ) -> ExecutedAll | InvalidCommand:
+        if command.version < SHARED_FORMAT:
+            return InvalidCommand(f"commands share no entry in format {command.version}")
+        if len({do.session for do in shared}) < len(shared):
+            return InvalidCommand("a shared entry has one command of a session at most")
+        encode = self._encoder.encode
+        known: list[bytes | None] = []
+        operations: list[msgspec.Raw] = []
+        for do in shared:
+            known.append(answer := self._admit(do, command))
+            if answer is None:
+                operations += do.operations
+        results: list[msgspec.Raw] = []
+        if operations:
+            inner = replace(command, data=encode(operations))
+            results = self._results.decode(self._inner.apply(inner))
+        answers, end = [], 0
+        for do, answer in zip(shared, known, strict=True):
+            if answer is None:
+                start, end = end, end + len(do.operations)
+                answer = self._finish_shared(do, results[start:end])
+            answers.append(answer)
+        return ExecutedAll(answers)
+
+    def _finish_shared(self, do: SharedExecute, results: list[msgspec.Raw]) -> bytes:
+        session, encode = self._sessions[do.session], self._encoder.encode
+        if not results:  # the inner machine stopped before this command, at a limit of its work
+            session.save()
+            return encode(SessionTableFull("the commands before it have filled its entry"))
+        answer = encode(Executed(msgspec.Raw(encode(results))))
+        session.cache_answer(do.number, answer)
+        return answer
+
+    def _admit(self, do: Execute | SharedExecute, command: Command) -> bytes | None:
+        """The answer to a retry, or a refusal; None: execute the command, and cache its answer."""
+        session = self._sessions.get(do.session)
+        if session is None:
+            return self._encoder.encode(UnknownSession(do.session))
+        if do.number < 1:
+            return self._encoder.encode(
+                InvalidCommand(f"commands are numbered from 1, not {do.number}")
+            )
+        session.refresh(do.acknowledged, command.time_us)
+        if do.number < session.mark:
+            session.save()
+            return self._encoder.encode(AlreadyAcknowledged(do.number))
+        answer = session.cached_answer(do.number)
+        if answer is not None:
+            session.save()
+            return answer
+        if session.held_bytes >= self._settings.max_unacknowledged_bytes:
+            session.save()
+            return self._encoder.encode(
+                SessionTableFull(
+                    f"session {do.session} holds {session.held_bytes} bytes of answers "
+                    f"from number {session.mark} on; acknowledge some first"
+                )
+            )
+        return None
+
+    def _done(self, body: bytes) -> bytes:
+        return self._encoder.encode(Executed(msgspec.Raw(body)))
+
+    def _apply_command(
+        self,
+        asked: OpenSession | KeepAlive | CloseSession | ExpireSessions | InternalCommand,
+        command: Command,
+    ) -> SessionAnswer:
+        match asked:
+            case OpenSession():
+                return self._open(asked, command)
+            case KeepAlive(id, acknowledged):
+                session = self._sessions.get(id)
+                if session is None:
+                    return UnknownSession(id)
+                session.refresh(acknowledged, command.time_us)
+                session.save()
+                return SessionOk()
+            case CloseSession(id):
+                session = self._sessions.get(id)
+                if session is not None:
+                    self._end(session)
+                return SessionOk()
+            case ExpireSessions(limit):
+                self._expire(limit, command.time_us)
+                return SessionOk()
+            case InternalCommand(body):
+                inner = replace(command, data=bytes(body))
+                return Executed(msgspec.Raw(self._inner.apply(inner)))
+            case _:
+                assert_never(asked)
+
+    def _open(
+        self, asked: OpenSession, command: Command
+    ) -> SessionOpened | SessionTableFull | InvalidCommand:
+        if len(asked.nonce) != _NONCE_BYTES:
+            return InvalidCommand(f"a nonce has {_NONCE_BYTES} bytes, not {len(asked.nonce)}")
+        if math.isnan(asked.ttl_s) or asked.ttl_s <= 0:
+            return InvalidCommand(f"a time to live is more than 0 s, not {asked.ttl_s}")
+        session = self._by_nonce.get(asked.nonce)
+        if session is not None:
+            session.refresh(0, command.time_us)
+        else:
+            if len(self._sessions) >= self._settings.max_sessions:
+                return SessionTableFull(
+                    f"{len(self._sessions)} sessions are open, which is the limit"
+                )
+            ttl_s = min(max(asked.ttl_s, self._settings.min_ttl_s), self._settings.max_ttl_s)
+            ttl_us = round(ttl_s * 1e6)
+            session = Session(self._state, command.index, asked.nonce, ttl_us, command.time_us)
+            self._sessions[session.id] = session
+            self._by_nonce[session.nonce] = session
+            self._first_end_us = min(self._first_end_us, session.ends_us)
+        session.save()
+        return SessionOpened(session.id, session.ttl_us / 1e6)
+
+    def _expire(self, limit: int, time_us: int) -> None:
+        over = [session for session in self._sessions.values() if session.ends_us < time_us]
+        for session in over[:limit] if limit > 0 else over:
+            self._end(session)
+
+    def _end(self, session: Session) -> None:
+        session.delete()
+        del self._sessions[session.id]
+        del self._by_nonce[session.nonce]
+
+    def _earliest_end_us(self) -> int:
+        return min((session.ends_us for session in self._sessions.values()), default=_NEVER_US)

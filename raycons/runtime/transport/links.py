@@ -1,0 +1,94 @@
+"""A member's connections with one peer, and the rule when that peer counts as lost.
+
+Two members dial each other, so there are up to two live connections. Both belong to one incarnation
+of the peer. A newer incarnation replaces everything before it. An older or equal one from another
+opening of the store is a twin, and is rejected.
+"""
+
+from __future__ import annotations
+
+from raycons.runtime.transport.connection import Connection
+from raycons.runtime.transport.contract import Greeting
+from raycons.runtime.transport.liveness import LivenessWatch
+from raycons.runtime.transport.remote_liveness import RemoteLivenessWatch
+
+
+def same_incarnation(one: Greeting, other: Greeting) -> bool:
+    """Whether both greetings come from the same opening of the same member."""
+    return (
+        one.nonce == other.nonce
+        and one.incarnation == other.incarnation
+        and one.opening == other.opening
+    )
+
+
+class PeerLink:
+    """The live connections with one incarnation of one peer."""
+
+    __slots__ = ("accepted", "dialed", "greeting", "liveness_watch", "pipe")
+
+    def __init__(self) -> None:
+        self.greeting: Greeting | None = None  # of the incarnation that is connected, or was last
+        self.dialed: Connection | None = None
+        self.accepted: Connection | None = None
+        self.pipe: Connection | None = None  # the connection to send on; None: not connected
+        # Watches that incarnation's liveness socket, while connected.
+        self.liveness_watch: LivenessWatch | RemoteLivenessWatch | None = None
+
+    def is_duplicate(self, greeting: Greeting) -> bool:
+        """Whether `greeting` is from another holder of the connected identity."""
+        current = self.greeting
+        if self.pipe is None or current is None or same_incarnation(current, greeting):
+            return False
+        return greeting.incarnation <= current.incarnation
+
+    def replaces(self, greeting: Greeting) -> bool:
+        """Whether `greeting` is from a restarted peer whose old incarnation is still connected."""
+        current = self.greeting
+        return (
+            self.pipe is not None
+            and current is not None
+            and not same_incarnation(current, greeting)
+        )
+
+    def attach_dialed(self, connection: Connection) -> Connection | None:
+        """Add a connection that this side dialed; return the one that it replaces, if any."""
+        former, self.dialed = self.dialed, connection
+        self._choose_pipe(connection)
+        return former
+
+    def attach_accepted(self, connection: Connection) -> Connection | None:
+        """Add a connection that the peer dialed; return the one that it replaces, if any."""
+        former, self.accepted = self.accepted, connection
+        self._choose_pipe(connection)
+        return former
+
+    def detach(self, connection: Connection) -> bool:
+        """Remove a connection that ended; return whether it was a live one."""
+        if connection is self.dialed:
+            self.dialed = None
+        elif connection is self.accepted:
+            self.accepted = None
+        else:
+            return False
+        self.pipe = self.dialed or self.accepted
+        if self.pipe is None:
+            self.stop_watching()
+        return True
+
+    def clear(self) -> list[Connection]:
+        """Remove all connections; the caller closes them."""
+        live = [connection for connection in (self.dialed, self.accepted) if connection is not None]
+        self.dialed = self.accepted = self.pipe = None
+        self.stop_watching()
+        return live
+
+    def stop_watching(self) -> None:
+        """Release the liveness watch."""
+        if self.liveness_watch is not None:
+            self.liveness_watch.release()
+            self.liveness_watch = None
+
+    def _choose_pipe(self, connection: Connection) -> None:
+        self.greeting = connection.peer
+        self.pipe = self.dialed or self.accepted

@@ -1,0 +1,10 @@
+"""Small pure modules that several layers share.
+
+backoff        exponential backoff
+buggify        marks the choices that the simulator may vary
+error_groups   groups errors that differ only in their values
+formatting     formats sizes, durations and untrusted text for people
+latency        estimates how long requests take
+numeric        converts numbers of any type to `int` and `float`
+rtt            estimates a round-trip time, and derives timeouts from it
+"""
