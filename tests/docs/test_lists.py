@@ -262,7 +262,7 @@ def test_each_group_of_planted_bugs_has_its_count_and_an_example() -> None:
 
 
 @pytest.mark.parametrize(
-    "package", ["features", "util", "consensus/raft", "consensus/paxos/multipaxos"]
+    "package", ["features", "runtime", "util", "consensus/raft", "consensus/paxos/multipaxos"]
 )
 def test_the_head_of_a_folder_names_its_files(package: str) -> None:
     for head in (ROOT / "raycons" / package).rglob("__init__.py"):
