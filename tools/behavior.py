@@ -19,7 +19,7 @@ from raycons.lab import Experiment
 from tools.figures.benches import ROOT
 from tools.figures.pages import markdown, with_table
 
-TABLE = ROOT / "benchmarks/behavior.csv"
+TABLE = ROOT / "benchmarks/studies/behavior.csv"
 PAGE = ROOT / "docs/internals/slow-members.md"
 ELECTION_TIMEOUTS_MS = {20: 200, 100: 500}  # by round-trip time
 SETTLING_TIMEOUTS = 10  # from the fault until writes are counted

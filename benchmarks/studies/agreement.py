@@ -1,4 +1,7 @@
-"""Gives `sweep` and `Experiment` equal arguments: `python -m benchmarks.agreement [ROUNDS]`."""
+"""Gives `sweep` and `Experiment` equal arguments.
+
+Run it with `python -m benchmarks.studies.agreement [ROUNDS]`.
+"""
 
 from __future__ import annotations
 

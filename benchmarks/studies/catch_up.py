@@ -1,6 +1,6 @@
 """A member returns to a large state while a client writes, in raycons and in etcd.
 
-    python -m benchmarks.catch_up --mib 100
+    python -m benchmarks.studies.catch_up --mib 100
 
 The third of three members is killed, misses the whole state, and is started again. The time runs
 from when it listens until it has applied what was committed half a second earlier. The members
@@ -28,7 +28,7 @@ import msgspec
 import psutil
 import uvloop
 
-from benchmarks.delayed_link import FAR, NEAR, delayed_link
+from benchmarks.studies.delayed_link import FAR, NEAR, delayed_link
 from raycons.config import KIB, MIB
 from raycons.features.kv.handle import AsyncKv
 from raycons.features.locks.handles import AsyncLock, lock_claim_request

@@ -1,4 +1,4 @@
-"""Runs the demo with Raft in two rows: `python -m benchmarks.equal_rows`.
+"""Runs the demo with Raft in two rows: `python -m benchmarks.studies.equal_rows`.
 
 Any difference between the rows is noise. In nine of ten runs, their throughputs should be within
 15 % at each number of clients, and the report should claim no difference in throughput. The runs

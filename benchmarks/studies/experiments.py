@@ -1,4 +1,4 @@
-"""Compares simulated experiments with real ones: `python -m benchmarks.experiments`."""
+"""Compares simulated experiments with real ones: `python -m benchmarks.studies.experiments`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Compares unchanged code with itself: `python -m benchmarks.false_alarms [TRIES]`.
+"""Compares unchanged code with itself: `python -m benchmarks.studies.false_alarms [TRIES]`.
 
 Each try runs `raycons report --fail-if-worse` on a new sweep, against the sweep before it.
 """

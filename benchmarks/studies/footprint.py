@@ -1,6 +1,6 @@
 """The memory and the idle CPU time of three members.
 
-Run it with `pytest -qs benchmarks/footprint.py`.
+Run it with `pytest -qs benchmarks/studies/footprint.py`.
 """
 
 # ruff: noqa: T201 - the figures are its output

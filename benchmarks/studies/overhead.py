@@ -1,7 +1,7 @@
 """The CPU time that users wait for before anything is measured, next to that of bare Ray actors.
 
-Run it with `python benchmarks/overhead.py`, which takes about three minutes. It counts this process
-and all processes of a private Ray. Another release's Python measures that release.
+Run it with `python benchmarks/studies/overhead.py`, which takes about three minutes. It counts this
+process and all processes of a private Ray. Another release's Python measures that release.
 """
 
 # ruff: noqa: T201 - the figures are its output

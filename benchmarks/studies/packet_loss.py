@@ -1,6 +1,6 @@
 """Real packet loss between three virtual hosts: does the leader hand over?
 
-    python -m benchmarks.packet_loss
+    python -m benchmarks.studies.packet_loss
 
 nftables drops packets between the members at random, on the leader's links or on all of them. One
 client on a fourth host, whose links lose nothing, waits for each of its writes. The members run

@@ -1,4 +1,4 @@
-"""The protocols and etcd between virtual hosts: `python -m benchmarks.protocols [ROUNDS]`.
+"""The protocols and etcd between virtual hosts: `python -m benchmarks.studies.protocols [ROUNDS]`.
 
 It needs Linux, root, etcd and grpcio, and prints the samples of each system as JSON. The host's
 speed drifts, so each round measures every system. Each gets a new cluster and the host to itself,

@@ -1,4 +1,4 @@
-"""Repeats the search for the highest rate: `python -m benchmarks.repeatability`.
+"""Repeats the search for the highest rate: `python -m benchmarks.studies.repeatability`.
 
 Searches with and without a bound alternate with closed loops, which show the host's own noise.
 """

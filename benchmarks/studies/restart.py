@@ -1,6 +1,6 @@
 """The time from killing all members until every watching client of one process sees a new write.
 
-Run it with `pytest -qs benchmarks/restart.py`.
+Run it with `pytest -qs benchmarks/studies/restart.py`.
 """
 
 # ruff: noqa: T201 - the results are its output

@@ -1,4 +1,6 @@
-"""Separate roles against ordinary MultiPaxos: `python -m benchmarks.roles [ACCEPTORS [ROUNDS]]`.
+"""Separate roles against ordinary MultiPaxos.
+
+    python -m benchmarks.studies.roles [ACCEPTORS [ROUNDS]]
 
 All clusters run on this host, whose speed changes within seconds. So they alternate in short
 rounds, and each ratio compares results of the same round. The output has medians and ranges.

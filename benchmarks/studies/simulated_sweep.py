@@ -1,4 +1,4 @@
-"""Runs one sweep on both back ends: `python -m benchmarks.simulated_sweep [PAUSES]`."""
+"""Runs one sweep on both back ends: `python -m benchmarks.studies.simulated_sweep [PAUSES]`."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Overwrites a constant set of keys, and checks that the members' memory and disk level off.
 
-Run it with `pytest -qs benchmarks/soak.py`, and select a protocol with `-k`.
+Run it with `pytest -qs benchmarks/studies/soak.py`, and select a protocol with `-k`.
 
 The members have the default settings. Each round has as many writes as the history holds at most,
 and more bytes than the log. It also has a new session, with reads, a watch and a lock.

@@ -1,4 +1,7 @@
-"""The work that a start costs: processes, and calls to Ray. `benchmarks/overhead.py` times it."""
+"""The work that a start costs: processes, and calls to Ray.
+
+`benchmarks/studies/overhead.py` times it.
+"""
 
 from __future__ import annotations
 

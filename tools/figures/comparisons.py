@@ -63,7 +63,7 @@ def gateway(bench: Bench) -> Rows:
 
 
 def _samples(bench: Bench) -> dict[str, Samples]:
-    [line] = re.findall(r"(?m)^\{.*", bench(str, "benchmarks.protocols"))
+    [line] = re.findall(r"(?m)^\{.*", bench(str, "benchmarks.studies.protocols"))
     return dict(json.loads(line))
 
 
@@ -111,7 +111,7 @@ def cpu(bench: Bench) -> Rows:
 
 def experiments(bench: Bench) -> Rows:
     """The same experiment in the simulator and on Ray."""
-    output = bench(str, "benchmarks.experiments")
+    output = bench(str, "benchmarks.studies.experiments")
     yield "median (quartiles), ms", "simulated", "on Ray"
     for name, label in ("commit", "commit latency"), ("failover", "failover after 20 pauses"):
         cells = (printed(rf"{it} {name}: # ms \(# to #", output) for it in ("simulated", "ray"))
@@ -122,7 +122,7 @@ def agreement(bench: Bench) -> Rows:
     """A sweep and an experiment with equal arguments."""
     line = r"(?m)^(.+): (\w+): sweep (\S+), experiment (\S+), ratio (\S+)$"
     yield "case", "measure", "`sweep`", "`Experiment`", "ratio"
-    for case, name, *values in re.findall(line, bench(str, "benchmarks.agreement")):
+    for case, name, *values in re.findall(line, bench(str, "benchmarks.studies.agreement")):
         yield case, f"`{name}`", *(number(float(each)) for each in values)
 
 

@@ -85,7 +85,7 @@ def files(bench: Bench) -> Rows:
 
 def footprint(bench: Bench) -> Rows:
     """The memory and CPU time of members."""
-    outputs = [bench(str, "pytest -qs benchmarks/footprint.py", turn) for turn in TURNS]
+    outputs = [bench(str, "pytest -qs benchmarks/studies/footprint.py", turn) for turn in TURNS]
     yield "on one host", "result"
     for what, pattern in {
         "memory of the largest member after 200,000 writes, MiB": "largest member: # MiB",
@@ -96,7 +96,7 @@ def footprint(bench: Bench) -> Rows:
 
 def overhead(bench: Bench) -> Rows:
     """The CPU time that users wait for before anything is measured."""
-    output = bench(str, "benchmarks.overhead")
+    output = bench(str, "benchmarks.studies.overhead")
     yield "step", "CPU seconds", "times as many bare Ray actors"
     for what, name, has_baseline in (
         ("start an `Experiment` with five members", "experiment", True),

@@ -16,7 +16,9 @@ def _results(bench: Bench) -> dict[tuple[int, str, str], dict[str, Any]]:
     return {
         (mib, result["case"], result["system"]): result
         for mib in SIZES_MIB
-        for result in map(json.loads, bench(str, f"benchmarks.catch_up --mib {mib}").splitlines())
+        for result in map(
+            json.loads, bench(str, f"benchmarks.studies.catch_up --mib {mib}").splitlines()
+        )
     }
 
 
@@ -36,7 +38,7 @@ def catch_up(bench: Bench) -> Rows:
 
 def restart(bench: Bench) -> Rows:
     """The time until waiting clients are served again."""
-    output = bench(str, "pytest -qs benchmarks/restart.py")
+    output = bench(str, "pytest -qs benchmarks/studies/restart.py")
     yield "transport", "10 clients, s", "1,000 clients, s", "ratio"
     for transport, name in {"tcp": "TCP", "actor": "actor calls"}.items():
         patterns = (f"{transport}, {it} clients: served after # s, # to #" for it in (10, 1000))
@@ -48,6 +50,6 @@ def soak(bench: Bench) -> Rows:
     """The peaks of a long run on the same keys."""
     yield "protocol", "peak of any member, MiB", "first third", "second third", "last third"
     for protocol in "raft", "multipaxos":
-        output = bench(str, f"pytest -qs benchmarks/soak.py -k {protocol}")
+        output = bench(str, f"pytest -qs benchmarks/studies/soak.py -k {protocol}")
         for what in "memory", "disk":
             yield NAMES[protocol], what, *printed(f"{what} in each third: # # #", output)

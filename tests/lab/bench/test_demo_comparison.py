@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.equal_rows import SecondRow
+from benchmarks.studies.equal_rows import SecondRow
 from raycons.errors import ClusterError
 from raycons.lab.bench.demo import comparison
 from raycons.lab.bench.demo.time_slices import PROBED_WARM_UP_S
