@@ -7,7 +7,7 @@ from collections.abc import Collection, Hashable, Iterable, Mapping
 import msgspec
 
 from raycons.errors import RayconsError
-from raycons.lab.bench.suite.records import Case, Family
+from raycons.lab.bench.suite.records import Case, Family, Violation
 
 
 class NotMeasurable(RayconsError):
@@ -16,6 +16,16 @@ class NotMeasurable(RayconsError):
 
 class NotInstalled(NotMeasurable):
     """This host lacks a program or library; the message says how to install it."""
+
+
+class NoResult(NotMeasurable):
+    """The protocol itself prevents a measurement, so the case is not retried."""
+
+    violation: Violation | None = None  # found earlier in the same round
+
+    def __init__(self, outcome: str, details: str) -> None:
+        super().__init__(details)
+        self.outcome = outcome  # see `Result.outcome`
 
 
 class PlannedCase(msgspec.Struct, frozen=True, kw_only=True):

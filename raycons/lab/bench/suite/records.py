@@ -42,6 +42,20 @@ PER_CLIENT = "one per client"  # the parameter `connections` of independent clie
 PER_PROCESS = "one per process"
 AUTO = "auto"  # the parameter `offered_per_second` of a search for the highest rate
 SIMULATED_BACKEND = "simulated"  # the parameter `backend` in virtual time; other cases lack it
+# A case omits these parameters while they have their default, so it matches those of older runs.
+OMITTED_DEFAULTS: Mapping[str, str | float] = {
+    "quorums": "majority",
+    "heartbeat_ms": "default",
+    "raft": "default",
+    "pre_vote": "on",
+    "jitter_ms": 0.0,
+    "sync_ms": "default",
+}
+# What a protocol can show instead of numbers; see `Result.outcome`.
+NEVER_RECOVERED = "never recovered"
+NO_LEADER = "no leader"
+NO_PROGRESS = "no progress"
+NO_SUCH_OPERATION = "no such operation"
 CONFIRMATION_FACTOR = 5  # the run that confirms such a rate takes this many times `seconds`
 NAME = re.compile(r"[a-z0-9][a-z0-9.-]*")  # of a case and its files
 DIRECTORY_ADVICE = "name another directory"
@@ -91,6 +105,19 @@ class CheckResult(msgspec.Struct, frozen=True):
     detail: str
 
 
+class Violation(msgspec.Struct, frozen=True):
+    """A safety property that a measured protocol broke, as in an experiment's `Verdict`."""
+
+    invariant: str  # "linearizability", "agreement", ...
+    explanation: str
+
+    @property
+    def label(self) -> str:
+        """The words that mark the protocol in a report."""
+        labels = {"linearizability": "not linearizable", "assertion": "fails an assertion"}
+        return labels.get(self.invariant, f"violates {self.invariant}")
+
+
 class Suite(msgspec.Struct, frozen=True, kw_only=True):
     """What a run measures, where and when."""
 
@@ -118,6 +145,10 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
     subject: str  # the measured system, as a report names it: "raycons, Raft", "etcd", ...
     parameters: Mapping[str, str | int | float]  # clients=64, replicas=3, value_bytes=64, ...
     durable: str = ""  # what is on which disks when a client has its answer
+    labels: tuple[str, ...] = ()  # of the rows of `rtt_ms`, such as regions; `leader` counts from 1
+    is_node: bool = False  # whether the protocol is a user's `Node`
+    # The axes of a grid that the protocol does not have. The case stands for all their values.
+    inapplicable: tuple[str, ...] = ()
 
     @property
     def identity(self) -> Hashable:
@@ -183,6 +214,7 @@ class Round(msgspec.Struct, frozen=True, kw_only=True):
     confirmed_rate: float | None = None
     leader: int | None = None  # the member that led when the measurement began
     leader_changed: bool = False  # whether another one took over during a load
+    linearizable: bool | None = None  # of the clients' history; None: it was not checked
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):
@@ -194,6 +226,10 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     problem: str = ""  # why there are no more rounds, and what to do about it
     absent: bool = False  # the measured system is not on this host, which is no failure
     pooled: Mapping[str, float] = {}  # figures over all rounds, such as those of `with_statistics`
+    # Such as `NEVER_RECOVERED`. One such round completes the case: the result is then `absent`
+    # and has no rounds, whose median would hide it. `problem` has the details.
+    outcome: str = ""
+    violation: Violation | None = None  # the first one in any round
 
     def value(self, figure: str) -> float:
         """The value that reports show for a measured figure."""

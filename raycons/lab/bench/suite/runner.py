@@ -3,7 +3,7 @@
 Every case has its first round before any has its second, so a change of the host's speed affects
 all of them. An interrupted run can be resumed, because the saved results show what is missing. If a
 case fails, its result holds the reason, this run skips its further rounds, and the next run tries
-it again.
+it again. A case with an outcome, such as a protocol that never recovers, is complete.
 
 The measuring function is a parameter, so tests need no cluster.
 """
@@ -19,7 +19,7 @@ import msgspec
 
 from raycons.errors import BadArgument
 from raycons.lab.bench.suite.failures import failure_reason
-from raycons.lab.bench.suite.plan import NotMeasurable, Plan, PlannedCase
+from raycons.lab.bench.suite.plan import NoResult, NotMeasurable, Plan, PlannedCase
 from raycons.lab.bench.suite.records import (
     GRID,
     METHOD,
@@ -31,6 +31,7 @@ from raycons.lab.bench.suite.records import (
     Round,
     Samples,
     Suite,
+    Violation,
 )
 
 # These must not change between the rounds of a suite, which would not be comparable.
@@ -52,6 +53,8 @@ class Measurement(msgspec.Struct, frozen=True):
     confirmed_rate: float | None = None
     leader: int | None = None
     leader_changed: bool = False
+    linearizable: bool | None = None
+    violation: Violation | None = None
 
 
 Measure = Callable[[PlannedCase, int], Awaitable[Measurement]]  # takes a case and a round's number
@@ -104,6 +107,7 @@ def missing_rounds(plan: Plan, records: ResultStore) -> list[tuple[int, PlannedC
     """The missing rounds in order, each with its number from 0."""
     held = {planned.case.name: records.result(planned.case.name) for planned in plan.cases}
     done = {name: len(result.rounds) if result else 0 for name, result in held.items()}
+    done |= {name: plan.rounds for name, result in held.items() if result and result.outcome}
     return [
         (number, planned)
         for number in range(plan.rounds)
@@ -141,9 +145,12 @@ async def run_rounds(
         progress(over, name)
         if name in failed:
             continue
-        held = records.result(name)
+        held = records.result(name) or Result(case=planned.case)
         result = Result(
-            case=planned.case, settings=planned.settings, rounds=held.rounds if held else ()
+            case=planned.case,
+            settings=planned.settings,
+            rounds=held.rounds,
+            violation=held.violation,
         )
         at_s = (now() - started).total_seconds()
         try:
@@ -157,7 +164,9 @@ async def run_rounds(
                 confirmed_rate=measured.confirmed_rate,
                 leader=measured.leader,
                 leader_changed=measured.leader_changed,
+                linearizable=measured.linearizable,
             )
+            result = msgspec.structs.replace(result, violation=held.violation or measured.violation)
             records.save(
                 msgspec.structs.replace(result, rounds=(*result.rounds, taken)),
                 samples=measured.samples,
@@ -165,6 +174,11 @@ async def run_rounds(
         except Exception as error:  # noqa: BLE001  whatever it is, the other cases can be measured
             failed.add(name)
             absent = isinstance(error, NotMeasurable)
+            if isinstance(error, NoResult):
+                violation = held.violation or error.violation
+                result = msgspec.structs.replace(
+                    result, rounds=(), outcome=error.outcome, violation=violation
+                )
             records.save(
                 msgspec.structs.replace(result, problem=failure_reason(error), absent=absent)
             )
@@ -220,7 +234,7 @@ def _changes(
                 yield f"only one of the two runs has {', '.join(sorted(other))}"
     for planned in plan.cases:
         result = records.result(planned.case.name)
-        if result is not None and result.rounds:
+        if result is not None and (result.rounds or result.outcome):
             before = {**result.case.parameters, **result.settings}
             after = {**planned.case.parameters, **planned.settings}
             for change in _differences(before, after):
