@@ -23,6 +23,7 @@ results         tables, verdict and picture, from a back end or a saved record
 saved           that record, and its file
 outages         the periods in which clients waited
 elections       the phases of elections, from events and operations
+terms           terms and ballots as values that sort
 causes          the step that led to an election
 verdict         the result of a check
 zones           its fast check for puts of unique values

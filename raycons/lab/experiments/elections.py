@@ -17,6 +17,7 @@ from raycons.lab.bench.measures import CAMPAIGNING, failover_phases
 from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.causes import CauseFinder
 from raycons.lab.experiments.steps import InjectedFault
+from raycons.lab.experiments.terms import term_value
 from raycons.runtime.member.protocol import ReadLevel
 from raycons.trace.elections import Election, elections
 
@@ -33,15 +34,6 @@ class ElectionRow(NamedTuple):
     election_ms: float = math.nan
     first_commit_ms: float = math.nan
     failover_ms: float = math.nan
-
-
-def term_value(term: str) -> int | str:
-    """A term of Raft as a number; a ballot stays text.
-
-    >>> term_value("7"), term_value("2.3")
-    (7, '2.3')
-    """
-    return int(term) if term.isdigit() else term
 
 
 def election_rows(

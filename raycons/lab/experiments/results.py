@@ -23,10 +23,11 @@ from raycons.lab.experiments import picture, saved, workload
 from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.causes import CauseFinder
 from raycons.lab.experiments.contract import NODE_DIED, RAY_KILLED, Backend
-from raycons.lab.experiments.elections import ElectionRow, election_rows, term_value
+from raycons.lab.experiments.elections import ElectionRow, election_rows
 from raycons.lab.experiments.faults import ScriptedCluster
 from raycons.lab.experiments.outages import OutageDetector
 from raycons.lab.experiments.steps import Change, InjectedFault
+from raycons.lab.experiments.terms import term_value
 from raycons.lab.experiments.verdict import Verdict, judge
 from raycons.lab.nodes.agreement import rival_leader_remarks
 from raycons.lab.variants.links import check_milliseconds
@@ -260,8 +261,8 @@ class ObservedCluster(ScriptedCluster):
         """Return one row per entry of each member's log: `member`, `index`, `term` and `committed`.
 
         In MultiPaxos, `term` is the ballot that first proposed the value, such as "2.3" for round
-        2 of m3. Compacted entries are missing, and CASPaxos and a `Node` have no rows. The
-        member's `role` is as in `placement`.
+        2 of m3; it sorts before "10.1". Compacted entries are missing, and CASPaxos and a `Node`
+        have no rows. The member's `role` is as in `placement`.
         """
         rows = (
             (
@@ -418,4 +419,6 @@ def _frame(rows: Iterable[tuple[Any, ...]], columns: Mapping[str, type | None]) 
     except ImportError as error:
         raise ImportError("this table needs pandas: pip install 'raycons[notebooks]'") from error
     kinds = {name: kind for name, kind in columns.items() if kind}
-    return pandas.DataFrame(list(rows), columns=list(columns)).astype(kinds)
+    # Arrow would store ballots as plain strings, which sort differently.
+    with pandas.option_context("mode.string_storage", "python"):
+        return pandas.DataFrame(list(rows), columns=list(columns)).astype(kinds)

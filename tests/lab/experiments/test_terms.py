@@ -1,0 +1,53 @@
+"""Ballots in an experiment's tables are strings that sort by their numbers."""
+
+from __future__ import annotations
+
+import json
+import pickle
+
+import pytest
+
+from raycons.lab import Experiment
+
+
+def numbers(ballot: str) -> list[int]:
+    return [*map(int, ballot.split("."))]
+
+
+@pytest.fixture(scope="module")
+def x() -> Experiment:
+    with Experiment("multipaxos", rtt_ms=20) as x:
+        for _ in range(11):
+            x.transfer(x.followers[0])
+            x.run(0.05)
+    return x
+
+
+@pytest.mark.parametrize("name", ["elections", "logs"])
+def test_ballots_sort_by_round(x: Experiment, name: str) -> None:
+    table = getattr(x, name)().assign(group=0)
+    ordered = sorted(map(str, table.term), key=numbers)
+    assert ordered != sorted(ordered)
+    for rows in table[::-1], pickle.loads(pickle.dumps(table)):
+        assert (rows.term.min(), rows.term.max()) == (ordered[0], ordered[-1])
+        assert rows.groupby("group").term.max().tolist() == ordered[-1:]
+        assert rows.sort_values("term").term.tolist() == ordered
+        assert rows.sort_values(["group", "term"]).term.tolist() == ordered
+        assert rows.groupby("term").size().index.tolist() == [*dict.fromkeys(ordered)]
+        assert sorted(rows.query("term > '9.9'").term) == [it for it in ordered if len(it) > 3]
+
+
+def test_ballots_still_work_as_strings(x: Experiment) -> None:
+    terms = x.elections().term
+    last = str(terms.iloc[-1])
+    assert (
+        (terms == last).sum() == terms.isin([last]).sum() == terms.str.startswith(last).sum() == 1
+    )
+    assert {last: "found"}[terms.iloc[-1]] == "found"
+    assert json.loads(terms.to_json(orient="values"))[-1] == last
+
+
+def test_terms_of_raft_stay_numbers() -> None:
+    with Experiment("raft", rtt_ms=20) as x:
+        x.run(0.1)
+    assert x.logs().term.dtype == int and x.elections().empty
