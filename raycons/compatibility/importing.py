@@ -16,9 +16,10 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from raycons.compatibility.classes import RELEASED_PATHS, Relocated
-from raycons.compatibility.moved import MOVED, PICKLED
+from raycons.compatibility.moved import MOVED, PICKLED, REGROUPED
 
 _PREFIX = "raycons."
+_FORMER = {present: former for former, present in REGROUPED.items()}
 
 
 @cache
@@ -41,6 +42,20 @@ def _after_one_move(path: str) -> str:
         return MOVED[path]
     owner, separator, name = path.rpartition(":" if ":" in path else ".")
     return _after_one_move(owner) + separator + name if owner else path
+
+
+def released_module_name(name: str) -> str:
+    """Return the name that stored code versions have for any module.
+
+    >>> released_module_name("raycons.features.jobs.maps.errors"), released_module_name("os.path")
+    ('raycons.batches.errors', 'os.path')
+    """
+    if not name.startswith(_PREFIX):
+        return name
+    if former := _FORMER.get(name.removeprefix(_PREFIX)):
+        return _PREFIX + former
+    package, _, last = name.rpartition(".")
+    return f"{released_module_name(package)}.{last}"
 
 
 def resolve(former: str) -> Any:

@@ -7,8 +7,8 @@ A module or a whole package that moves costs one line. Inner names get no new en
 are not promised (docs/reference/promises.md); those below stay.
 """
 
-MOVED: dict[str, str] = {
-    # The layout of 0.8.0
+# The layout of 0.8.0. Stored code versions have these names for our modules.
+REGROUPED = {
     "actors": "features.durable_actors",
     "api": "features.api",
     "archive": "features.archive",
@@ -49,7 +49,10 @@ MOVED: dict[str, str] = {
     "store": "runtime.store",
     "system": "runtime.system",
     "transport": "runtime.transport",
-    # Earlier releases
+}
+
+MOVED: dict[str, str] = {
+    **REGROUPED,
     "archive.core.replay": "member.replay",
     "batches.answers": "batches.storage.outcomes",
     "batches.answers:described": "batches.storage.outcomes:describe_failure",

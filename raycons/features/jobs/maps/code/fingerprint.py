@@ -31,6 +31,7 @@ from types import BuiltinFunctionType, FunctionType, MappingProxyType, MethodTyp
 from typing import Any, NamedTuple
 
 from raycons.compatibility.classes import released_name
+from raycons.compatibility.importing import released_module_name
 from raycons.features.jobs.maps.code.contents import (
     array_bytes,
     is_array,
@@ -215,7 +216,7 @@ class Hasher:
         if issubclass(kind, type):
             return self._class(value)
         if issubclass(kind, ModuleType):
-            return ["module", object.__getattribute__(value, "__name__")]
+            return ["module", released_module_name(object.__getattribute__(value, "__name__"))]
         if issubclass(kind, METHODS):
             return [kind, *functions_of(value), *self._arguments(value)]
         if kind is MethodType:

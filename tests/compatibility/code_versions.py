@@ -1,0 +1,35 @@
+"""Prints the code version of a job that mentions a module or an export of the imported release."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import re
+import sys
+from pathlib import Path
+from pkgutil import resolve_name
+from typing import Any
+
+from raycons.batches.code.fingerprint import fingerprint  # the path of 0.8.0
+
+INTERFACE = Path(__file__).with_name("interface.txt")
+
+
+def job_that_mentions(thing: Any) -> Any:
+    return lambda unit: (unit, thing)
+
+
+def code_versions() -> dict[str, str]:
+    """By the paths that programs import."""
+    exports = {*re.findall(r"\b(raycons[\w.]*):([a-zA-Z]\w*)", INTERFACE.read_text())}
+    paths = {module for module, _ in exports} | {":".join(each) for each in exports}
+    things = {path: resolve_name(path) for path in paths}
+    return {
+        path: fingerprint(job_that_mentions(thing))
+        for path, thing in things.items()
+        if inspect.ismodule(thing) or callable(thing)
+    }
+
+
+if __name__ == "__main__":
+    json.dump(code_versions(), sys.stdout)
