@@ -163,6 +163,19 @@ def test_programs_of_both_releases_work_during_an_upgrade_and_find_their_data(
         assert (results[0][1], results[-1][1]) == (False, True)  # the first did not run again
 
 
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_a_cluster_of_the_last_release_resumes_from_its_archive(sandbox: Sandbox) -> None:
+    old, new = releases.check_out(releases.RELEASES[-1], sandbox.root / "old"), releases.ROOT
+    sandbox.environment["RAYCONS_ARCHIVE"] = str(sandbox.root / "archive")
+    runs = Runs(sandbox, with_map=True)
+    runs.next(old, after=BEGIN_BATCH)
+    sandbox.environment["RAYCONS_HOME"] = str(sandbox.root / "empty disks")
+    (results,) = runs.next(new, after=END_BATCH)
+    assert [number for number, _ in results] == [*range(12)]
+    assert (results[0][1], results[-1][1]) == (False, True)  # the first did not run again
+
+
 SEPARATE_ROLES = "--protocol multipaxos --roles 2,3,2,2"
 # For each form: the options of `raycons up`, and the members to upgrade in each step.
 FORMS = {
