@@ -37,7 +37,7 @@ for programs in sorted(Path(__file__).parent.parent.glob(".venv/*/bin")):
 
 QUIET = {"SCAN_EVENT_DIR_INTERVAL_SECONDS": "60"}
 # Its import would make the process that collects doctests look like one on a Mac.
-collect_ignore = ["system/like_macos"]
+collect_ignore = ["runtime/system/like_macos"]
 FORKED_WORKERS = str(Path(__file__).with_name("forked_workers"))
 
 

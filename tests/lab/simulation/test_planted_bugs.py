@@ -23,10 +23,7 @@ from raycons.lab.simulation.mutants.detection import (
 )
 from raycons.lab.simulation.mutants.patch import Patch, StaleEdit
 
-SHIPPED = tuple(
-    f"raycons.{part}"
-    for part in ("consensus", "member", "machines", "store", "client", "kv", "archive.core")
-)
+SHIPPED = "raycons.consensus", "raycons.runtime", "raycons.features"
 SEEDS = 200  # at most so many are tried for one bug
 
 # Found within a second or two: one or two of each duty.
