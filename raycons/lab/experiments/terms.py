@@ -14,16 +14,16 @@ class BallotText(str):
 
     __slots__ = ()
 
-    def __lt__(self, other: str) -> bool:
+    def __lt__(self, other: object) -> bool:
         return _key(self) < _key(other) if isinstance(other, str) else NotImplemented
 
-    def __le__(self, other: str) -> bool:
+    def __le__(self, other: object) -> bool:
         return _key(self) <= _key(other) if isinstance(other, str) else NotImplemented
 
-    def __gt__(self, other: str) -> bool:
+    def __gt__(self, other: object) -> bool:
         return _key(self) > _key(other) if isinstance(other, str) else NotImplemented
 
-    def __ge__(self, other: str) -> bool:
+    def __ge__(self, other: object) -> bool:
         return _key(self) >= _key(other) if isinstance(other, str) else NotImplemented
 
 
