@@ -164,9 +164,8 @@ slurm: $(STAMP) ## unpack Debian's SLURM into .venv for the long tests, without 
 	@test -d $(SLURM) || $(BIN)/python tools/debian.py slurm $(SLURM) || { rm -rf $(SLURM); \
 	echo "Without apt-get, the long tests of SLURM are skipped; otherwise they will fail" >&2; }
 
-benchmark: $(STAMP) ## benchmark components and whole clusters, save the results, and compare them with the previous run
-	$(BIN)/pytest benchmarks -m "" --benchmark-enable --benchmark-autosave --benchmark-compare \
-	--benchmark-group-by=fullname --benchmark-sort=name --benchmark-columns=min,median,iqr,rounds
+benchmark: $(STAMP) ## measure throughput, election latency and components, and compare them with the previous run
+	$(BIN)/pytest benchmarks --benchmark-compare --benchmark-group-by=fullname --benchmark-sort=name
 
 notebooks: setup ## execute the notebooks in place, and strip host-specific output
 	$(BIN)/python -m tests.notebooks.refresh

@@ -1,1 +1,1 @@
-"""Benchmarks for contributors; see the README in this folder."""
+"""The benchmark suite; see the README in this folder."""

@@ -49,8 +49,13 @@ def suite_environment(root: Path, given: Mapping[str, str]) -> dict[str, str]:
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     """Before `conftest` imports Ray, which reads some of its variables at once."""
-    early_config.stash[_ROOT] = root = new_home()
-    early_config.add_cleanup(lambda: _remove_root(early_config))
+    isolate(early_config)
+
+
+def isolate(config: pytest.Config) -> None:
+    """Give this process the environment of the suite."""
+    config.stash[_ROOT] = root = new_home()
+    config.add_cleanup(lambda: _remove_root(config))
     environment = suite_environment(root, os.environ)
     os.environ.clear()
     os.environ.update(environment)

@@ -20,7 +20,7 @@ SECONDS = 10
 
 
 @pytest.fixture(scope="module")
-def cluster(processes: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[raycons.Cluster]:
+def cluster(own_ray: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[raycons.Cluster]:
     """Three members on disk."""
     path = tmp_path_factory.mktemp("footprint")
     yield raycons.start(path.name, path=path)

@@ -65,7 +65,7 @@ async def restart_s(path: Path, transport: Transport, count: int) -> float:
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.usefixtures("processes")
+@pytest.mark.usefixtures("own_ray")
 @pytest.mark.parametrize("transport", ["tcp", "actor"])
 def test_restart(transport: Transport, tmp_path: Path) -> None:
     """Ten clients, and then a thousand."""

@@ -93,7 +93,7 @@ async def soak(path: Path, protocol: Protocol) -> list[Usage]:
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.usefixtures("processes")
+@pytest.mark.usefixtures("own_ray")
 @pytest.mark.parametrize("protocol", WITH_A_LOG)
 def test_memory_and_disk_level_off(protocol: Protocol, tmp_path: Path) -> None:
     """The first third of the rounds fills the caches and buffers."""
