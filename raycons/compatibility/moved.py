@@ -4,7 +4,7 @@ A path is "module" or "module:name", without "raycons.". `importing` applies the
 a chain of moves, and a longer path wins over a shorter one.
 
 A module or a whole package that moves costs one line. Inner names get no new entries, because they
-are not promised (docs/reference/promises.md); those below stay.
+are not promised (docs/reference/api-stability.md); those below stay.
 """
 
 # The layout of 0.8.0. Stored code versions have these names for our modules.
