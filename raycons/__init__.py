@@ -17,7 +17,7 @@ Keys, locks, queues and jobs that resume are built on the same consensus protoco
     with cluster.lock("reindex"):  # released if this process dies
         cluster.kv().put("jobs/42", b"done")  # on the disks of a majority when it returns
 
-A job needs only these names, and reaches each feature through a method of `Cluster`:
+Each feature is a method of `Cluster`, so most programs need only these names:
 
     the cluster:     start, connect, stop, Cluster
     parallel maps:   Job, Progress, FailedUnit, Unit, current_unit, files, File

@@ -1,1 +1,37 @@
-"""The `raycons` command: the public API for a terminal."""
+"""The `raycons` command: the public API for a terminal.
+
+main                the entry point, error handling and exit codes
+catalog             lists the commands, so that each is imported only when it is used
+hints               suggests a command if the user types another tool's name for it
+session             connects a command to Ray and to a cluster
+output              prints a result as a table or as JSON
+
+The commands:
+
+clusters            `up`, `down`, `status` and `clusters`
+integrity           `status --verify`
+archive_status      `status --archive`
+members             `members`
+backup              `backup` and `restore`
+keyvalue            `kv`
+watch               `watch`
+locks               `lock`, `elect` and `locks`
+queue               `queue`
+queue_work          `queue QUEUE -- COMMAND`
+batch               `job`
+batch_export        `job NAME --export FILE`
+actors              `actors`
+transactions        `transactions`
+etcd                `etcd`
+dashboard           `dashboard`
+runtime_env         `runtime-env`
+bench/              `bench` and its subcommands
+tools/              the demo, the simulator, chaos runs and reports
+
+Their helpers:
+
+local_ray           starts a Ray that outlives `raycons up`
+child_process       runs a user's command while this process holds a lock or an item
+error_groups        shows the errors of a job or a queue in groups
+open_transactions   keeps `down --destroy` from deleting decisions that databases still need
+"""

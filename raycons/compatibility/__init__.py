@@ -2,6 +2,6 @@
 
 moved          the table of modules and names that have moved since a release
 importing      the import hook that applies this table
-classes        classes that keep their present path, although pickles name the released one
-constructors   pickles of classes that earlier releases lack
+classes        pickles a moved class under the path that it had in a release
+constructors   lets earlier releases load pickles of classes that they lack
 """

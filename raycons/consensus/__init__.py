@@ -14,7 +14,7 @@ membership      computes the next configuration
 Raft and MultiPaxos share these:
 
 messages        the messages for snapshots, reads and leadership transfer
-health          the speed of disks and the loss on links
+health          measures the latency of disks and the loss on links
 deferral        sends first to the followers that a commit needs
 round_trips     the measured round-trip times to the peers
 """

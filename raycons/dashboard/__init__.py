@@ -1,25 +1,25 @@
-"""The web page of `raycons dashboard`: an ordinary client of a cluster, with a server of aiohttp.
+"""The web UI of `raycons dashboard`: an aiohttp server that is an ordinary client of a cluster.
 
-The files in reading order; those up to `pages` are pure.
+The files are in reading order. Those up to `pages` do no I/O.
 
-    documents   what each view shows, which is also its JSON
-    values      stored bytes as text, without loading a class and without passwords
-    attention   what needs attention
-    history     figures over time, and elections
+    documents   the data of each view, which is also its JSON
+    values      displays stored bytes, without loading classes or revealing passwords
+    attention   finds the problems that need attention
+    history     keeps time series and elections in memory
     parameters  the parameters of a URL
     access      which requests are allowed: token, host and origin
     formatting  numbers, durations and links, for the templates
-    charts      figures over time as the report's plots
-    pages       a document as HTML, by `templates/`; `static/` has the style and the script
-    cache       lets all open pages share each reading
-    connection  the handle on the cluster, which is replaced after a stop; the cluster's health
+    charts      plots these time series
+    pages       renders a document with `templates/`; `static/` has the CSS and the script
+    cache       lets all open pages share each query
+    connection  the cluster's handle and health; reconnects after a stop
     sampling    reads the progress of batches, within a budget
-    listings    reads the views that are one page of rows
-    units       a unit as text
-    failures    reads the failures of a batch, or those of a job over files from its output
+    listings    reads the views that are a single page of rows
+    units       describes a job's unit as text
+    failures    reads a job's failed units or rows
     batch_views reads the views of one batch
-    views       reads the other views, and chooses how long a page waits
+    views       reads the other views, and sets their timeouts
     actions     what the buttons do
-    server      the routes, and the headers of each answer
-    demo        the work of `raycons demo --dashboard`
+    server      the routes and the response headers
+    demo        the workload of `raycons demo --dashboard`
 """

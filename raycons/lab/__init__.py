@@ -19,7 +19,8 @@ The public names are imported on first use. The packages behind them:
     experiments   a cluster that the user breaks step by step, simulated or on Ray
     checking      searches for runs in which a protocol is unsafe
     traces        pictures of simulated runs
-    report        pages and charts from the records of the benches
+    report        pages and charts from benchmark results
+    loading       `load`, which opens any saved results
 """
 
 import importlib

@@ -9,6 +9,25 @@
     raycons.trace.simulate([(1.0, "crash", "leader")], replicas=5)
 
 Showing a trace needs neither Ray nor a network, and works in saved notebooks.
+
+trace        `Trace`, the public class
+recording    records a real cluster
+pairing      matches sent and received messages
+spans        the members' roles and outages over time
+elections    finds the elections
+links        the faulty links over time
+logs         a member's log as an event
+
+text         describes a trace in text
+page         converts a trace to HTML
+steps        converts a run of numbered steps to HTML
+timeline     draws roles, terms and faults as SVG
+link_row     draws the faulty links in that timeline
+time_scale   stretches the time axis where more happens
+animation    the data of the animation
+assets       the style sheets and scripts
+chrome       exports a trace in Chrome's trace event format
+shiviz       exports a trace for ShiViz
 """
 
 import importlib

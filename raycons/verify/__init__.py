@@ -7,7 +7,22 @@
         ...                                   # use it from any thread or task
     assert check(read_history("history.jsonl")).answer == "linearizable"
 
-`raycons.verify.models` has the models that a history can be checked against.
+recorder        `Recorder`, which writes a program's operations to a file
+recorded        the key-value handles that report to it
+callers         assigns client numbers to concurrent operations
+history         the format of a history
+json_input      reads the histories of other tools
+
+checker         `check`
+models/         the specifications that a history is checked against
+search          searches for an order of operations that explains the results
+order           the real-time order of operations
+unknowns        tracks the operations of unknown outcome during the search
+dancing_links   a list that supports backtracking in constant time
+window          finds a small part of a history that is not linearizable
+violation       describes that part
+explanation     explains a violation in a terminal
+picture         draws a violation as SVG
 """
 
 from __future__ import annotations

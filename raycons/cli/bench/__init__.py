@@ -1,4 +1,25 @@
-"""`raycons bench`: throughput, latency, failover, and comparisons."""
+"""`raycons bench`: throughput, latency, failover, and comparisons.
+
+options        the options that several benchmarks share
+running        provides a benchmark's cluster and progress bar
+loads          `write`, `read` and `bound`
+failovers      `failover` and `elections`
+partition      `cap`
+compare        `compare`
+peers          the output of `compare --peers`
+suite          `suite`
+suite_output   the progress and results of a suite
+jobs           `submit`
+coordination   `lock`, `watch` and `crowd`
+limiters       `limiter`
+large          `large`
+programs       `map`, `actor` and `queue`
+files          `map --job files`
+transactions   `transactions`
+archive        `archive`
+starts         `start`
+dashboard      `dashboard`
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,6 @@ reads            linearizable reads                       `LeaderReads`, `Follow
 changes          changes of members and of the format     `Changes`
 degradation      a leader's slow disk or lossy links      `Degradation`
 
-Each part assigns only its own fields, and a leader also those of its records of the followers. A
-part may read the state or the leader that it was created with, and call their methods.
+Each part assigns only its own fields. A leader also updates its records of the followers. A part
+may read the state or the leader that it was created with, and call their methods.
 """

@@ -3,8 +3,8 @@
 This follows Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", and
 Ongaro's dissertation. A replica has no clock and does no I/O. Its driver calls `receive`,
 `propose`, `tick` and `durable`, and then `drain`, which returns what to write, send and apply
-(`consensus.contract`). The driver is `member.engine`, both in the simulator and in the Ray actor,
-`member.process.actor`.
+(`consensus.contract`). The driver is `runtime.member.engine`, both in the simulator and in the Ray
+actor, `runtime.member.actor`.
 
 The flow of messages
 --------------------

@@ -1,14 +1,14 @@
-"""The archive: a copy of everything in a bucket, from which a cluster continues without its disks.
+"""The archive: a continuous copy of a cluster in a bucket, which survives the loss of all disks.
 
 settings     the argument `archive`
-credentials  the keys that a start brings to a running archiver
-core         the decisions, without I/O: claims, the format, what is written, read and deleted
-stores       a folder, and the buckets of clouds
+credentials  passes new credentials to a running archiver
+core         the logic, without I/O: ownership, the format, writing, reading and cleanup
+stores       stores the archive in a folder or a bucket
 running      the archiver: the Ray actor that starts a run, and then follows the cluster's log
-lifecycle    what `start` and `stop` ask of the archiver
-progress     what a start shows meanwhile
-copying      what `restore` does with an archive
+lifecycle    the calls that `start` and `stop` make to the archiver
+progress     shows the progress of a start
+copying      turns an archive into a backup, for `restore`
 
-The members' part is `raycons.runtime.member.serving.archiving`, and `sync` is
+The members' side is in `raycons.runtime.member.serving.archiving`, and `sync` is in
 `raycons.runtime.client.syncing`.
 """

@@ -1,9 +1,9 @@
 """Backups: a running cluster as one file, and a new cluster from that file.
 
 saving      writes a backup
-from_store  writes one from the store of a stopped member
-file        their format
+from_store  writes a backup from the store of a stopped member
+file        the format of a backup
 restoring   creates a cluster from a backup
 source      the Ray actor that reads the file for the new members
-pausing     pauses batches and schedules in a copy with another name
+pausing     pauses jobs and schedules in a cluster that is restored under another name
 """

@@ -1,15 +1,15 @@
-"""Reaches buckets, with the settings that each cloud's own tools would find.
+"""Connects to buckets, with the same configuration as each cloud's own tools.
 
-addresses  how a place in a bucket is spelled
+addresses  parses paths and bucket URLs
 stores     opens a bucket with obstore
-writes     waits for Azure's copies, and for keys that are written too often
+writes     waits for Azure's asynchronous copies, and retries throttled writes
 aws        profiles, endpoints, certificates, and the region of a bucket
 azure      the variables of `az`, connection strings, and azure-identity
-google     the files of credentials that only google-auth understands
-errors     what a failure means, in one line without secrets
+google     loads the credential files that only google-auth supports
+errors     explains an error in one line, without secrets
 
-obstore reads many variables itself, and asks for the host's role. A cloud's own library is slow to
-import, so it is used only where obstore would find less.
+obstore itself reads many environment variables, and can use the host's role. A cloud's own library
+is slow to import, so it is used only for credentials that obstore doesn't support.
 """
 
 from __future__ import annotations

@@ -1,27 +1,27 @@
 """Durable actors: Ray actors whose state outlives their processes.
 
 handles             `@raycons.durable`, and the handle of an actor
-classes             which classes can be durable
+classes             checks that a class can be durable
 edits               warns of a class that was edited without a new version
 finding             finds or starts the Ray actor
 listing             lists, restarts and deletes durable actors
 host                the Ray actor
 start               loads the state, or creates the object
 runner              runs calls, with three threads
-core                the same without clock, threads and I/O
+core                the runner's logic, without clock, threads and I/O
 methods             the thread that runs the methods
 order               keeps the order of each caller's calls
 results             the latest results, which deduplicate repeated calls
-outcomes            the same for calls that changed nothing
+outcomes            deduplicates the calls that changed nothing
 codec               pickles the state, with links to the actor
 unloadable          stands in for a stored field that does not load
 fields              finds the fields that a call changed
-attributes          where an object keeps them
-class_attributes    the same for attributes of the class
+attributes          reads and writes an object's attributes
+class_attributes    finds the class attributes that a call changed
 defaults            values for fields that a stored actor lacks
 maps                `Map`, which is stored key by key
 storage             the state in the key-value store
-waits               the calls for which a method waits
+waits               tracks the calls that a method is waiting for
 deadlocks           finds methods that wait for each other
-deadlock_detector   looks for them in running actors
+deadlock_detector   runs that search on live actors
 """

@@ -2,14 +2,14 @@
 
 handle         the store for asyncio
 blocking       the same for blocking code
-entries        what reads and transactions return
+entries        the results of reads and transactions
 builder        checks keys and values, and builds operations
 pages          reads ranges of any size in parts
-parts          values above the size limit
+parts          stores oversized values in parts
 transactions   conditions, and the steps that depend on them
 queue_steps    transactions that change queues, too
 fencing        writes that depend on a lock or a lease
 watch          the changes of a range, as they happen
-watch_feed     the same without I/O
-deferred       waits for operations that members finish after they have answered
+watch_feed     the logic of a watch, without I/O
+deferred       waits for large operations, which members finish in the background
 """

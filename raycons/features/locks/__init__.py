@@ -3,10 +3,10 @@
 A lock is a claim under the lease of its client (`raycons.runtime.client.claims`).
 
 handles         locks and elections for asyncio
-callers         which claim a thread or task means, if several share a lock object
+callers         tracks each thread's or task's claim, if several share a lock object
 lease           leases for asyncio
-blocking        all of them for blocking code
-direct          what a thread of blocking code does without the loop
+blocking        locks, elections and leases for blocking code
+direct          the fast path: acquires and releases on the calling thread
 any_loop        the locks of an asyncio handle that came from another process
 claimants       the programs that hold a lock, or wait for one
 blocked_loops   warns of a blocking lock that is held across an `await`

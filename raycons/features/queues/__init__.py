@@ -11,21 +11,21 @@ with `holding=item` are refused once another program has had the item.
     handle     the queue, for asyncio
     blocking   the same for blocking code
     taking     takes items for blocking code
-    direct     what a thread of blocking code does without the loop
+    direct     the fast path: takes and finishes items on the calling thread
     builder    checks arguments, and builds operations
     items      items, and how they are taken
-    finishing  deletes or returns them
-    claims     their claims, without I/O
+    finishing  deletes items, or returns them to the queue
+    claims     the claims on items, without I/O
     tickets    the results of items
     listings   lengths, and the items in a queue
     stats      ages and holders, for monitoring
     steps      steps of transactions
-    worker     the loop of `work`, whose calls `raycons.features.user_functions` makes
-    sigterm    stops that loop
-    extending  more time for the items of a call that waits for a permit
-    rules      the ticks of a schedule
-    cron       the spellings of schedules
-    ticker     proposes these ticks
+    worker     the loop of `queue.work`
+    sigterm    stops that loop between items on SIGTERM
+    extending  extends an item's time limit while its call waits for a permit
+    rules      computes the ticks of a schedule
+    cron       parses schedules into cron expressions
+    ticker     proposes each tick when it is due
     service    runs the ticker in the supervisor
 """
 

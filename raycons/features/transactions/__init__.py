@@ -1,27 +1,27 @@
-"""Transactions over several databases, whose coordinator can be lost at any moment.
+"""Transactions over several databases, which survive the loss of their coordinator.
 
 transaction    what users call: `raycons.transaction` and `raycons.aio.transaction`
 interface      the same calls, which can be imported without psycopg
 participants   the contract of a database that takes part
-second_loop    where the user's own participants run in blocking code
+second_loop    a separate event loop for the user's participants in blocking code
 postgres       PostgreSQL as a participant
 branch         the user's transaction in a PostgreSQL database
-adapters       what users pass for a database: connections of drivers, SQLAlchemy and Django
-sessions       checks the users' connections, and finds out where they lead to
-drivers        runs commands over them
-libpq          the same for one open connection of psycopg
+adapters       accepts the connections of drivers, SQLAlchemy and Django
+sessions       checks the user's connections, and identifies their databases
+drivers        runs commands over psycopg 3 and psycopg2 connections
+libpq          runs one command through libpq, from the event loop
 gathering      waits for several databases at the same time
 conflicts      the errors after which a transaction can run again
 other_clusters the key-value store of another cluster as a participant
-keyvalue       the deciding cluster's own store, which takes part in the entry that decides
-commit         carries out what the pure coordinator requests (`consensus.commitment`)
+keyvalue       `t.kv`, whose writes commit in the same entry as the decision
+commit         executes the requests of the pure coordinator (`consensus.commitment`)
 registration   announces a process as a coordinator
-registry       stores how to reach a database, once the resolver has reached it that way
-unreachable    the databases that the resolver no longer reaches
+registry       registers a database, after checking that the resolver can reach it
+unreachable    tracks the databases that the resolver cannot reach
 conninfo       the connection strings with which another process reaches a database
-passwords      passwords that change: `WithPassword`
+passwords      rotating passwords: `WithPassword`
 records        what the cluster stores about transactions
-resolver       finishes what lost coordinators have left
-recovery_connection   its connection to a database
+resolver       finishes the transactions of coordinators that have died
+recovery_connection   the resolver's connection to a database
 listing        lists open transactions, and finishes them on request
 """

@@ -1,18 +1,18 @@
-"""Calls the user's function, for `map`, `queue.work` and `once`. It knows no scheduler.
+"""Calls the user's function for `map`, `queue.work` and `once`. It depends on no scheduler.
 
-A function runs as Python would run it, or is refused before any work is taken for it.
+An unsupported kind of function is rejected before any work is assigned to it.
 
-    kinds       what is called, what is refused, and the instance of a class
+    kinds       accepts or rejects each kind of callable, and instantiates classes
     results     runs the coroutine or generator that a call has returned
-    lists       the results of a call with a list, and the smaller lists after an error
-    failures    what an error means, also in an exception group
-    symptoms    whether it points to the input, the worker or an outage
+    lists       calls with `batch_size`, and splits a list after an error
+    failures    classifies an error, also inside an exception group
+    symptoms    decides whether an error points to the input, the worker or an outage
     masking     removes the values of `env=` from errors
     loops       an event loop that the calls share
     deadlines   `at_most`: the clock of a call, and the cancellation of a coroutine
-    stacks      where an overdue call hangs
-    children    the processes that a call has started
-    starts      learns which call has started a process, also through a thread
-    script      the functions of the script, for `multiprocessing` in a worker
-    caller      makes calls in a process that must outlive them
+    stacks      finds where an overdue call hangs
+    children    kills the processes that an overdue call has started
+    starts      tracks which call has started a process, also through a thread
+    script      lets `multiprocessing` in a worker use the script's functions
+    caller      makes calls in a long-lived process, such as that of `queue.work`
 """

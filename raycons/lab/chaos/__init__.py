@@ -14,13 +14,13 @@ gateways                   faults of the gateways for etcd's protocol
 
 load                       all clients of a run
 ledger, registers          writes that are all verified afterwards
-etcd_ledger, etcd_client   the same through etcd's protocol
+etcd_ledger, etcd_client   such writes through etcd's protocol
 recorded_clients           clients whose history must be linearizable
 coordination               clients of locks and a watch
 workloads/                 clients of a queue, a limiter and maps
 
 proofs, timeline           claims about a run; the times of acknowledged writes
-report, picture            the result
-transactions/              a run of its own, with two databases
-losses/                    another one, in which a job loses its Ray and all disks
+report, picture            the report of a run, and its chart
+transactions/              a separate run, with transfers between two databases
+losses/                    a separate run, in which a job loses Ray and all disks
 """

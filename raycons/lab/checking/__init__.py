@@ -1,7 +1,7 @@
 """`check`: searches for a run in which a protocol is unsafe, and shrinks it to a counterexample.
 
 driver           the public function: runs the seeds, and confirms what they find
-contract         what a search provides
+contract         the interface of a search
 result           what the seeds found and exercised
 nondeterminism   the likely reason why a run does not replay
 parallel         runs the seeds in Ray tasks
@@ -9,8 +9,8 @@ parallel         runs the seeds in Ray tasks
 variant_search   the search for the built-in protocols and their variants
 scripts          the faults that it tries
 intersection     finds quorums that have no member in common
-program          its steps, as Python code
-former_search    its names in 0.4.0, for pickled results
+program          a counterexample's steps as Python code
+former_search    the names from 0.4.0, to which pickled results refer
 
 nodes            the search for a user's own protocol
 """

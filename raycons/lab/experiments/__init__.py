@@ -1,22 +1,23 @@
 """One experiment on two back ends: in virtual time, and on Ray.
 
 experiment      the public class
-spec            its checked arguments
-faults          its steps, which `raycons.trace.simulate` shares
-steps           their record
+spec            checks its arguments
+faults          the methods that inject faults, which `raycons.trace.simulate` shares
+steps           the record of these steps
 membership      the requests that add and remove a member
-workload        what its clients ask, and when
+workload        the clients' operations, and their timing
 calls           the record of their operations
 
-contract        what a back end provides
+contract        the interface of a back end
 simulated_base  virtual time, network and disks for any protocol
 simulated       the built-in protocols on that base
 safety          the papers' safety properties, which that back end checks
 ray_base        actors, placement and signals for any protocol
-ray_member      one of its members, as the driver sees it
-ray_clients     its clients' clock, connections and locations
+ray_member      the driver's view of one member
+ray_clients     the clients' clock, connections and locations
+ray_node        detects the death of a Ray node
 on_ray          the built-in protocols on that base
-actor           one of their members, in its own process
+actor           the Ray actor of such a member
 node_backends   a user's `Node` class on both bases
 
 results         tables, verdict and picture, from a back end or a saved record
@@ -26,7 +27,8 @@ elections       the phases of elections, from events and operations
 terms           terms and ballots as values that sort
 causes          the step that led to an election
 verdict         the result of a check
-zones           its fast check for puts of unique values
+zones           a fast linearizability check for puts of unique values
+axes            the vertical axes of that picture
 picture         roles, faults, throughput and latency over time
 log_grid        the logs, as in the figures of the Raft paper
 """

@@ -1,7 +1,8 @@
 """Members that differ from those in production: they have changed rules, or slow and cut links.
 
 rules      `Raft` and `MultiPaxos`: the rules that a user can override
-replicas   the shipped replicas, asking such rules
+replicas   the shipped replicas, with a user's rules
+emulator   applies them to real connections
 links      the delays and cuts between members
-runner     gives both to a member on Ray
+runner     runs a member on Ray with such rules and links
 """

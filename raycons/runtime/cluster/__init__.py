@@ -1,26 +1,26 @@
-"""Clusters on Ray: start, connect, stop, repair, status. It knows no feature.
+"""Clusters on Ray: start, connect, stop, repair, status. It depends on no feature.
 
 lifecycle        starts and stops a cluster
-start_notice     says in a terminal what a slow start waits for
-joining          connects to a running one
-connection       makes a client, over the transport that reaches the members
-search_backoff   spaces out the searches of a process while the members are down
+start_notice     reports in a terminal what a slow start is waiting for
+joining          connects to a running cluster
+connection       creates a client, with a transport that reaches the members
+search_backoff   backs off the lookups of members while they are down
 task_clients     the clients of raycons's own Ray tasks
 supervision/     creates the members, and replaces lost ones
-member_actors    creates, calls and ends their actors
+member_actors    creates, calls and kills the members' actors
 settings         the settings of a cluster
-naming           its name, and the actors under it
-status           its status, from the members' answers
-member_statuses  asks the members for them
-troubles         the members that serve, but are no spares
+naming           the names of a cluster and its actors
+status           computes a cluster's status from its members' reports
+member_statuses  collects these reports
+troubles         finds members that serve, but could not take over from another
 integrity        what `status --verify` found, and what to do about it
 integrity_check  has the members read their stores and compare their states
 lost_quorum      recognizes that too many stores are lost
 listing          the clusters that run, or have data
-hosts            the hosts of Ray, and the stores on them
+hosts            Ray's hosts, and the stores on them
 eligibility      which hosts may hold replicas
 host_count       waits for enough hosts
-markers          the files that say where a cluster's data is
+markers          the files that record where a cluster's data is
 store_holders    the process that has a store open
 ray_connection/  connects this process to Ray
 deadline         deadlines for calls that ask Ray

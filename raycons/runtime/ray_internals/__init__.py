@@ -1,6 +1,6 @@
 """Everything that raycons uses of Ray's private API. `make check` keeps it in this folder.
 
-guards       what happens if a version of Ray lacks a private name
+guards       handles versions of Ray that lack a private name
 process      this process's connection to Ray, and its settings
 host         the Ray instances on this host
 command      the `ray` command, as a program that works in any folder

@@ -1,16 +1,16 @@
 """Converts the values of programs to bytes and back.
 
-codecs           the codecs that handles take
+codecs           the codecs for the values of a handle
 round_trip       finds the part of a value that a codec would change
 unreadable       values that another program wrote in another format
 pickles          pickles nearly any object
 load_check       finds out whether a pickle can be loaded
 views            pickles a slice of an Arrow table or a tensor without the rest of it
 arrays           pickles all rows of an array in one pass
-bytecode         marks pickles with bytecode with their version of Python
+bytecode         tags pickled bytecode with its Python version
 classes          classes that other processes cannot import by name
 class_code       detects that a class was edited
 origins          recognizes a function, whether its file is run or imported
-copies           gives arriving values the classes of the receiving program
-legacy_handles   opens handles that the first durable actors stored
+copies           maps received values to the receiving program's classes
+legacy_handles   loads the durable actor handles that early versions stored
 """

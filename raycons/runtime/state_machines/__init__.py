@@ -1,8 +1,8 @@
 """Deterministic state machines, which apply a group's committed entries.
 
 contract       the interface, and what a state machine must not do
-sessions/      deduplicates retries, and passes each command to the machine inside it
-kv/            that machine: keys, leases, claims, queues and rate limits
+sessions/      deduplicates retries, and passes each command to the state machine once
+kv/            the key-value state machine: keys, leases, claims, queues and rate limits
 register       one key with its own deduplication, for CASPaxos
 null_machine   ignores all commands, for members that keep no state
 restored       turns the state in a backup into the first state of a new cluster

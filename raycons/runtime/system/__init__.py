@@ -1,12 +1,12 @@
-"""What differs between Linux and macOS. No other module reads /proc or calls the C library.
+"""The code that differs between Linux and macOS. No other module reads /proc or calls libc.
 
-    processes   other processes on this host: who they are, and when they end
-    reaper      a program that runs a command, and ends all processes of that command
+    processes   identifies other processes on this host, and detects their exit
+    reaper      a program that runs a command, and then kills all of its processes
     python      starts another Python, without imports from the current folder
     own         this process: its clock, memory, processors and limits, and its exit
     disks       syncs that reach the disk, reserved space, and mounts
     sockets     keepalive, and the process at the other end
-    notices     data that a process shows to its user's other processes while it lives
+    notices     publishes data to the user's other processes until this one exits
 
 Some shortcuts exist only on Linux, and are left out elsewhere: io_uring
 (`member.storage.kernel_syncer`), and abstract sockets (`transport.local`, `transport.liveness`).

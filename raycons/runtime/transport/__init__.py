@@ -16,12 +16,12 @@ Over sockets:
 tcp                   a member's side
 tcp_client            a client's side
 connection            one TCP connection
-blocking_connection   one that a thread uses without an event loop
+blocking_connection   a connection that a thread uses without an event loop
 dialer                keeps a connection to one address alive
 links                 a member's connections with one peer, and when that peer counts as lost
 local                 Unix sockets between the processes of one host
 liveness              notices at once that a member on this host was killed
-remote_liveness       the same for a member on another host
+remote_liveness       notices at once that a member on another host was killed
 ports                 finds a free port
 resolving             connects to a host by its name
 files                 reserves file descriptors for the store
@@ -40,7 +40,7 @@ For both:
 fallback_client       uses actor calls for members whose ports are blocked
 deferred_client       chooses a client's transport once the members are known
 reconnect_queue       spaces out the reconnections of a process's clients
-single_flight         lets them share a lookup
+single_flight         lets those clients share a lookup
 clients               ids for the connections of clients
 turn                  batches the work of one event loop iteration
 threads               calls Ray without blocking the loop

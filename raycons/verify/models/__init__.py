@@ -1,4 +1,11 @@
-"""Specifications that a history can be checked against."""
+"""Specifications that a history can be checked against.
+
+contract   the interface of a model
+kv         the key-value store
+session    the key-value store with session reads
+locks      a lock with fencing tokens, a read-write lock and a semaphore
+objects    a queue, a simple lock and a counter
+"""
 
 from __future__ import annotations
 

@@ -80,8 +80,8 @@ Departures from the paper
 - As in the paper, a new configuration takes effect `window` slots later (the paper's alpha). The
   leader also waits until a quorum of the new acceptors has all earlier slots, so that the old
   acceptors can be shut down.
-- An entry that is chosen behind one of a later leader has no effect, as if Raft had overwritten it.
-  Otherwise its timestamp could make keys and leases expire early (`interpreter`, `clock`).
+- An old leader's entry has no effect if it follows a newer leader's entry in the log, as if Raft
+  had overwritten it. Its timestamp could make keys and leases expire early (`interpreter`).
 
 Leadership transfer, deferred followers, the handling of bad disks and links, and format upgrades
 work as in `consensus.raft`, which gives the reasons.
@@ -111,6 +111,6 @@ In both forms, acceptors have no state machine, and replicas have no vote. That 
 - A proposer has only its ballots on disk. It keeps a slot in memory until a quorum of phase 2
   knows that the slot is chosen.
 - Members discard slots because of what acceptors and replicas report, so these reports must hold
-  after a power failure. Each write of theirs records up to which slot everything is chosen, and
-  they report no more than that.
+  after a power failure. Each of their writes therefore records the end of the chosen prefix, and
+  they never report more than they have recorded.
 """

@@ -1,13 +1,13 @@
-"""The archive's decisions. They have no clock and no I/O, and the simulator runs them.
+"""The archive's logic. It has no clock and does no I/O, so the simulator can run it.
 
-contract       the bucket, the cluster and the time that they are given
+contract       the interfaces of the bucket, the cluster and the clock
 format         the names and contents of the objects
-claims         who owns the archive
-chain          which objects make up the state
-writer         segments, snapshots and heartbeats of one run
-housekeeping   the entries for which the writer need not hurry
+claims         decides which run owns the archive
+chain          selects the snapshot and the segments that make up the state
+writer         writes the segments, snapshots and heartbeats of one run
+housekeeping   recognizes the entries of an idle cluster, which can be archived later
 reader         reads a chain
-status         what an archive shows to a person, without a Ray
-retrying       repeats the requests of a start while the bucket is away
+status         reads an archive's status, without Ray
+retrying       retries a start's requests while the bucket is unavailable
 takeover       begins a run, rejoins one, and destroys the archive
 """

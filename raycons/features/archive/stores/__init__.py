@@ -1,4 +1,4 @@
-"""The places of an archive; each is a `contract.Bucket`.
+"""The storage back ends of an archive. Each implements `contract.Bucket`.
 
 folder      a folder, usually on a file system that several hosts share
 cloud       S3, GCS and Azure, through obstore

@@ -1,19 +1,19 @@
-"""Serves gRPC and JSON on one port; it knows calls and messages, and nothing of the store.
+"""Serves gRPC and JSON on one port. It handles calls and messages, and doesn't depend on the store.
 
-contract        what the server and its services promise each other
-limits          what clients may ask
-listening       the port
-connections     its sockets
-tls             TLS between bytes and bytes
-http1           a connection with HTTP/1.1
-http2           one with HTTP/2
-frames          its frames
-headers         its header blocks
-streams         its streams, and their flow control
+contract        the interface between the server and its services
+limits          the limits on connections and requests
+listening       listens on the port
+connections     the sockets, and the limits that they share
+tls             encrypts and decrypts in memory, without I/O
+http1           an HTTP/1.1 connection
+http2           an HTTP/2 connection
+frames          HTTP/2 frames
+headers         HTTP/2 header blocks (HPACK)
+streams         HTTP/2 streams and flow control
 exchange        one request and its response
-routing         decides what a request is
-calls           the life of a call
-grpc_calls      calls in gRPC
-json_calls      calls in JSON
-json_messages   their messages
+routing         routes a request to a gRPC call, a JSON call or a page
+calls           the lifecycle that both kinds of calls share
+grpc_calls      gRPC calls
+json_calls      JSON calls
+json_messages   converts messages to and from JSON
 """

@@ -1,4 +1,4 @@
-"""TLS between bytes and bytes.
+"""TLS in memory: encrypts and decrypts bytes, and does no I/O.
 
 The event loop's own TLS would hide a connection until its handshake is complete, and keep a buffer
 of 256 KiB for it. Here, the limits on connections and memory apply from the first byte.

@@ -1,7 +1,7 @@
-"""What follows from a program's waiting for a batch.
+"""Registers a program that is waiting for a batch.
 
-It sees what the units print. A batch with `detached=False` runs as long as some program waits. And
-a program that leaves a batch unfinished says what becomes of it.
+A waiting program sees what the units print, and keeps a batch with `detached=False` running. If it
+exits before the batch has finished, it prints whether the batch will continue.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""What an archive costs, and how fast a cluster continues from it, with a real S3 server.
+"""The overhead of an archive, and the time to restore from it, with a real S3 server.
 
 measuring   the measurements, and the report
-minio       the server, on this host
-proxy       delays the requests to it, and counts them
+minio       runs that server on this host
+proxy       delays and counts the requests to the server
 """

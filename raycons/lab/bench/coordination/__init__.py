@@ -1,6 +1,6 @@
 """Locks and rate limits.
 
 locks      acquiring and releasing a lock
-handover   how soon a killed holder's lock passes on
-limiters   permits a second
+handover   the time until a killed holder's lock passes to the next process
+limiters   permits per second
 """

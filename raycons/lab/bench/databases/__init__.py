@@ -1,5 +1,5 @@
 """Transactions over databases.
 
-transfers   transfers between two servers, beside plain two-phase commit
+transfers   transfers between two servers, compared with plain two-phase commit
 postgres    starts these servers
 """

@@ -1,9 +1,9 @@
-"""`map_batches` beside Ray Data, on the same files and with the same function.
+"""Compares `map_batches` with Ray Data, on the same files and with the same function.
 
-functions    the user's functions, which note each call in a journal
+functions    the user's functions, which record each call in a journal
 program      the user's program, with its own Ray and one of the two systems; `__main__` runs it
-site         the files of a job, and the control of its program from outside
+site         creates a job's files, and starts and kills its program
 measuring    time, memory, stored bytes and repeated work
 utilization  how busy an expensive function stays
-situations   what becomes of bad rows, edits and a lost cluster
+situations   how each system handles bad rows, edits and a lost cluster
 """

@@ -1,7 +1,7 @@
-"""Where a bench runs, and the load that it makes.
+"""Temporary clusters and load generators for the benchmarks.
 
 arena              a temporary Ray and cluster, or a running cluster
-unsupervised       starts such a cluster with one process fewer
+unsupervised       starts a temporary cluster without a supervisor
 hosts              obtains and holds the nodes for members and clients
 reaper             removes temporary clusters after their driver has died
 placement          keeps the processes of comparisons on this host
@@ -12,6 +12,8 @@ collector          pauses garbage collection during a load
 connections        gives clients their own connections
 clocks             aligns the clocks of hosts
 costs              messages and CPU time per commit
-job_files          keeps what a Ray job saves, for a download
+job_files          keeps the files that a Ray job saves, for download
+ray_client         supports a driver that connects through Ray Client
+store_folders      a temporary folder on the data disk of each node
 client_processes   clients in other processes
 """

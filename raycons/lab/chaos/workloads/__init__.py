@@ -1,7 +1,7 @@
-"""Clients that use one feature each during the faults, and the proof of what they saw.
+"""Clients that each use one feature during the faults, and check its guarantees.
 
-contract    what a workload is
+contract    the interface of a workload
 queues      a producer and workers
 limiters    callers that want more permits than there are
-maps        one parallel map after the other
+maps        a sequence of parallel maps
 """

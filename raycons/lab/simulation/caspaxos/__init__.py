@@ -2,7 +2,7 @@
 
 run               one seed, from its first member to the verdict
 scenario          draws the settings of a seed
-members           a member's process, and one whose every step the invariants check
+members           a member whose every step the invariants check
 invariants        checks acceptors, ballots, and each register's chain of changes
 chains            that chain: what each request did, and in what order
 history           checks every answer that a client receives

@@ -4,7 +4,7 @@ contract            the interface of a protocol's invariants
 quorums             counts quorums without the shipped code
 raft_invariants     the safety properties of the Raft paper
 raft_disk_mirror    a copy of a replica's disk, to check its messages against
-raft_local_state    what a replica concludes from messages
+raft_local_state    checks what a replica concludes from messages
 multipaxos_*        the same three for MultiPaxos, and the configuration of each slot
 crash_consistency   a disk is consistent after every batch
 agreement           all replicas give equal answers and snapshots

@@ -1,6 +1,6 @@
 """Clients that share locks, queues and watches, under all faults of the simulator.
 
-scenario         what a seed draws for these clients
+scenario         the random settings of these clients
 client_pool      creates them, with their checks
 lock_clients     a client's process, which pauses and crashes
 lock_workload    its callers, which claim, work and release
@@ -11,5 +11,5 @@ model            a model of leases and claims, which executes all committed comm
 queue_state      the model of one queue
 queue_model      the operations of queues and schedules in the model
 queue_checker    checks the promises of a queue without the model
-lease_checker    compares what clients assume with what the group has decided
+lease_checker    compares the clients' view of their leases with the group's
 """

@@ -1,4 +1,4 @@
-"""What a simulated process runs on, with its faults.
+"""The simulated clocks, disks and network, with their faults.
 
 clock         a clock that drifts and jumps
 disk          a store that is slow, fails, and loses unsynced writes in a crash

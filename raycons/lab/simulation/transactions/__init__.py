@@ -3,9 +3,11 @@
 tasks          coroutines that run in virtual time
 calls          requests that are lost, late or repeated
 databases      participants, with prepared transactions of other programs among their own
-records        what the cluster holds about transactions
+records        the cluster's records of transactions
+scenario       draws the settings of a seed
+commits        executes the requests of the shipped coordinator
 coordinators   processes that run transactions
-resolvers      processes that finish what coordinators have left
-faults         what fails, and when
-run            one seed, and what must hold at its end
+resolvers      processes that finish the transactions of dead coordinators
+faults         injects the faults
+run            one seed, and its final checks
 """

@@ -1,10 +1,10 @@
-"""The leases of a client, and its claims on names, of which features make locks and more.
+"""A client's leases, and its claims on names. Locks and queue items are built on claims.
 
 leases         keeps leases alive, without clock and I/O
-claim_handle   what the client knows of a claim
+claim_handle   the client's view of a claim
 claim_session  the lease under which the client holds its claims
-claim_request  what a claim asks for
+claim_request  the parameters of a claim
 acquiring      waits for a claim, with asyncio
-direct_claims  the first attempts that threads of blocking code send by themselves
+direct_claims  the fast path, on which the calling thread sends the first attempt
 lease_manager  connects these to the client
 """

@@ -1,13 +1,13 @@
 """Connects this process to Ray.
 
 connecting    joins a running Ray, or starts one
-addresses     which Ray to join
-heads         what listens at an address
-nodes         Ray's nodes, and those that may end soon
+addresses     decides which Ray to join
+heads         checks what is listening at an address
+nodes         Ray's nodes, and those that may shut down soon
 ray_record    the Ray that `raycons up` started
-private_ray   notices the end of another program's Ray
+private_ray   detects the shutdown of a Ray that another program started
 tokens        Ray's token
 sigterm       keeps the program's handler for SIGTERM
-isolation     an environment without the user's Ray and data, for tests and benches
+isolation     hides the user's Ray and data from tests and benchmarks
 shipping      sends raycons to workers that lack it
 """

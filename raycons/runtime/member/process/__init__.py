@@ -1,11 +1,11 @@
-"""What runs inside a member's Ray actor.
+"""The process inside a member's Ray actor.
 
 lifecycle            opens the store, serves, and restarts after a failure
 local_store          the store on this host
 transports           the transports
-status               what the actor reports
+status               the actor's status reports
 disk_watch           monitors the free space, and that the store's files exist
 store_checks         reads the store in a child process, for `status --verify`
-trace_subscription   records events while a tool asks for them
+trace_subscription   records events while a trace is running
 faults               faults that tests inject
 """

@@ -4,8 +4,8 @@ naming           the names of actors
 lookup           finds actors by name
 rediscovery      finds the members' addresses
 portable         actor classes that other releases can call
-local_endpoints  shows a member to programs on its host
-raylet           ends a member with its Ray node
+local_endpoints  lets programs on the same host find a member without Ray
+raylet           exits a member when its Ray node dies
 broken_calls     makes calls to a dead actor fail at once
 death_notices    recognizes Ray's notices about raycons's dead processes
 """

@@ -1,23 +1,23 @@
 """How a member serves its clients.
 
 service          handles their requests
-command_pacing   when a command that touches large values enters the log
-gathering        which commands share an entry
-linger           when a busy leader waits for more of them
-window_share     when MultiPaxos has too few slots for them
-requests         those that wait for an answer
+command_pacing   backpressure for commands that touch large values
+gathering        packs small commands into one entry
+linger           decides when a busy leader waits for more commands
+window_share     limits a member to its share of the MultiPaxos window
+requests         the requests that are waiting for an answer
 applier          applies committed entries
-bounded_reads    reads that any member answers
-pending_polls    questions that wait for news
-pacing           when there is room for their answers, and those of reads
-streams          schedules the readers of whole states
-snapshots        whole states for followers
+bounded_reads    reads that any member answers if its state is recent enough
+pending_polls    the long polls of watches and waiting claims
+pacing           backpressure for the answers to polls and reads
+streams          schedules snapshots, backups and digests
+snapshots        sends snapshots to followers
 send_window      the pieces of a snapshot in flight
-backups          whole states for clients
-digests          digests of whole states
-announced_digests   those at an index that a client has announced
-archiving        whom a cluster with an archive serves, and who waits for that
-management       changes of the members
+backups          sends copies of the state to clients
+digests          computes digests of the state
+announced_digests   computes a digest at the same index on all members
+archiving        tracks the archive's progress, and the requests that wait for it
+management       handles membership changes
 separate_roles   requests in MultiPaxos with separate roles
-probes           which probes of clients a replica passes on to the leader
+probes           limits the clients' probes that a replica forwards to the leader
 """

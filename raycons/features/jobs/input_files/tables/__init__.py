@@ -9,22 +9,22 @@
 formats    the format and the compression of a file; which files are tables
 lakehouses refuses the folders of Delta Lake and Iceberg tables, unless they are append-only
 options    the argument `read_options`
-shards     the plan, the cut of a file, and what a reader yields
+shards     the reading plan, a file's shards, and the rows that a reader yields
 reading    makes the plan, and reads a shard of any format
 resampling updates the plan's types when text files change
-spans      shards that begin at any row
-parquet    ranges of rows of a Parquet file
+spans      reads shards that begin at an arbitrary row
+parquet    reads a range of rows from a Parquet file
 column_chunks  prefetches the selected columns of a Parquet file in a bucket
 pandas_index  the named index that pandas keeps in a Parquet file's metadata
 columns    which columns are read, and the types of those in text files
 text       decompresses and decodes a file, and cuts it into lines
-records    ranges of records of a text file; finds the bad ones
-line_index where records begin, and on which lines
+records    reads a range of records from a text file, and finds the bad ones
+line_index the offsets and line numbers of records
 counting   counts the rows of a text file
 dialects   the syntax of CSV: delimiters, quotes and escapes
 headers    finds the delimiter and the header of CSV
-csv        the records, types and rows of CSV
-jsonl      the same for JSON Lines
+csv        parses CSV
+jsonl      parses JSON Lines
 json_arrays  turns a JSON array into lines
-json_values  columns of mixed values, or of objects with free keys
+json_values  columns with mixed types, or objects with arbitrary keys
 """

@@ -1,11 +1,11 @@
-"""The output folder as it really is: Parquet files, in a folder or in a bucket.
+"""The output folder's I/O: Parquet files in a folder or a bucket.
 
 parquet       the data files, with their footers and their records of calls
-schemas       the one schema for results of several
+schemas       finds a common schema for results whose schemas differ
 features      Hugging Face's description of the columns
-nested_types  the types inside a type, and those that Parquet's readers fail on
-row_encoding  the bytes from which the digests of input rows are taken
-spilling      keeps the many results of a generator in a temporary file
+nested_types  walks nested types, and replaces those that Parquet readers fail on
+row_encoding  encodes input rows as bytes, for their digests
+spilling      spills a generator's results to a temporary file
 folder        a folder, usually on a file system that several hosts share
 bucket        S3, GCS and Azure, through obstore
 """

@@ -1,11 +1,11 @@
 """The parts of `map_batches` that run in Ray's workers.
 
-worker       the function of the batch: runs an attempt of a shard with the real world
+worker       the batch's function, which runs an attempt of a shard on real files
 pipeline     keeps several shards of a run open
-run_thread   lends the run's own thread to the calls
-calls        calls the user's function, while the attempt goes on in another thread
-conversion   gives it the rows in its `batch_format`, and takes what it returns
-passthrough  recognizes the columns that it only passes on
+run_thread   runs the calls on the thread that created the user's instance
+calls        calls the user's function, while the attempt continues in another thread
+conversion   converts rows to the function's `batch_format`, and its results back
+passthrough  recognizes the columns that the function returns unchanged
 ray_tensors  reads the tensors that Ray Data has written
 last_step    completes the output folder after all units
 """

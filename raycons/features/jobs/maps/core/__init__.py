@@ -1,21 +1,21 @@
-"""The decisions about a batch, without clock, I/O and Ray.
+"""The scheduling logic of a batch, without clock, I/O and Ray.
 
-planner       which units run next
-runs          what a worker reports about them
-blame         what an attempt or a death costs a unit
-streaks       the retries after transient errors, and the failures that a worker holds back
-attribution   whether their cause is the row, the worker or an outage
+planner       decides which units run next
+runs          the messages between the planner and a worker
+blame         counts attempts and worker deaths, and decides which unit caused a death
+streaks       decides in the worker whether a failed call is retried, held back or counted
+attribution   distinguishes bad rows from broken workers and outages
 outages       how long a batch waits for a service or its storage
-triage        the planner that follows these decisions
-stealing      the planner for units of many rows, whose runs are long
-execution     what a worker does with its units
-live_runs     the runs under way, and their time limits from outside
-retries       the attempts that will be tried again, and whether others still succeed
-checkpoint    which save of a unit replaces which
-durations     how long units take
-timeline      how many have ended, over time
+triage        a planner that acts on this attribution
+stealing      a work-stealing planner, for units of many rows
+execution     executes one run in its worker
+live_runs     tracks the runs in progress, and enforces their time limits
+retries       counts pending retries, and whether other attempts still succeed
+checkpoint    decides which of a unit's checkpoints is the latest
+durations     a histogram of the units' durations
+timeline      the number of finished units over time
 done_bitmap   which units of a page have a result
-summary       the sums of the finished pages
-error_index   which failed units are in which group of errors
+summary       the totals of finished pages
+error_index   maps groups of errors to their failed units
 bitmaps       sets of units, as the bits of an integer
 """

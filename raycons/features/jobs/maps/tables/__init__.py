@@ -2,15 +2,15 @@
 
 methods       `to_pandas`, `export` and `write_parquet`
 items         the pairs of `batch.items()`
-input_cache   the stored inputs, for that loop
-rows          reads the units that have ended
-building      makes a table of these, and the first rows for a notebook
-values        the fields of a value, and its form in a file
+input_cache   caches the stored inputs for these pairs
+rows          reads the finished units
+building      builds a table from them, or its first rows for a notebook
+values        splits a value into fields that a file can hold
 columns       the names of the columns
 frames        a DataFrame; only this needs pandas
-shapes        which types a column has
+shapes        infers the type of each column
 spool         keeps the rows on disk until all columns are known
 parquet       writes Parquet; only this needs pyarrow
 text          writes JSON Lines and CSV
-destinations  a file in a folder or a bucket, which appears whole or not at all
+destinations  writes a file atomically, in a folder or a bucket
 """

@@ -1,7 +1,7 @@
-"""Processes with one blocking call each, as Ray's tasks make them, on raycons and on its peers.
+"""Measures processes that make one blocking call at a time, as Ray tasks do.
 
 cases       the loads
-callers     the calls of each system, through the client that its users have
-processes   the processes that make them
-measuring   a round
+callers     the calls of each system, through its usual client library
+processes   the processes that make these calls
+measuring   measures a round
 """

@@ -1,1 +1,5 @@
-"""Measures parallel maps beside plain Ray tasks."""
+"""Compares parallel maps with plain Ray tasks.
+
+cases       the numbers and durations of units
+measuring   measures one map
+"""

@@ -1,1 +1,5 @@
-"""Measures how soon changes reach their watchers."""
+"""Measures how soon changes reach their watchers.
+
+cases       the numbers of watchers
+measuring   measures one case
+"""

@@ -1,8 +1,8 @@
-"""What etcd's protocol needs beyond the operations of `commands`; format 4 of the log.
+"""The additional operations that etcd's protocol needs, in format 4 of the log.
 
-messages       the operations, questions and results
-operations     carries them out
-transactions   conditions on ranges and leases, and inner transactions
+messages       the operations, queries and results
+operations     executes them
+transactions   conditions on ranges and leases, and nested transactions
 views          ranges and changes as clients of etcd see them
-names          the names under which they know leases
+names          etcd's ids for leases
 """

@@ -1,4 +1,4 @@
-"""Rate limits: at most so many permits in any window of time, among all clients.
+"""Rate limits: a maximum number of permits per sliding window, shared by all clients.
 
 messages         the operations
 table            the rate limits of a group, and the clock by which permits age

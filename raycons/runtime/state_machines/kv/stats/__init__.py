@@ -1,6 +1,6 @@
-"""Statistics for monitoring. Each question takes bounded work, and none changes the state.
+"""Statistics for monitoring. Each query takes bounded work, and none changes the state.
 
-messages    the questions and their replies
+messages    the queries and their replies
 index       the sorted names and the totals of queues, in memory
-statistics  answers the questions
+statistics  answers the queries
 """
