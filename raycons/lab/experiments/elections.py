@@ -45,7 +45,7 @@ def election_rows(
 ) -> list[ElectionRow]:
     """All elections, in the order of their start. `distances_s` is as in `saved.Setup`."""
     roles = [event for event in events if event.kind is Kind.ROLE]
-    held = elections(roles)
+    held = elections(roles, is_complete=True)
     wins_s = [-math.inf, *sorted(one.began_s + one.took_s for one in held if one.leader), math.inf]
     answers = sorted(  # those that need a leader
         (call.end_s, call.start_s, call.client % len(distances_s))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self, cast
 
@@ -11,6 +11,7 @@ from raycons.charts.events import Kind
 from raycons.config import RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import BadArgument, Unavailable, Unsupported
+from raycons.features.api.quorums import parse_quorums
 from raycons.lab.experiments import saved
 from raycons.lab.experiments.contract import Backend
 from raycons.lab.experiments.faults import Member, is_list
@@ -24,12 +25,15 @@ from raycons.lab.experiments.spec import (
     experiment_spec,
     experiment_workload,
     member_name,
+    parse_raft,
+    parse_roles,
 )
 from raycons.lab.nodes.inspection import mentions, names_class, real_clock_remarks, refers_to
 from raycons.lab.nodes.node import Node
-from raycons.lab.variants.links import RoundTrips
+from raycons.lab.variants.links import RoundTrips, table_size
 from raycons.lab.variants.rules import Rules
 from raycons.runtime.member.monitoring.trace_recorder import member_label
+from raycons.util.numeric import whole_number
 
 if TYPE_CHECKING:
     from ray.actor import ActorHandle
@@ -65,8 +69,10 @@ class Experiment(ObservedCluster):
             the nodes of the running Ray cluster, or starts a local one.
         hosts: on Ray, how many eligible nodes to wait for. Spot nodes are not eligible.
         replicas: the number of members; by default 3, or as many as `quorums` or `rtt_ms` has.
-        roles: separate proposers, proxies, acceptors and replicas, for MultiPaxos.
-        quorums: a quorum system such as `raycons.Flexible`, for MultiPaxos and CASPaxos.
+        roles: separate roles of MultiPaxos: `Roles`, or the numbers of proposers, acceptors,
+            replicas and optionally proxies, such as "2,5,2,0".
+        quorums: for MultiPaxos and CASPaxos, a quorum system such as `raycons.Flexible`, or text
+            such as "prepare=4,accept=2" or "grid=2x3".
         rtt_ms: the round-trip time that is added between members: a number, or a matrix with a row
             and a column for each member. A DataFrame or a nested dictionary is aligned by its
             labels, and a triangle is mirrored.
@@ -74,11 +80,12 @@ class Experiment(ObservedCluster):
         sync_ms: the duration of each simulated sync. On Ray, it is added to the real duration.
         election_timeout_ms: followers wait between this time and twice as long; by default 200.
         heartbeat_ms: the time between heartbeats; by default 30% of the election timeout.
-        raft: the other settings of Raft and MultiPaxos.
+        raft: the other settings of Raft and MultiPaxos: `RaftSettings`, or a dictionary of them.
         pre_vote: if False, elections work as in the papers: a candidate skips the pre-vote, and
             members vote even while they are hearing from a leader.
-        clients: the number of clients. They reach every member without added delay. With a list
-            of members instead, each client shares the delays and partitions of one of them.
+        clients: the number of clients; by default one, or none for a `Node` without `on_request`.
+            They reach every member without added delay. With a list of members instead, each
+            client shares the delays and partitions of one of them.
         connections: how many connections the clients share; by default, each has its own. A shared
             connection batches their requests.
         rate: the operations per second of all clients together. They start on schedule, and their
@@ -103,16 +110,16 @@ class Experiment(ObservedCluster):
         backend: Literal["simulated", "ray"] = "simulated",
         hosts: int = 1,
         replicas: int | None = None,
-        roles: Roles | None = None,
-        quorums: QuorumSystem | None = None,
+        roles: Roles | str | Sequence[int] | None = None,
+        quorums: QuorumSystem | str | None = None,
         rtt_ms: RoundTrips = 0,
         jitter_ms: float = 0,
         sync_ms: float | None = None,
         election_timeout_ms: float | None = None,
         heartbeat_ms: float | None = None,
-        raft: RaftSettings | None = None,
+        raft: RaftSettings | Mapping[str, float] | None = None,
         pre_vote: bool = True,
-        clients: int | Iterable[Member] = 1,
+        clients: int | Iterable[Member] | None = None,
         connections: int | None = None,
         rate: float | None = None,
         keys: int | None = None,
@@ -121,6 +128,9 @@ class Experiment(ObservedCluster):
         client_timeout: float = 5.0,
         seed: int = 0,
     ) -> None:
+        roles = None if roles is None else parse_roles(roles)
+        if isinstance(quorums, str):
+            quorums = parse_quorums(quorums, whole_number(replicas) or table_size(rtt_ms), roles)
         cluster: dict[str, Any] = {
             "replicas": replicas,
             "roles": roles,
@@ -130,7 +140,7 @@ class Experiment(ObservedCluster):
             "sync_ms": sync_ms,
             "election_timeout_ms": election_timeout_ms,
             "heartbeat_ms": heartbeat_ms,
-            "raft": raft,
+            "raft": None if raft is None else parse_raft(raft),
             "pre_vote": pre_vote,
         }
         seed, hosts = check_count("seed", seed), check_count("hosts", hosts, least=1)
@@ -152,6 +162,7 @@ class Experiment(ObservedCluster):
         arguments = {"protocol": spec.name, "backend": backend, "hosts": hosts, **cluster, **load}
         arguments |= {"connections": len(workload.locations), "read_share": workload.read_share}
         arguments |= {"replicas": None if roles else len(spec.duties), "rtt_ms": _round_trips(spec)}
+        arguments["clients"] = workload.clients if clients is None else load["clients"]
         arguments["roles"] = spec.settings.roles  # `quorums` may have set the number of acceptors
         started: Backend
         if backend == "simulated":

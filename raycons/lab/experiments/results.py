@@ -222,7 +222,7 @@ class ObservedCluster(ScriptedCluster):
         return _frame(rows, dict.fromkeys(("member", "label", "host", "node", "role"), object))
 
     def elections(self) -> pandas.DataFrame:
-        """Return one row per term or ballot that had a candidate after time 0.
+        """Return one row per term or ballot that had a candidate or a new leader after time 0.
 
         The columns are `term`, `start_s`, `candidates`, and `leader`, which is missing if nobody
         won. `cause` is the step that interrupted the clients or made the leader step down, and

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 import warnings
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from raycons.config import WITH_A_LOG, RaftSettings
+from raycons.config import WITH_A_LOG, RaftSettings, Roles
 from raycons.consensus.configuration import Duty, duties
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import BadArgument
@@ -36,6 +36,7 @@ from raycons.runtime.member.protocols import MakeReplica
 from raycons.util.numeric import real_number, whole_number
 
 MAX_RATE = 1_000_000
+ROLE_ORDER = ("proposers", "acceptors", "replicas", "proxies")
 
 
 class ExperimentSpec(NamedTuple):
@@ -96,7 +97,7 @@ def experiment_spec(
     shape["protocol"] = protocol if variant is None else variant.protocol
     if pre_vote not in (True, False):
         raise BadArgument(f"pre_vote={pre_vote!r}: expected True or False")
-    timing = _timing(raft, election_timeout_ms, heartbeat_ms)
+    timing = raft_timing(raft, election_timeout_ms, heartbeat_ms)
     size = table_size(rtt_ms)
     if all(shape.get(name) is None for name in ("replicas", "roles", "quorums")):
         shape["replicas"] = size
@@ -143,7 +144,7 @@ def experiment_workload(
     seed: int,
 ) -> Workload:
     """The clients for these arguments. Raises BadArgument."""
-    homes = _homes(spec, clients)
+    homes = _homes(spec, 1 if clients is None else clients)
     count = len(homes) if connections is None else check_count("connections", connections, 1)
     if any(home != homes[client % count] for client, home in enumerate(homes)):
         raise BadArgument(
@@ -164,6 +165,12 @@ def experiment_workload(
         operations = client_operations(spec.node)
         write = "put" if "put" in operations else "append"
         if not operations:
+            if homes and (clients, rate, keys) != (None, None, None):
+                warnings.warn(
+                    f"{spec.name} serves no requests, so the experiment has no clients, and "
+                    "check() has no history to check. Define on_request, or pass clients=0",
+                    stacklevel=3,
+                )
             homes = []
         elif not {"get", write} <= {*operations}:
             read_share = float("get" in operations)
@@ -209,7 +216,37 @@ def member_name(member: object, labels: Mapping[ReplicaId, str]) -> str:
     return str(member) if number is None else member_label(number)
 
 
-def _timing(raft: RaftSettings | None, timeout_ms: object, heartbeat_ms: object) -> RaftSettings:
+def parse_roles(given: object) -> Roles:
+    """The argument `roles` in any of its spellings. Raises BadArgument.
+
+    >>> parse_roles("2,5,2,0") == parse_roles([2, 5, 2, 0])
+    True
+    """
+    parts = [getattr(given, name) for name in ROLE_ORDER] if isinstance(given, Roles) else given
+    if isinstance(parts, str):
+        parts = [int(part) if part.strip().isdecimal() else None for part in parts.split(",")]
+    numbers: list[Any] = [*map(whole_number, parts)] if isinstance(parts, Iterable) else []
+    if None in numbers or len(numbers) not in (3, 4):
+        raise BadArgument(
+            f"roles={given!r}: expected Roles(...), or the numbers of proposers, acceptors, "
+            'replicas and optionally proxies, such as "2,3,3"'
+        )
+    return Roles(**dict(zip(ROLE_ORDER, numbers, strict=False)))
+
+
+def parse_raft(given: object) -> RaftSettings:
+    """The argument `raft`: the settings, or a dictionary of their fields. Raises BadArgument."""
+    if isinstance(given, Mapping):
+        if unknown := [name for name in given if name not in RaftSettings.__struct_fields__]:
+            raise BadArgument(f"raft={given!r}: RaftSettings has no field {unknown[0]!r}")
+        given = RaftSettings(**given)
+    return check_numbers("raft", given, RaftSettings)
+
+
+def raft_timing(
+    raft: RaftSettings | None, timeout_ms: object, heartbeat_ms: object
+) -> RaftSettings:
+    """The settings with these two times, if given. The heartbeat scales with the timeout."""
     raft = RaftSettings() if raft is None else check_numbers("raft", raft, RaftSettings)
     if timeout_ms is not None:
         timeout_s = check_milliseconds("election_timeout_ms", timeout_ms) / 1e3

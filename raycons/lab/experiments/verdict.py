@@ -48,7 +48,9 @@ def judge(calls: list[Call], violations: Sequence[SafetyViolation], timeout_s: f
         return Verdict(violations[0].invariant, anomaly is None, violations[0].explanation + seen)
     if anomaly is not None:
         return Verdict("linearizability", False, "\n".join([NOT_LINEARIZABLE, *explain(anomaly)]))
+    if not operations:
+        return Verdict(None, True, "No violation, but there were no client operations to check.")
     explanation = f"The history of {len(operations):,} operations is linearizable."
-    if calls and not any(call.ok and call.op in ("get", "cas") for call in calls):
+    if not any(call.ok and call.op in ("get", "cas") for call in calls):
         explanation += " It has no reads, so it could not have shown a lost write."
     return Verdict(None, True, explanation)

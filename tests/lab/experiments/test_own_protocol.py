@@ -353,3 +353,33 @@ def test_an_experiment_waits_for_a_leader_whose_role_is_an_attribute(roles: Any)
             self.announce(roles.leader, 1)
 
     assert Experiment(Slow).leader == "m2"
+
+
+@pytest.mark.parametrize("has_terms", [True, False])
+def test_a_takeover_without_a_campaign_is_an_election(has_terms: bool) -> None:
+    class Takeover(Primary):
+        def on_start(self) -> None:
+            self.leads = False
+            self.set_timer("lead", self.members.index(self.name))
+
+        def on_lead(self) -> None:
+            self.leads = True
+            self.announce("leader", int(self.name[1:]) if has_terms else 0)
+
+        def on_request(self, request: Any) -> None:
+            self.on_forward(self.name, request) if self.leads else self.refuse(request)
+
+    with Experiment(Takeover) as x:
+        x.kill("m1")
+        x.run(1.1)
+    (row,) = x.elections().itertuples()
+    assert (row.leader, row.candidates, row.cause) == ("m2", (), "kill m1")
+    assert row.failover_ms == pytest.approx(1000, abs=50)
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+def test_clients_of_a_node_without_requests_are_not_dropped_silently() -> None:
+    Experiment(Ring).close()
+    with pytest.warns(UserWarning, match="Ring serves no requests"):
+        x = Experiment(Ring, clients=1)
+    assert "no client operations to check" in x.check().explanation

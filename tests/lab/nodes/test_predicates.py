@@ -158,7 +158,7 @@ def test_eventually_says_when_it_has_run_out_of_timer_calls():
 )
 def test_a_collection_is_no_verdict(result):
     with pytest.raises(NodeError, match="no truth value"):
-        Predicate("always", lambda nodes: result).objection({})
+        Predicate("always", lambda nodes: result).objection({}, {})
 
 
 def test_a_printed_lambda_has_the_values_of_its_closure():
@@ -177,3 +177,17 @@ def test_a_comma_after_the_faults_is_an_error():
 
     with pytest.raises(BadArgument, match="comma"):
         check(Typo, seeds=1)
+
+
+@pytest.mark.parametrize("argument", ["always", "eventually"])
+def test_a_result_that_is_true_by_mistake_gets_a_remark(argument):
+    def remarks(predicate):
+        result = check(Ticks, seeds=1, **{argument: predicate})
+        assert result
+        return [remark for remark in result.remarks if "counts as true" in remark]
+
+    (message,) = remarks(lambda nodes: not nodes or "several leaders")
+    assert "the string 'several leaders'" in message
+    (method,) = remarks(lambda nodes: all(nodes) and next(iter(nodes.values())).on_start)
+    assert "on_start" in method and "forget to call" in method
+    assert not remarks(len)

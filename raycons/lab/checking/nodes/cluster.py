@@ -155,7 +155,7 @@ class Cluster:
     def objection(self, predicates: Iterable[Predicate]) -> str:
         """Why one of the predicates does not hold now, or ""."""
         for predicate in predicates:
-            if objection := predicate.objection(self.nodes()):
+            if objection := predicate.objection(self.nodes(), self._remarks):
                 return objection
         return ""
 

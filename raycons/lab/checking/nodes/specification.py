@@ -17,6 +17,7 @@ from raycons.lab.nodes.inspection import refers_to
 from raycons.lab.nodes.mistakes import user_error
 from raycons.lab.nodes.node import Node
 from raycons.lab.nodes.values import SCALARS
+from raycons.util.formatting import brief
 
 NodesFunction = Callable[[dict[str, Any]], object]
 Predicates = NodesFunction | Iterable[NodesFunction] | None
@@ -39,12 +40,17 @@ class Predicate:
         self.function, self.source = function, _source(function)
         self.label = f"{argument}={self.source}"
 
-    def objection(self, nodes: dict[str, Any]) -> str:
-        """Why it does not hold, or "". Raises NodeError if it fails other than by an assertion."""
+    def objection(self, nodes: dict[str, Any], remarks: dict[str, str]) -> str:
+        """Why it does not hold, or "". A result that may be true by mistake adds to `remarks`.
+
+        Raises NodeError if it fails other than by an assertion.
+        """
         try:
             result = self.function(nodes)
             if isinstance(result, _COLLECTIONS) or inspect.iscoroutine(result):
                 raise TypeError(f"a {type(result).__name__} is no truth value; use all or any")
+            if result is not True and self.label not in remarks and (doubt := _doubt(result)):
+                remarks[self.label] = f"`{self.label}` returned {doubt}"
             hint = " If it only asserts, end it with `return True`." if result is None else ""
             return "" if result else f"`{self.label}` returned {result!r}.{hint}"
         except BdbQuit:
@@ -106,6 +112,17 @@ class Specification:
             if code := ", ".join(each.source for each in predicates):
                 parts.append(f"{name}={code}" if len(predicates) == 1 else f"{name}=[{code}]")
         return parts if self.linearizable else [*parts, "linearizable=False"]
+
+
+def _doubt(result: object) -> str:
+    if isinstance(result, str) and result:
+        return (
+            f"the string {brief(result)}, which counts as true. To report a violation, return "
+            "False, or use `assert condition, message`."
+        )
+    if inspect.isroutine(result):
+        return f"the function {result.__name__}, which counts as true. Did you forget to call it?"
+    return ""
 
 
 def _predicates(argument: str, given: object) -> list[Predicate]:
