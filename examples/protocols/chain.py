@@ -13,6 +13,9 @@ class Chain(Node):
     faults = Faults(loss=False, duplicates=False, reordering=False, crashes=0)
     values = persistent({})
 
+    def on_start(self):
+        self.announce("leader" if self.name == self.members[0] else "follower")  # the head
+
     def on_request(self, request):
         if self.name == self.members[-1 if request.op == "get" else 0]:
             self.on_execute(self.name, request)

@@ -21,8 +21,12 @@ class Viewstamped(Node):
     def leads(self):
         return self.name == self.primary() and self.normal_view == self.view
 
+    def announce_role(self):
+        self.announce("leader" if self.leads() else "follower", self.view)
+
     def on_start(self):
         self.stored, self.logs = {}, {}
+        self.announce_role()
         self.wait()
 
     def wait(self):
@@ -80,6 +84,7 @@ class Viewstamped(Node):
             self.view, self.logs = view, {}
             rank = self.normal_view, len(self.log)
             self.send(self.primary(), "do_view_change", view=view, rank=rank, log=self.log)
+            self.announce_role()
             self.wait()
 
     def on_do_view_change(self, sender, view, rank, log):
@@ -89,6 +94,7 @@ class Viewstamped(Node):
             if len(self.logs) >= self.majority:
                 self.log, self.normal_view, self.stored = max(self.logs.values())[1], view, {}
                 self.send(self.peers, "new_state", view=view, log=self.log)
+                self.announce_role()
                 self.wait()
 
     # State transfer
@@ -103,6 +109,7 @@ class Viewstamped(Node):
     def on_new_state(self, sender, view, log):
         if view >= self.view and (view, len(log)) > (self.normal_view, len(self.log)):
             self.view, self.normal_view, self.log = view, view, log
+            self.announce_role()
             self.acknowledge()
 
 

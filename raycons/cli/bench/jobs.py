@@ -136,7 +136,7 @@ def _write_report(directory: Path) -> None:
     from raycons.lab.bench.suite.records import ResultStore
     from raycons.lab.report import write
 
-    if any(result.rounds for result in ResultStore(directory).results()):
+    if any(result.rounds or result.outcome for result in ResultStore(directory).results()):
         note(f"report: {write(directory, None, directory / 'report.html').page}")
 
 

@@ -63,7 +63,7 @@ def run_missing_rounds(plan: Plan, records: ResultStore) -> None:
     from raycons.lab.bench.suite.plan import durations_s
     from raycons.lab.bench.suite.resuming import reuse_note
     from raycons.lab.bench.suite.runner import begin_suite, missing_rounds
-    from raycons.lab.grids.simulated import simulate_rounds
+    from raycons.lab.grids.experiments import simulate_rounds
     from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
 
     if plan.hosts > 1 and plan.is_simulated:

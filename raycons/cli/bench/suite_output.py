@@ -54,18 +54,22 @@ def render_summary(summary: SuiteSummary) -> RenderableType:
         "p99_ms": f"p99 ms {rate}",
         THROUGHPUT: "highest rate",
     }
+    outcomes = {one.case.name: one.outcome for one in results}
     failures = [
-        f"{case.name} {'was skipped' if case.absent else 'failed'}: {case.problem}"
+        f"{case.name}: {outcomes[case.name]} ({case.problem})"
+        if outcomes.get(case.name)
+        else f"{case.name} {'was skipped' if case.absent else 'failed'}: {case.problem}"
         for case in summary.cases
         if case.problem
     ]
+    violations = [f"{one.case.name}: {one.violation.label}" for one in results if one.violation]
     groups = (
         (others, COLUMNS, "median"),
         (searches, search_columns, "median"),
         (elections, ELECTION_COLUMNS, "all trials"),
     )
     tables = (_table(cases, columns, title) for cases, columns, title in groups if cases)
-    return Group(*tables, *bound_notes(results), *failures)
+    return Group(*tables, *bound_notes(results), *violations, *failures)
 
 
 def _table(results: list[Result], columns: dict[str, str], title: str) -> Table:

@@ -93,6 +93,7 @@ class Workload:
         self.served: set[int] = set()  # the clients that have had an answer
         self.is_warming_up = False  # meanwhile, each client stops after its first answer
         self.idle_from_s = math.inf  # no operation begins after this time
+        self.value_bytes = 0  # shorter values are padded to this size
         self.calls: list[Call] = []
         self.in_flight = self.dropped = 0
         self._idle: list[Period] = []  # one that has not ended lasts until infinity
@@ -217,7 +218,7 @@ class Workload:
         key = random.choice(keys) if self._shares_keys else keys[client]
         old = self._values.pop(client) if self._write == "cas" else None
         value = f"{len(self.calls)};" if self._write == "append" else str(len(self.calls))
-        return Call(client, start_s, self._write, key, value, old)
+        return Call(client, start_s, self._write, key, value.rjust(self.value_bytes, "0"), old)
 
     def _end(self, call: Call, outcome: Outcome) -> None:
         self.in_flight -= 1

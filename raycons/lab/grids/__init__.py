@@ -1,9 +1,13 @@
 """Measures every combination of some parameters, with the suite's runner and folder.
 
-axes       the parameters of a grid, and their valid values
-planning   turns a grid into a plan of the suite's cases
-files      reads a grid from TOML
-simulated  measures its cases in virtual time
-running    `sweep`
-results    `Results`
+axes         the parameters of a grid, and their valid values
+cases        turns one combination into a case of the suite
+planning     turns a grid into a plan of such cases
+files        reads a grid from TOML
+experiments  the cases that run as experiments: simulated ones, and those of a `Node`
+measuring    measures a load or a failover in an experiment
+nodes        the same for a user's `Node`
+probe        the extra client that times a `Node`'s failover, and audits its reads
+running      `sweep`
+results      `Results`
 """

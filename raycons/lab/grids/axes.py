@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Any, NamedTuple
 
-from raycons.config import PROTOCOLS, MemberSettings, Roles
+from raycons.config import PROTOCOLS, MemberSettings
 from raycons.consensus.shapes import shape_of
 from raycons.errors import BadArgument
 from raycons.lab.bench.harness.workload import MAX_OPERATIONS_PER_SECOND
@@ -15,7 +16,8 @@ from raycons.lab.bench.suite.elections.cases import SINGLE_NODE_FAULTS
 from raycons.lab.bench.suite.loads.cases import DEFAULT_CLIENTS, DEFAULT_VALUE_BYTES
 from raycons.lab.bench.suite.records import AUTO
 from raycons.lab.bench.suite.setups import RoundTrips
-from raycons.lab.nodes.host import is_node_class
+from raycons.lab.experiments.spec import parse_raft, parse_roles
+from raycons.lab.nodes.host import check_class, is_node_class
 from raycons.lab.variants.links import check_milliseconds, one_way_delays, table_labels, table_size
 from raycons.lab.variants.rules import check_variant
 from raycons.util.formatting import brief
@@ -113,22 +115,9 @@ def one_of(*choices: str) -> Parse:
 
 def _protocol(value: Any) -> Any:
     if is_node_class(value):
-        raise BadArgument(
-            f"sweep cannot measure {value.__name__}, because the peak throughput of a Node would "
-            "mislead. Use Experiment to compare its round trips, messages and failover"
-        )
+        check_class(value)
+        return value
     return value if value in PROTOCOLS else check_variant(value)
-
-
-def _roles(value: Any) -> Roles:
-    if isinstance(value, Roles):
-        value = [value.proposers, value.acceptors, value.replicas, value.proxies]
-    elif isinstance(value, str):
-        value = [int(part) if part.strip().isdecimal() else None for part in value.split(",")]
-    if not _has_depth(value, 1) or len(value) not in (3, 4):
-        raise ValueError('Roles(...), or proposers, acceptors and replicas, such as "2,3,3"')
-    names = ("proposers", "acceptors", "replicas", "proxies")
-    return Roles(**dict(zip(names, map(integer(0), value), strict=False)))
 
 
 def _quorums(value: Any) -> Any:
@@ -172,29 +161,40 @@ def _member(value: Any) -> int | str:
     return member
 
 
-def _bound(value: Any) -> float:
-    bound_ms = real_number(value)
-    if bound_ms is None or not 0 < bound_ms < math.inf:
+def _duration(value: Any) -> float:
+    duration_ms = real_number(value)
+    if duration_ms is None or not 0 < duration_ms < math.inf:
         raise ValueError("a positive number of milliseconds")
-    return bound_ms
+    return duration_ms
+
+
+def _switch(value: Any) -> bool:
+    if value not in (True, False):
+        raise ValueError("True or False")
+    return bool(value)
 
 
 AXES = {
     "protocol": Axis("raft", _protocol),
-    "roles": Axis(None, _roles, depth=1, optional=True),
+    "roles": Axis(None, parse_roles, depth=1, optional=True),
     "quorums": Axis(None, _quorums, optional=True),
     "replicas": Axis(None, integer(1), optional=True),
     "clients": Axis(DEFAULT_CLIENTS, integer(1)),
     "connections": Axis(1, integer(1), optional=True),
     "processes": Axis(None, integer(1), optional=True),
     "rate": Axis(None, _rate, optional=True),
-    "max_p99_ms": Axis(None, _bound, optional=True),
+    "max_p99_ms": Axis(None, _duration, optional=True),
     "value_bytes": Axis(DEFAULT_VALUE_BYTES, integer(0, MemberSettings().max_value_bytes)),
     "read_share": Axis(0.0, _share),
     "transport": Axis("tcp", one_of(*TRANSPORTS)),
     "storage": Axis("disk", one_of(*STORAGES)),
     "rtt_ms": Axis(0.0, _round_trips, depth=2),
+    "jitter_ms": Axis(0.0, partial(check_milliseconds, "jitter_ms")),
+    "sync_ms": Axis(None, partial(check_milliseconds, "sync_ms"), optional=True),
     "leader": Axis(None, _member, optional=True),
-    "election_timeout_ms": Axis(None, integer(1), optional=True),
+    "election_timeout_ms": Axis(None, _duration, optional=True),
+    "heartbeat_ms": Axis(None, _duration, optional=True),
+    "raft": Axis(None, parse_raft, optional=True),
+    "pre_vote": Axis(True, _switch),
     "fault": Axis(None, one_of(*SINGLE_NODE_FAULTS), optional=True),
 }

@@ -1,14 +1,18 @@
 """Reads a grid from TOML, whose keys are the arguments of `sweep`.
 
-TOML has neither None nor classes: write "none", and name a variant as "module:Class".
+TOML has neither None nor classes: write "none", and name a class as "FILE.py:Class" or
+"module:Class". Both are relative to the grid's folder.
 """
 
 from __future__ import annotations
 
+import importlib.util
 import pkgutil
 import sys
 import tomllib
+from functools import reduce
 from pathlib import Path
+from types import ModuleType
 from typing import Any, BinaryIO, NamedTuple
 
 from raycons.errors import BadArgument
@@ -19,9 +23,9 @@ from raycons.lab.grids.planning import plan_grid
 class GridFile(NamedTuple):
     """A valid grid."""
 
-    text: str
+    text: str  # for a Ray job, which has all of `code` in one folder
     plan: Plan
-    code: Path | None  # the folder from which its variants are imported; None: it has none
+    code: list[Path]  # the Python files of its classes, and those next to them
 
 
 def read_grid(file: BinaryIO) -> GridFile:
@@ -33,18 +37,50 @@ def read_grid(file: BinaryIO) -> GridFile:
         raise BadArgument(f"{file.name} is not valid TOML: {error}") from error
     folder = Path(file.name).absolute().parent  # for stdin, the working directory
     given = grid.get("protocol", "raft")
-    names = given if isinstance(given, list) else [given]
-    protocols = [
-        _import(one, folder) if isinstance(one, str) and ":" in one else one for one in names
-    ]
-    plan = plan_grid(grid | {"protocol": protocols})
-    return GridFile(text, plan, folder if protocols != names else None)
+    protocols = list(given) if isinstance(given, list) else [given]
+    named: dict[str, Path] = {}
+    neighbors: list[Path] = []
+    for place, name in enumerate(protocols):
+        if not (isinstance(name, str) and ":" in name):
+            continue
+        source, _, attribute = name.rpartition(":")
+        path = (folder / source).resolve() if source.endswith(".py") else None
+        if path:
+            if named.setdefault(path.name, path) != path:
+                raise BadArgument(f"protocol={name!r}: two files are called {path.name}")
+            for quote in "\"'":
+                text = text.replace(quote + name + quote, f"{quote}{path.name}:{attribute}{quote}")
+        home = path.parent if path else folder
+        protocols[place] = _import(name, home, path)
+        neighbors += home.glob("*.py")
+    code = {path.name: path for path in reversed(neighbors)} | named  # as `sys.path` ranks them
+    return GridFile(text, plan_grid(grid | {"protocol": protocols}), list(code.values()))
 
 
-def _import(name: str, folder: Path) -> Any:
+def _import(name: str, folder: Path, file: Path | None) -> Any:
     if str(folder) not in sys.path:
         sys.path.append(str(folder))
     try:
-        return pkgutil.resolve_name(name)
-    except (ImportError, AttributeError, SyntaxError, ValueError) as error:
+        if file is None:
+            return pkgutil.resolve_name(name)
+        return reduce(getattr, name.rpartition(":")[2].split("."), _load(file))
+    except Exception as error:  # the user's module can raise anything
         raise BadArgument(f"protocol={name!r} cannot be imported from {folder}: {error}") from error
+
+
+def _load(file: Path) -> ModuleType:
+    name = file.stem
+    while name in sys.modules or name in sys.stdlib_module_names:
+        if getattr(sys.modules.get(name), "__file__", None) == str(file):
+            return sys.modules[name]
+        name += "_"  # such as a protocol in "queue.py"
+    spec = importlib.util.spec_from_file_location(name, file)
+    assert spec is not None
+    assert spec.loader is not None
+    module = sys.modules[name] = importlib.util.module_from_spec(spec)
+    try:
+        spec.loader.exec_module(module)
+    except BaseException:
+        del sys.modules[name]
+        raise
+    return module

@@ -41,7 +41,7 @@ class Results:
     @property
     def failures(self) -> list[str]:
         """Explanations of why cases could not be measured."""
-        return failures_table(self._reading.results)
+        return failures_table([one for one in self._reading.results if not one.outcome])
 
     def to_pandas(self) -> Any:
         """Return a DataFrame with one row per combination and round.
@@ -51,6 +51,8 @@ class Results:
         `messages_per_commit`, `cpu_per_commit_us`, `leader_cpu_per_commit_us` and
         `busiest_cpu_per_commit_us`. Rows with a fault have `failover_ms`, the median of the round's
         trials, and its phases. A round that failed has only a `problem`.
+        A protocol without numbers also has an `outcome`, such as "never recovered".
+        `linearizable` is the verdict on the round's history, if it was checked.
         With `rate="auto"`, a round has one row per rate, and `confirmed` marks its result.
         """
         return _pandas().DataFrame(round_rows(self._reading.results))

@@ -8,7 +8,7 @@ import os
 import sys
 import tempfile
 import warnings
-from collections.abc import Coroutine, Iterable, Iterator
+from collections.abc import Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Literal, TypeVar
@@ -16,7 +16,7 @@ from typing import Any, Literal, TypeVar
 import uvloop
 from rich.console import Console
 
-from raycons.config import Roles
+from raycons.config import RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.lab.bench.harness.arena import join_ray_and_await_nodes
 from raycons.lab.bench.harness.hosts import HostReservation
@@ -27,9 +27,9 @@ from raycons.lab.bench.suite.plan import Plan
 from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.bench.suite.resuming import open_results, reuse_note
 from raycons.lab.bench.suite.runner import begin_suite, missing_rounds
+from raycons.lab.grids.experiments import simulate_rounds
 from raycons.lab.grids.planning import plan_grid
 from raycons.lab.grids.results import Results
-from raycons.lab.grids.simulated import simulate_rounds
 from raycons.runtime.cluster.ray_connection.connecting import check_not_in_worker, join_or_start_ray
 
 T = TypeVar("T")
@@ -51,8 +51,13 @@ def sweep(
     transport: str | Iterable[str] = "tcp",
     storage: str | Iterable[str] = "disk",
     rtt_ms: float | Iterable[Any] = 0.0,
+    jitter_ms: float | Iterable[float] = 0.0,
+    sync_ms: float | Iterable[float | None] | None = None,
     leader: int | str | Iterable[int | str | None] | None = None,
-    election_timeout_ms: int | Iterable[int | None] | None = None,
+    election_timeout_ms: float | Iterable[float | None] | None = None,
+    heartbeat_ms: float | Iterable[float | None] | None = None,
+    raft: RaftSettings | Mapping[str, float] | Iterable[Any] | None = None,
+    pre_vote: bool | Iterable[bool] = True,
     fault: str | Iterable[str | None] | None = None,
     backend: Literal["ray", "simulated"] = "ray",
     rounds: int = 3,
@@ -65,12 +70,15 @@ def sweep(
     """Measure every combination of the parameters on temporary clusters, on Ray or simulated.
 
     Each parameter from `protocol` to `fault` is a value or a list. If a combination fails, the
-    sweep warns and measures the rest.
+    sweep warns and measures the rest. A protocol that lacks a parameter, as Raft lacks `roles`, is
+    measured once for all its values.
+
+    The history of each round is checked if the round is simulated or runs a `Node`.
 
     Args:
-        protocol: "raft", "multipaxos", "caspaxos", or a subclass of `Raft` or `MultiPaxos`.
-        roles: separate roles of MultiPaxos: `Roles`, or proposers, acceptors and replicas, such
-            as "2,3,3".
+        protocol: "raft", "multipaxos", "caspaxos", or a subclass of `Raft`, `MultiPaxos` or `Node`.
+        roles: separate roles of MultiPaxos: `Roles`, or the numbers of proposers, acceptors,
+            replicas and optionally proxies, such as "2,5,2,0".
         quorums: for MultiPaxos and CASPaxos, a quorum system such as `raycons.Flexible`, or text
             such as "prepare=4,accept=2" or "grid=2x3". None is a majority.
         replicas: the number of members; by default 3, or as many as `quorums` or a table in
@@ -92,10 +100,16 @@ def sweep(
         transport: "tcp" or "actor".
         storage: "disk" or "memory".
         rtt_ms: the added round-trip time between members: a number, or a matrix.
+        jitter_ms: each message between members takes up to this much longer, uniformly at random.
+        sync_ms: the duration of each simulated sync. On Ray, it is added to the real duration.
         leader: the member that leads: its number, from 1, or its label in `rtt_ms`. With a matrix,
-            it defaults to the first member that can lead. Otherwise the election decides.
+            it defaults to the first member that can lead. Otherwise the election decides. A `Node`
+            chooses its own leader, which then swaps locations with that member.
         election_timeout_ms: the shortest election timeout; the heartbeat interval scales with it.
             None is the transport's default.
+        heartbeat_ms: the time between heartbeats.
+        raft: the other settings of Raft and MultiPaxos: `RaftSettings`, or a dictionary of them.
+        pre_vote: if False, elections work as in the papers; see `Experiment`.
         fault: None measures throughput and latency. "kill", "pause", "partition" and "transfer"
             hit the leader under the same load, and measure the failover time.
         backend: "ray" uses the running Ray cluster or starts one. "simulated" measures failovers,
@@ -134,7 +148,7 @@ def sweep(
             interrupt.add_note(f"To resume, repeat the sweep with out={str(records.path)!r}.")
             raise
     results = Results(records.path)
-    for message in (*results.failures, *_searches_without_rate(records)):
+    for message in (*results.failures, *_searches_without_rate(records), *_violations(records)):
         warnings.warn(message, stacklevel=2)
     return results
 
@@ -159,6 +173,15 @@ def _searches_without_rate(records: ResultStore) -> Iterator[str]:
                 f" {len(result.rounds)} rounds, not even {lowest.rate:g} operations per second"
                 + (f", where the p99 was {p99_ms:g} ms" if p99_ms else "")
             )
+
+
+def _violations(records: ResultStore) -> Iterator[str]:
+    """One message per protocol."""
+    seen = set()
+    for result in records.results():
+        if result.violation and (protocol := result.case.parameters["protocol"]) not in seen:
+            seen.add(protocol)
+            yield f"{protocol} is not safe in {result.case.name}. {result.violation.explanation}"
 
 
 def _run(work: Coroutine[Any, Any, T]) -> T:

@@ -37,6 +37,8 @@ def case_columns(case: Case) -> Row:
         "system": case.subject,
         **case.parameters,
         **_load_columns(case),
+        **({"pre_vote": False} if "pre_vote" in case.parameters else {}),
+        **_leader_label(case, case.parameters.get("leader")),
         **(rate_columns(None) if case.parameters.get("offered_per_second") == AUTO else {}),
         "roles": roles_text(case.parameters) or "none",
         "fault": case.parameters.get("fault", "none"),
@@ -51,8 +53,11 @@ def rate_columns(rate: float | None) -> Row:
 def round_rows(results: Sequence[Result]) -> list[Row]:
     """One row per case, round and rate, including a failed round. All rows have the same keys."""
     rows: list[Row] = []
+    varied = {name for result in results for name in result.case.parameters}
     for result in results:
-        labels = case_columns(result.case)
+        labels = _omitted_columns(result.case, varied) | case_columns(result.case)
+        if result.violation:
+            labels["violation"] = result.violation.invariant
         names = FAILOVER_COLUMNS if result.case.family in POOLED_FAMILIES else {}
         for number, taken in enumerate(result.rounds):
             parts: Sequence[Round | RateStep] = taken.steps or [taken]
@@ -69,13 +74,18 @@ def round_rows(results: Sequence[Result]) -> list[Row]:
                     row["limited_by"] = part.limited_by
                 if taken.leader is not None:
                     row |= {"leader": taken.leader, "leader_changed": taken.leader_changed}
+                    row |= _leader_label(result.case, taken.leader)
+                if taken.linearizable is not None:
+                    row["linearizable"] = taken.linearizable
                 rows.append(row | _node_columns(taken))
-        if result.problem:
+        if result.outcome:
+            rows.append(
+                {**labels, "round": 0, "outcome": result.outcome, "problem": result.problem}
+            )
+        elif result.problem:
             rows.append({**labels, "round": len(result.rounds), "problem": result.problem})
     first = (name for result in results for name in case_columns(result.case))
     empty: Row = dict.fromkeys([*first, *(name for row in rows for name in row), "problem"])
-    if "quorums" in empty:
-        empty["quorums"] = "majority"
     return [empty | row for row in rows]
 
 
@@ -86,6 +96,19 @@ def to_csv(results: Sequence[Result]) -> str:
     writer.writeheader()
     writer.writerows(rows)
     return text.getvalue()
+
+
+def _omitted_columns(case: Case, varied: set[str]) -> Row:
+    """The defaults of the parameters that only other cases state, unless they do not apply."""
+    defaults: Row = {"quorums": "majority", "raft": "default", "pre_vote": True, "jitter_ms": 0.0}
+    ignored = set(case.inapplicable) - (set() if case.is_node else {"quorums"})  # Raft has those
+    return {name: value for name, value in defaults.items() if name in varied - ignored}
+
+
+def _leader_label(case: Case, leader: Value | None) -> Row:
+    if isinstance(leader, int) and leader <= len(case.labels):
+        return {"leader_label": case.labels[leader - 1]}
+    return {}
 
 
 def _load_columns(case: Case) -> Row:

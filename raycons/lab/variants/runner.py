@@ -35,14 +35,16 @@ def count_message(counts: MessageCounts, sender: PeerId, receiver: PeerId, messa
 
 
 def with_runner(
-    settings: ClusterSettings, make_replica: MakeReplica | None, links: Links
+    settings: ClusterSettings, make_replica: MakeReplica | None, links: Links, sync_s: float = 0.0
 ) -> ClusterSettings:
     """The settings of a cluster whose members have these replicas and links at every start.
+
+    Each of their syncs takes `sync_s` longer.
 
     Raises BadArgument if the user's rules cannot be pickled.
     """
     rules = make_replica.args[0] if isinstance(make_replica, partial) else object
-    runner = partial(ExperimentRunner, links, make_replica=make_replica)
+    runner = partial(ExperimentRunner, links, sync_s, make_replica=make_replica)
     return replace(settings, fault_injection=True, runner=pickle_with_class(runner, rules))
 
 
@@ -76,8 +78,10 @@ def apply_cuts(gate: NetworkFilter, id: PeerId, links: Links) -> None:
 class ExperimentRunner(EngineRunner):
     """Applies `links` to a member, and counts the messages that it sends."""
 
-    def __init__(self, links: Links, **arguments: Any) -> None:
+    def __init__(self, links: Links, sync_s: float = 0.0, **arguments: Any) -> None:
         self.sent: MessageCounts = Counter()
+        if sync_s:  # with fault injection, the store is a `FaultyStore`
+            arguments["store"].slow_down(sync_s)
         super().__init__(**arguments)
         self._id = self._greeting.id
         self._emulator = LinkEmulator(links, self.turn_over)

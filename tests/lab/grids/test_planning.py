@@ -12,10 +12,10 @@ import pandas as pd
 import pytest
 from msgspec.structs import replace
 
-from raycons import Roles
+from raycons import RaftSettings, Roles
 from raycons.cli import main
 from raycons.errors import BadArgument
-from raycons.lab import MultiPaxos, Node, Raft, sweep
+from raycons.lab import Experiment, MultiPaxos, Node, Raft, sweep
 from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.bench.suite.runner import begin_suite, missing_rounds
 from raycons.lab.grids.axes import AXES
@@ -67,7 +67,12 @@ def test_each_distinct_combination_is_a_case(grid: dict[str, Any], count: int) -
 @pytest.mark.parametrize(
     ("grid", "message"),
     [
-        ({"protocol": ["raft", "multipaxos"], "roles": "2,3,3"}, "- protocol='raft': roles="),
+        ({"protocol": ["raft", "caspaxos"], "roles": "2,3,3"}, "- protocol='raft': roles="),
+        ({"protocol": "multipaxos", "roles": "2,3"}, "roles='2,3': expected Roles"),
+        ({"protocol": "caspaxos", "pre_vote": False}, "pre_vote= does not apply to CASPaxos"),
+        ({"pre_vote": "no"}, "True or False"),
+        ({"raft": {"thrift": 0}}, "no field 'thrift'"),
+        ({"heartbeat_ms": [50, 500]}, "- heartbeat_ms=500.0: .*expected more than"),
         ({"protocol": ["raft", "caspaxos"], "fault": "transfer"}, "caspaxos has no leader"),
         ({"replicas": [3, 1], "fault": "kill"}, "- replicas=1: .* at least 3 replicas"),
         ({"protocol": "multipaxos", "roles": "1,3,3", "fault": "kill"}, "second proposer"),
@@ -84,7 +89,7 @@ def test_each_distinct_combination_is_a_case(grid: dict[str, Any], count: int) -
         ({"rate": float("inf")}, "rate=inf"),
         ({"rate": 1, "seconds": 0.2}, "no operation is due"),
         ({"hosts": [3]}, "number of hosts"),
-        ({"protocol": type("Own", (Node,), {})}, "would mislead. Use Experiment"),
+        ({"protocol": type("Own", (Node,), {}), "storage": "memory"}, "does not apply to Own"),
         ({"rounds": 0}, "rounds=0"),
     ],
 )
@@ -99,14 +104,63 @@ def test_a_bad_grid_is_refused_before_anything_runs(
 def test_tables_of_round_trips_are_read_as_in_an_experiment() -> None:
     shuffled = pd.DataFrame(MATRIX, index=[*"abc"], columns=[*"abc"])[[*"cab"]]
     triangle = [[0, 10, 20], [None, 0, 30], [None, None, 0]]
-    assert cases(rtt_ms=[shuffled, triangle]) == cases(rtt_ms=triangle) == cases(rtt_ms=MATRIX)
+    (labeled,), (plain,) = cases(rtt_ms=[shuffled, triangle]), cases(rtt_ms=MATRIX)
+    assert cases(rtt_ms=triangle) == [plain]
+    assert labeled == replace(plain, case=replace(plain.case, labels=("a", "b", "c")))
     assert cases(rtt_ms=np.ones((5, 5)))[0].shape.replicas == 5
 
 
 def test_impossible_combinations_can_be_skipped() -> None:
-    with pytest.warns(UserWarning, match="protocol='raft', roles=Roles"):
-        kept = cases(protocol=["raft", "multipaxos"], roles=[None, "2,3,3"], skip_impossible=True)
+    with pytest.warns(UserWarning, match="replicas=1, fault='kill'"):
+        kept = cases(replicas=[1, 3], fault=[None, "kill"], skip_impossible=True)
     assert len(kept) == 3
+
+
+def test_a_protocol_is_measured_once_for_all_values_of_an_axis_that_it_lacks() -> None:
+    raft, joint, separate = cases(
+        protocol=["raft", "multipaxos"], replicas=5, roles=[None, "2,5,2,0"]
+    )
+    assert raft.case == replace(cases(replicas=5)[0].case, inapplicable=("roles",))
+    assert (joint.setup.settings.size, separate.setup.settings.size) == (5, 9)
+    assert len(cases(protocol=["raft", "caspaxos"], quorums=[None, "grid=2x2"], leader=[1, 2])) == 4
+
+
+def test_a_sweep_has_the_protocol_arguments_of_an_experiment() -> None:
+    load = {"keys", "read_level", "client_timeout", "seed", "state_machine", "calls"}
+    measuring = {
+        "processes",
+        "max_p99_ms",
+        "value_bytes",
+        "transport",
+        "storage",
+        "leader",
+        "fault",
+    }
+    experiment = inspect.signature(Experiment).parameters.keys() - load
+    assert experiment == (AXES.keys() - measuring) | {"backend", "hosts"}
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        {"roles": "2,5,2,0"},
+        {"roles": (2, 3, 3)},
+        {"roles": "2,3,2,0", "quorums": "prepare=4,accept=2"},
+        {"quorums": "grid=2x3"},
+        {"replicas": 4, "quorums": "prepare=3,accept=2"},
+        {"election_timeout_ms": 250.5, "heartbeat_ms": 12.5},
+        {"raft": RaftSettings(thrift_s=0), "election_timeout_ms": 400},
+        {"raft": {"max_inflight_messages": 1}},
+    ],
+)
+def test_each_spelling_means_the_same_cluster_as_in_an_experiment(
+    arguments: dict[str, Any],
+) -> None:
+    (planned,) = cases(protocol="multipaxos", **arguments)
+    with Experiment("multipaxos", clients=0, **arguments) as x:
+        for name in "size", "roles", "quorums", "raft":
+            assert getattr(planned.setup.settings, name) == getattr(x._spec.settings, name)
+    assert planned.case.identity != cases(protocol="multipaxos")[0].case.identity
 
 
 def test_rounds_alternate_and_start_each_cluster_once() -> None:

@@ -73,13 +73,25 @@ def test_a_variant_can_leave_out_the_pre_vote(tmp_path: Path) -> None:
     assert rounds.detection_ms[0] < TIMEOUT_MS < rounds.detection_ms[1]
 
 
-def test_a_cluster_without_service_is_a_failed_case(tmp_path: Path) -> None:
+def test_the_arguments_of_an_experiment_take_effect(tmp_path: Path) -> None:
+    def ratio(column: str, **grid: Any) -> float:
+        usual, changed = simulated(tmp_path / min(grid), **grid).to_pandas()[column]
+        return float(changed / usual)
+
+    assert ratio("detection_ms", pre_vote=[True, False], fault="kill") > 5
+    assert ratio("p50_ms", sync_ms=[None, 30]) > 2
+    assert ratio("p50_ms", jitter_ms=[0, 40]) > 1.5
+    assert ratio("messages_per_commit", heartbeat_ms=[60, 5], rate=10) > 2
+    assert ratio("messages_per_commit", raft=[None, {"heartbeat_interval_s": 0.005}], rate=10) > 2
+
+
+def test_a_cluster_without_service_never_recovers(tmp_path: Path) -> None:
     class NeedsAll(Raft):
         def is_election_quorum(self, members: Any, voters: Any) -> bool:
             return bool(members == voters)
 
-    with pytest.warns(UserWarning, match="no write was acknowledged within 60 s after the fault"):
-        sweep(NeedsAll, **SMALL, fault="kill", backend="simulated", out=tmp_path)
+    (row,) = simulated(tmp_path, protocol=NeedsAll, fault="kill").to_pandas().itertuples()
+    assert row.outcome == "never recovered" and "within 60 s after the fault" in row.problem
 
 
 def test_the_results_repeat_and_resume(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ import os
 import sys
 import uuid
 import warnings
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
 
 import msgspec
@@ -144,22 +144,32 @@ async def throwaway_cluster(
     *,
     etcd: int | None = None,
     variant: type[Rules] | None = None,
+    pre_vote: bool = True,
     rtt_ms: RoundTrips = 0,
+    jitter_ms: float = 0,
+    sync_ms: float | None = None,
     hosts: Hosts | None = None,
     supervised: bool = True,
 ) -> AsyncIterator[AsyncCluster]:
     """A new cluster in the running Ray, destroyed at the end, or when this process dies.
 
-    `etcd` is the port of a gateway. `variant` and `rtt_ms` are as for an `Experiment`. `hosts`
+    `etcd` is the port of a gateway. `variant` to `sync_ms` are as for an `Experiment`. `hosts`
     selects virtual hosts, which use their own data roots: nodes that share one count as one host.
     A cluster that is not `supervised` starts faster, but has no repairs, gateways or schedules.
     A failed start is retried once.
     """
     await asyncio.to_thread(join_or_start_ray)
 
+    def customize(settings: ClusterSettings) -> ClusterSettings:
+        links = Links(one_way_delays(rtt_ms, settings.size), jitter_s=jitter_ms / 1e3)
+        make_replica = replica_factory(variant, settings, pre_vote=pre_vote)
+        if make_replica or links.delays_s or jitter_ms or sync_ms:
+            return with_runner(settings, make_replica, links, (sync_ms or 0.0) / 1e3)
+        return settings
+
     async def start() -> AsyncCluster:
         async with naming_hosts():
-            new = _new_cluster(shape, purpose, etcd, variant, rtt_ms, hosts, supervised)
+            new = _new_cluster(shape, purpose, etcd, customize, hosts, supervised)
             return await stack.enter_async_context(new)
 
     async with contextlib.AsyncExitStack() as stack:
@@ -176,8 +186,7 @@ async def _new_cluster(
     shape: Shape,
     purpose: str,
     etcd: int | None,
-    variant: type[Rules] | None,
-    rtt_ms: RoundTrips,
+    customize: Callable[[ClusterSettings], ClusterSettings],
     hosts: Hosts | None,
     supervised: bool,
 ) -> AsyncIterator[AsyncCluster]:
@@ -196,10 +205,7 @@ async def _new_cluster(
                     await reservation.acquire(wanted=settings.size)
                     settings = msgspec.structs.replace(settings, hosts=reservation.selector)
                 gateways = parse_etcd_argument(etcd, settings)
-                links = Links(one_way_delays(rtt_ms, settings.size))
-                if variant is not None or links.delays_s:
-                    settings = with_runner(settings, replica_factory(variant, settings), links)
-                settings = with_held_restarts(settings)
+                settings = with_held_restarts(customize(settings))
                 timeout_s = max(START_TIMEOUT_S, MEMBER_START_TIMEOUT_S * settings.size)
                 start = partial(start_cluster, etcd=gateways) if supervised else _start_unsupervised
                 cluster = await despite_dying_nodes(

@@ -24,7 +24,7 @@ from raycons.lab.bench.suite.peers.serving import PeerRunner
 from raycons.lab.bench.suite.plan import PlannedCase, durations_s
 from raycons.lab.bench.suite.progress import progress_bar, with_time_left
 from raycons.lab.bench.suite.records import ResultStore
-from raycons.lab.bench.suite.runner import Measure, Measurement, run_rounds
+from raycons.lab.bench.suite.runner import Measure, Measurement, StandaloneCase, run_rounds
 from raycons.lab.bench.suite.watches import measuring as watches
 from raycons.lab.bench.suite.watches.cases import WatchCase
 
@@ -85,6 +85,8 @@ async def measurement_dispatcher() -> AsyncIterator[Measure]:
                     return await peers.measure(planned, number)
                 case BlockingCase():
                     return await blocking.measure(planned)
+                case StandaloneCase():
+                    return await planned.measure(number)
                 case _:
                     raise TypeError(f"nothing here measures a {type(planned).__name__}")
 

@@ -13,7 +13,7 @@ import shlex
 import shutil
 import tempfile
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import urlencode, urlsplit
@@ -162,16 +162,16 @@ def submit_suite(
 def submit_grid(
     dashboard: Dashboard,
     toml: str,
-    code: Path | None,
+    code: Sequence[Path],
     environment: dict[str, Any],
     hosts: int | None = None,
 ) -> str:
-    """As `submit_suite`, for a grid. The job gets the Python files in the folder `code`."""
+    """As `submit_suite`, for a grid. The job gets the files `code`, in one folder."""
     command = f"printf %s {shlex.quote(toml)} | {_suite_command(hosts, '--grid', '-')}"
-    if code is None:
+    if not code:
         return _submit(dashboard, command, environment)
     with tempfile.TemporaryDirectory() as upload:
-        for module in code.glob("*.py"):
+        for module in code:
             shutil.copy(module, upload)
         return _submit(dashboard, command, environment | {"working_dir": upload})
 

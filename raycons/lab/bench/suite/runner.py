@@ -57,6 +57,14 @@ class Measurement(msgspec.Struct, frozen=True):
     violation: Violation | None = None
 
 
+class StandaloneCase(PlannedCase, frozen=True, kw_only=True):
+    """A case that starts and stops everything that it needs."""
+
+    async def measure(self, number: int) -> Measurement:
+        """Measure the round with this number."""
+        raise NotImplementedError
+
+
 Measure = Callable[[PlannedCase, int], Awaitable[Measurement]]  # takes a case and a round's number
 Progress = Callable[[int, str], None]  # called with the number of finished rounds and the next case
 Now = Callable[[], datetime.datetime]
@@ -96,6 +104,9 @@ def begin_suite(
     suite = msgspec.structs.replace(held, profile=plan.profile, cases=cases)
     try:
         records.begin(suite)
+        for planned in plan.cases:  # a grid may have gained labels, or an inapplicable axis
+            if (result := records.result(planned.case.name)) and result.case != planned.case:
+                records.save(msgspec.structs.replace(result, case=planned.case))
     except OSError as error:
         raise BadArgument(
             f"{records.path} cannot be written ({error.strerror}); choose another directory"

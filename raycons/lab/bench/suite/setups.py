@@ -32,12 +32,22 @@ class Setup(msgspec.Struct, frozen=True):
     variant: type[Rules] | None = None
     rtt_ms: RoundTrips = 0.0
     leader: int | None = None  # the member that must lead
+    jitter_ms: float = 0.0
+    sync_ms: float | None = None
+    pre_vote: bool = True
 
     def start(self, *, supervised: bool = True) -> AbstractAsyncContextManager[AsyncCluster]:
         """Start a new cluster, which is destroyed when the context ends."""
         shape = msgspec.structs.replace(self.shape, fault_injection=True)
         return throwaway_cluster(
-            shape, "suite", variant=self.variant, rtt_ms=self.rtt_ms, supervised=supervised
+            shape,
+            "suite",
+            variant=self.variant,
+            pre_vote=self.pre_vote,
+            rtt_ms=self.rtt_ms,
+            jitter_ms=self.jitter_ms,
+            sync_ms=self.sync_ms,
+            supervised=supervised,
         )
 
     @property
@@ -105,6 +115,9 @@ class Setup(msgspec.Struct, frozen=True):
             "storage": shape.storage,
             **self._roles,
             **self._quorums,
+            **({} if self.pre_vote else {"pre_vote": "off"}),
+            **({"jitter_ms": self.jitter_ms} if self.jitter_ms else {}),
+            **({} if self.sync_ms is None else {"sync_ms": self.sync_ms}),
         }
 
     @property

@@ -31,6 +31,7 @@ class _Operation:
     deadline: float
     member: ReplicaId = 0  # of the current attempt
     refusals: int = 0
+    is_pinned: bool = False  # to its first member
 
 
 class NodeClient:
@@ -56,6 +57,14 @@ class NodeClient:
     def execute(self, call: Call, timeout_s: float, done: Done) -> None:
         """See Connection."""
         self._attempt(_Operation(call, done, self._scheduler.now + timeout_s))
+        self._start_ticking()
+
+    def execute_at(self, member: ReplicaId, call: Call, timeout_s: float, done: Done) -> None:
+        """The same at this member only, so a refusal ends the operation."""
+        self._send(member, _Operation(call, done, self._scheduler.now + timeout_s, is_pinned=True))
+        self._start_ticking()
+
+    def _start_ticking(self) -> None:
         if not self._is_ticking:
             self._is_ticking = True
             self._scheduler.after(RETRY_PAUSE_S, self._tick, None)
@@ -85,6 +94,9 @@ class NodeClient:
             if not message.reply.refused:
                 operation.done(message.reply.result)
                 return
+            if operation.is_pinned:
+                operation.done(Unavailable("the member refused the request"))
+                return
             self._leave(operation.member)
             operation.refusals += 1
             if operation.refusals < len(self._connected):
@@ -98,9 +110,12 @@ class NodeClient:
             return
         if self.leader not in self._connected:
             self._leave(self.leader)
+        self._send(self.leader, operation)
+
+    def _send(self, member: ReplicaId, operation: _Operation) -> None:
         call, id = operation.call, next(self._ids)
-        operation.member, self._sent[id] = self.leader, operation
-        self.send(self.leader, ClientRequest(Request(id, call.op, call.key, call.value)))
+        operation.member, self._sent[id] = member, operation
+        self.send(member, ClientRequest(Request(id, call.op, call.key, call.value)))
 
     def _leave(self, member: ReplicaId) -> None:
         if self.leader == member:

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Callable
+
+from raycons.lab.experiments.node_backends.client import NodeClient
+from raycons.lab.experiments.workload import Scheduler
 
 
 class NodeBackend(ABC):
@@ -16,3 +20,7 @@ class NodeBackend(ABC):
     @abstractmethod
     def remarks(self) -> list[str]:
         """The remarks on the nodes' state so far, including those of killed members."""
+
+    @abstractmethod
+    def with_client(self, action: Callable[[NodeClient, Scheduler], None]) -> None:
+        """Call the action with the first client and its clock, in the thread that runs them."""

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from itertools import count
 from random import Random
+from typing import cast
 
 from raycons.charts.events import Kind
 from raycons.consensus.quorum import ReplicaId
@@ -21,11 +22,12 @@ from raycons.lab.experiments.ray_base import RayBase
 from raycons.lab.experiments.ray_clients import LoopScheduler
 from raycons.lab.experiments.ray_member import RayMember
 from raycons.lab.experiments.spec import ExperimentSpec
-from raycons.lab.experiments.workload import Connection, Workload
+from raycons.lab.experiments.workload import Connection, Scheduler, Workload
 from raycons.lab.nodes.agreement import AgreementMonitor
 from raycons.lab.nodes.codec import ValueCodec
 from raycons.lab.nodes.mistakes import NodeError
 from raycons.lab.variants.runner import pickle_with_class
+from raycons.runtime.client.background import background
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, ClientTransport, Greeting
@@ -61,6 +63,14 @@ class RayNodes(RayBase, NodeBackend):
         """See NodeBackend."""
         self._refresh(lambda: self._observe(with_logs=True))
         return sorted(self._remarks)
+
+    def with_client(self, action: Callable[[NodeClient, Scheduler], None]) -> None:
+        """See NodeBackend."""
+
+        async def call() -> None:
+            action(cast(NodeClient, self._connections[0]), LoopScheduler())
+
+        background().run(call())
 
     def _greeting(self, id: ReplicaId) -> Greeting:
         incarnation = next(self._incarnations) if id else 0  # a client has none

@@ -25,7 +25,7 @@ from raycons.lab.experiments.simulated_base import (
     client_address,
 )
 from raycons.lab.experiments.spec import ExperimentSpec
-from raycons.lab.experiments.workload import Workload
+from raycons.lab.experiments.workload import Scheduler, Workload
 from raycons.lab.nodes.agreement import AgreementMonitor
 from raycons.lab.nodes.host import Host
 from raycons.lab.nodes.journal import Change
@@ -93,6 +93,10 @@ class SimulatedNodes(SimulatedBase["_Process"], NodeBackend):
         for member in self.members.values():
             self._remarks |= member.runner.host.remarks()
         return sorted(self._remarks.values())
+
+    def with_client(self, action: Callable[[NodeClient, Scheduler], None]) -> None:
+        """See NodeBackend."""
+        action(self.clients[0], self)
 
     @property
     def has_leader(self) -> bool:

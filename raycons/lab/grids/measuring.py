@@ -1,0 +1,224 @@
+"""Measures a load or a failover in an experiment, by the same definitions as the suite on Ray."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from random import Random
+from typing import Any, Literal, cast
+
+import numpy as np
+from msgspec.structs import replace
+
+from raycons.charts.events import Kind
+from raycons.config import WITH_A_LOG
+from raycons.errors import ClusterError, Unavailable
+from raycons.lab.bench.availability.failover import TRIAL_TIMEOUT_S, WRITE_INTERVAL_S, Trial
+from raycons.lab.bench.availability.faults import FaultKind
+from raycons.lab.bench.harness.workload import OpenLoopResult
+from raycons.lab.bench.measures import (
+    CAMPAIGNING,
+    Phases,
+    failover_phases,
+    messages_per_commit,
+    throughput,
+)
+from raycons.lab.bench.suite.latencies import measurement
+from raycons.lab.bench.suite.leaders import misplaced_leader
+from raycons.lab.bench.suite.loads.cases import LoadCase
+from raycons.lab.bench.suite.loads.measuring import pool_open_loops
+from raycons.lab.bench.suite.plan import NoResult
+from raycons.lab.bench.suite.records import NEVER_RECOVERED, NO_PROGRESS
+from raycons.lab.bench.suite.runner import Measurement
+from raycons.lab.experiments.calls import Call
+from raycons.lab.experiments.experiment import Experiment
+from raycons.lab.experiments.simulated import SimulatedBackend
+from raycons.lab.experiments.verdict import Verdict, judge
+from raycons.runtime.member.monitoring.trace_recorder import member_label
+
+BackendName = Literal["simulated", "ray"]
+
+SLICE_S = {"simulated": 0.02, "ray": 0.1}  # an interrupt takes effect after this much time
+DRAIN_S = 5.0  # as in the suite, operations that are in flight after this time are unanswered
+SETTLE_HEARTBEATS = 2  # the least time under load before a fault
+CHECK_S = 60.0  # after this time, a history counts as unchecked
+
+
+class MeasuredExperiment(Experiment):
+    """An experiment with the cluster and the clients of a case. Only a `Node` can run on Ray."""
+
+    def __init__(self, load: LoadCase, backend: BackendName, seed: int) -> None:
+        self._load, self._slice_s = load, SLICE_S[backend]
+        self._random = Random(f"{seed}/fault")
+        setup, shape = load.setup, load.shape
+        super().__init__(
+            **self._protocol_arguments(),
+            backend=backend,
+            replicas=None if shape.roles else shape.replicas,
+            rtt_ms=setup.rtt_ms,
+            jitter_ms=setup.jitter_ms,
+            sync_ms=setup.sync_ms,
+            clients=load.clients,
+            connections=load.connections,
+            rate=load.operations_per_second or None,
+            read_share=load.mix.read,
+            seed=seed,
+        )
+
+    def _protocol_arguments(self) -> dict[str, Any]:
+        setup, shape = self._load.setup, self._load.shape
+        return {
+            "protocol": setup.variant or shape.protocol,
+            "roles": shape.roles,
+            "quorums": shape.quorums,
+            "raft": shape.raft if shape.protocol in WITH_A_LOG else None,
+            "pre_vote": setup.pre_vote,
+        }
+
+    async def place_leader(self) -> int | None:
+        """Transfer leadership to the first preferred member that keeps it; returns the leader."""
+        setup = self._load.setup
+        for id in setup.preferred_leaders:
+            if self._leader_id() != id:
+                with contextlib.suppress(Unavailable):
+                    self.transfer(member_label(id))
+                # A leader that is too far from a quorum steps down within this time.
+                await self._pass(2 * setup.election_timeout_ms / 1e3)
+            if self._leader_id() == id:
+                return id
+        if setup.leader is not None:
+            raise misplaced_leader(setup)
+        return self._leader_id()
+
+    async def measure_load(self) -> Measurement:
+        """Count what happens within the round, and time the operations that begin in it."""
+        leader = await self.place_leader()
+        await self._pass(self._load.warm_up_s)
+        backend, workload = self._backend, self._workload
+        # On Ray, the clients continue while the members report their messages, so that comes last.
+        start_s, first, dropped = backend.now, len(workload.calls), backend.dropped
+        sent = backend.messages().total()
+        await self._pass(start_s + self._load.seconds - backend.now)
+        end_s, calls, dropped = backend.now, workload.calls[first:], backend.dropped - dropped
+        sent = backend.messages().total() - sent
+        commits = sum(call.ok and start_s < (call.end_s or 0) <= end_s for call in workload.calls)
+        if not (commits and calls) and not self._load.searches_rate:
+            raise self._stalled(f"no operation completed within seconds={self._load.seconds:g}")
+        has_changed = self._leader_id() != leader
+        pending = [call for call in calls if call.end_s is None]
+        while any(call.end_s is None for call in pending) and backend.now < end_s + DRAIN_S:
+            await self._pass(self._slice_s)
+        measured = self._summarize(calls, commits, dropped, end_s - start_s)
+        cost = {"messages_per_commit": messages_per_commit(sent, commits)} if commits else {}
+        figures = {**measured.figures, **cost}
+        return replace(measured, figures=figures, leader=leader, leader_changed=has_changed)
+
+    def _summarize(
+        self, calls: list[Call], commits: int, dropped: int, seconds: float
+    ) -> Measurement:
+        now = self._backend.now
+        latencies_s = np.array([(call.end_s or now) - call.start_s for call in calls])
+        failed = sum(call.error is not None for call in calls)
+        if not self._load.operations_per_second:
+            rate = throughput(commits, seconds)
+            return measurement(latencies_s, operations_per_second=rate, failed=failed)
+        result = OpenLoopResult(
+            operations=len(calls) + dropped,
+            failed=failed,
+            unanswered=sum(call.end_s is None for call in calls),
+            dropped=dropped,
+            seconds=seconds,
+            answers=commits,
+            total_answers=commits,
+            latencies_s=latencies_s,
+        )
+        return pool_open_loops([result])[0]
+
+    def _stalled(self, details: str) -> Exception:
+        """The error for a load without commits. For a built-in protocol, the grid is at fault."""
+        return ClusterError(details)
+
+    async def measure_failover(self, fault: FaultKind) -> Trial:
+        """Time a fault until a later write is acknowledged, as `availability.failover` does.
+
+        Of the writes that its extra client begins every millisecond, two affect the result: the
+        last one before the fault, which resets the followers' timers, and the first one after it.
+        """
+        settling = self._backend.leadership()
+        heartbeat_s = self._spec.settings.raft.heartbeat_interval_s
+        await self._pass(heartbeat_s * (SETTLE_HEARTBEATS + self._random.random()))
+        await self._acknowledged_s(self._write("first"), "before")
+        self._write("last")
+        await self._pass(WRITE_INTERVAL_S * self._random.random())
+        is_restless = self._has_leader and self._backend.leadership() != settling
+        victim, fault_s = await self._victim(), self._backend.now
+        if fault == "transfer":
+            self.transfer(next(name for name in self.proposers if name != victim))
+        else:
+            {"kill": self.kill, "pause": self.pause, "partition": self.partition}[fault](victim)
+            fault_s = self._faults[-1].start_s  # on Ray, the victim first reports its events
+        served_s = await self._acknowledged_s(self._write("next"), "after")
+        return Trial(served_s - fault_s, self._phases(fault_s, served_s), is_restless)
+
+    async def audit(self) -> None:
+        """Make sure that the history can show a violation. Here, each write is a swap that does."""
+
+    def verdict(self) -> Verdict | None:
+        """The check of all operations; None if it takes too long."""
+        try:
+            return judge(self._history(), self._backend.violations, CHECK_S)
+        except TimeoutError:
+            return None
+
+    def _history(self) -> list[Call]:
+        return self._backend.calls(self._backend.now)
+
+    def _leader_id(self) -> int | None:
+        return (self._backend.leadership().leader or None) if self._has_leader else None
+
+    async def _victim(self) -> str | None:
+        if self._has_leader:
+            return self.leader
+        return member_label(cast(SimulatedBackend, self._backend).admin.leader)
+
+    def _write(self, key: str) -> Call:
+        """Begin a write on a connection of its own."""
+        call = Call(0, self._backend.now, "put", key, "")
+
+        def done(outcome: object) -> None:
+            if not isinstance(outcome, Exception):
+                call.end_s = self._backend.now
+
+        cast(SimulatedBackend, self._backend).admin.execute(call, TRIAL_TIMEOUT_S, done)
+        return call
+
+    async def _acknowledged_s(self, write: Call, when: Literal["before", "after"]) -> float:
+        await self._pass(TRIAL_TIMEOUT_S, lambda: write.ok)
+        if write.end_s is None:
+            raise NoResult(
+                NO_PROGRESS if when == "before" else NEVER_RECOVERED,
+                f"no write was acknowledged within {TRIAL_TIMEOUT_S:g} s {when} the fault",
+            )
+        return write.end_s
+
+    def _phases(self, fault_s: float, served_s: float) -> Phases | None:
+        events = self._backend.events(messages=False)
+        roles = [it for it in events if it.kind is Kind.ROLE and fault_s <= it.at_s <= served_s]
+        won = next((event for event in reversed(roles) if event.role == "leader"), None)
+        if won is None:
+            return None
+        campaigns_s = [it.at_s for it in roles if it.actor == won.actor and it.role in CAMPAIGNING]
+        return failover_phases(fault_s, campaigns_s, won.at_s, served_s) if campaigns_s else None
+
+    async def _pass(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
+        """Let time pass, in slices between which the event loop can cancel the sweep.
+
+        Returns whether the condition came true.
+        """
+        end_s = self._backend.now + seconds
+        while (left_s := end_s - self._backend.now) > 1e-9:
+            if self._backend.run(min(left_s, self._slice_s), until):
+                return True
+            await asyncio.sleep(0)
+        return False

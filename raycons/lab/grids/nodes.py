@@ -1,0 +1,166 @@
+"""Measures a user's `Node`, about which raycons knows only what it announces and answers.
+
+Nothing can hand a node the leadership. So to put its leader in a region, the member that leads
+swaps its round trips with the member of that region.
+"""
+
+from __future__ import annotations
+
+import zlib
+from typing import Any, cast
+
+from raycons.errors import ClusterError, Unavailable
+from raycons.features.jobs.maps.code.fingerprint import fingerprint
+from raycons.lab.bench.availability.faults import FaultKind
+from raycons.lab.bench.suite.loads.cases import LoadCase
+from raycons.lab.bench.suite.plan import NoResult
+from raycons.lab.bench.suite.records import NO_LEADER, NO_PROGRESS, NO_SUCH_OPERATION
+from raycons.lab.bench.suite.setups import PROTOCOL_NAMES, Setup
+from raycons.lab.experiments.calls import Call
+from raycons.lab.experiments.node_backends.contract import NodeBackend
+from raycons.lab.grids.measuring import DRAIN_S, BackendName, MeasuredExperiment
+from raycons.lab.grids.probe import Probe
+from raycons.lab.nodes.host import client_operations
+from raycons.lab.nodes.inspection import announces, mentions, names_class
+from raycons.lab.nodes.node import Node
+
+LEADER_WAIT_S = 5.0  # for an announcement, after the clients have had answers
+PLACEMENT_ATTEMPTS = 3
+AUDITS = 3
+
+
+class NodeSetup(Setup, frozen=True, kw_only=True):
+    """The cluster of a `Node`, for which `shape` only has the size."""
+
+    node: type[Node]
+
+    @property
+    def heartbeat(self) -> dict[str, float]:
+        """None that raycons knows of."""
+        return {}
+
+    @property
+    def code(self) -> dict[str, int]:
+        """A digest of the class, as a setting: an edited class must not resume old rounds."""
+        return {"node_code_digest": zlib.crc32(fingerprint(self.node).encode())}
+
+    @property
+    def subject(self) -> str:
+        """The class's name, which must not pass for that of a built-in protocol."""
+        name = self.node.__name__
+        return f"raycons, {name}{' (Node)' if name in PROTOCOL_NAMES.values() else ''}"
+
+    @property
+    def parameters(self) -> dict[str, str | int | float]:
+        """Those of `Setup` that apply."""
+        parameters = super().parameters | {"protocol": self.node.__name__}
+        del parameters["transport"], parameters["storage"]
+        return parameters
+
+    @property
+    def durable(self) -> str:
+        """Unknown: its own code decides."""
+        return ""
+
+
+def can_lead(node: type[Node]) -> bool:
+    """Whether the code seems to announce a leader."""
+    return announces(node) and (mentions(node, "leader") or names_class(node, "leader"))
+
+
+def check_operations(load: LoadCase, fault: FaultKind | None) -> None:
+    """Raise NoResult unless the node has everything that the case would ask of it."""
+    node = cast(NodeSetup, load.setup).node
+    operations = client_operations(node)
+    if not operations:
+        lacking = "serves no requests: define on_request"
+    elif load.mix.read and "get" not in operations:
+        lacking = "has no get, so it needs read_share=0"
+    elif (load.mix.update or fault) and {"put", "append"}.isdisjoint(operations):
+        lacking = "has no put or append, so it needs read_share=1 and fault=None"
+    elif fault == "transfer":
+        lacking = "is a Node, so only its own handlers can transfer the leadership"
+    else:
+        return
+    raise NoResult(NO_SUCH_OPERATION, f"{node.__name__} {lacking}")
+
+
+class MeasuredNodes(MeasuredExperiment):
+    """An experiment with the `Node` of a case. Raises NoResult if its clients get no answers."""
+
+    def __init__(self, load: LoadCase, backend: BackendName, seed: int) -> None:
+        self._node = cast(NodeSetup, load.setup).node
+        try:
+            super().__init__(load, backend, seed)
+        except Unavailable as error:
+            if not hasattr(error, "experiment"):
+                raise
+            raise NoResult(NO_PROGRESS, str(error)) from error
+        self._nodes = cast(NodeBackend, self._backend)
+        self._probe = Probe(self._nodes, client_operations(self._node), load.clients)
+        self._rows = {id: id for id in self._spec.duties}  # of each member in `rtt_ms`
+        if backend == "ray":
+            self._workload.value_bytes = load.value_bytes
+
+    def _protocol_arguments(self) -> dict[str, Any]:
+        return {"protocol": self._node}
+
+    async def place_leader(self) -> int | None:
+        """Move the leader to the preferred row of `rtt_ms`; returns its row."""
+        setup = self._load.setup
+        if setup.leader is None and not (setup.preferred_leaders and self._leader_id()):
+            return self._leader_id()
+        wanted = setup.preferred_leaders[0]
+        for _ in range(PLACEMENT_ATTEMPTS):
+            await self._victim()
+            if (row := self._leader_id()) == wanted:
+                return row
+            self._swap_rows(row or wanted, wanted)
+            await self._pass(self._load.warm_up_s)
+        if self._leader_id() != wanted and setup.leader is not None:
+            raise ClusterError(
+                f"leader={setup.leader}: each leader of {self._node.__name__} was replaced after it"
+                " moved there; if that member is far from the others, lengthen the timeouts"
+            )
+        return self._leader_id()
+
+    def _swap_rows(self, one: int, other: int) -> None:
+        swapped = {one: other, other: one}
+        self._rows = {id: swapped.get(row, row) for id, row in self._rows.items()}
+        ids = {row: id for id, row in self._rows.items()}
+        self._distances_s = {(ids[a], ids[b]): s for (a, b), s in self._spec.delays_s.items()}
+        self._send_links()
+
+    def _leader_id(self) -> int | None:
+        leader = self._backend.leadership().leader
+        self._has_leader = self._nodes.has_leader  # which that call may have found out
+        return self._rows.get(leader) if self._has_leader else None
+
+    async def _victim(self) -> str | None:
+        if self._leader_id() is None and self._has_leader:
+            await self._pass(LEADER_WAIT_S, lambda: self._leader_id() is not None)
+        if self._has_leader and (leader := self.leader):
+            return leader
+        raise NoResult(
+            NO_LEADER, f'no member of {self._node.__name__} has called announce("leader", term)'
+        )
+
+    def _stalled(self, details: str) -> Exception:
+        return NoResult(NO_PROGRESS, details)
+
+    def _write(self, key: str) -> Call:
+        return self._probe.write_until_acknowledged(key)
+
+    async def audit(self) -> None:
+        """Read at all members right after a write: a history of writes is always linearizable.
+
+        The reads also cover a key of the load, and the last write that a fault could have lost.
+        """
+        for _ in range(AUDITS):
+            write = self._probe.write_and_read(["audit", "key0", "first"], self._running())
+            if not await self._pass(DRAIN_S, lambda: write.end_s is not None):  # noqa: B023
+                break
+        await self._pass(self._load.warm_up_s, self._probe.has_all_reads)
+
+    def _history(self) -> list[Call]:
+        return [*super()._history(), *self._probe.calls]
