@@ -166,7 +166,7 @@ def test_no_call_is_missing() -> None:
     missing = {
         method.__qualname__
         for kind in HANDLES
-        if not kind.__module__.startswith("raycons.runtime.single_paxos")
+        if not kind.__module__.startswith("raycons.decree")  # single Paxos, by its pickled name
         for name, method in inspect.getmembers(kind, inspect.isfunction)
         if inspect.iscoroutinefunction(method) or inspect.isasyncgenfunction(method)
         if not name.startswith("_") and name not in {*BOUNDED, "give_up"}
