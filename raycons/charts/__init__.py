@@ -7,6 +7,7 @@
 # combined        several charts in one picture
 # saving          any picture as an SVG, PNG or PDF file
 # plot, style     plots of numbers, for the dashboard and the reports of benches
+# units           the title and the numbers of a plot's axis
 
 from typing import TYPE_CHECKING
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import NamedTuple
 
-from raycons.util.formatting import format_short
+from raycons.charts.units import AxisText, axis_text
 
 WIDTH, HEIGHT = 420, 270
 LEFT, RIGHT, TOP, BOTTOM = 50, 20, 12, 44
@@ -134,6 +134,8 @@ def plot(
     x_covers: Sequence[float] = (),
     filled: bool = False,
     x_ticks: Sequence[float] = (),
+    y_covers: Sequence[float] = (),
+    categories: Sequence[str] = (),
 ) -> str:
     """A plot with lines.
 
@@ -148,13 +150,22 @@ def plot(
         x_covers: positions that the x axis includes, besides those of the points.
         filled: whether to shade the area below each line.
         x_ticks: the positions to label on the x axis, in order; by default, round values.
+        y_covers: values that the y axis includes, so that several plots share a scale.
+        categories: names for the positions 0, 1, ... on the x axis, instead of numbers.
     """
     points = [point for line in lines for point in (*line.points, *line.earlier)]
     covered = [*x_covers, *(point.x for point in points if math.isfinite(point.x))]
-    xs = _x_scale(covered or [0.0], moments, from_zero=marked)
+    if categories:
+        xs = Scale(-0.5, len(categories) - 0.5, False, LEFT, WIDTH - RIGHT)
+        x_text, x_ticks = AxisText(x_title, categories=categories), range(len(categories))
+    else:
+        xs = _x_scale(covered or [0.0], moments, from_zero=marked)
+        x_text = axis_text(x_title, x_ticks or [xs.least, xs.most])
     reach = [value for one in points if one.is_known for value in (one.y, one.low, one.high)]
+    reach += y_covers
     ys = scale([0.0, *reach] if from_zero or not reach else reach, HEIGHT - BOTTOM, TOP + 14)
-    drawn = [*_ticks_below(xs, HEIGHT, x_title, TOP + 14, x_ticks), *_ticks_left(ys, y_title)]
+    y_text = axis_text(y_title, [ys.least, ys.most])
+    drawn = [*_ticks_below(xs, HEIGHT, x_text, TOP + 14, x_ticks), *_ticks_left(ys, y_text)]
     for moment in moments:
         x = xs.at(moment)
         drawn.append(f'<path class="moment" d="M{x:.1f} {TOP + 14}V{HEIGHT - BOTTOM}"/>')
@@ -165,10 +176,10 @@ def plot(
         if filled:
             drawn.append(_area(number, line, xs, ys))
         drawn += _line(number, line, xs, ys, marked=marked)
-    return _svg(alt_text(title, x_title, y_title, [*lines, *earlier.values()]), HEIGHT, drawn)
+    return _svg(alt_text(title, x_text, y_text, [*lines, *earlier.values()]), HEIGHT, drawn)
 
 
-def alt_text(title: str, x_title: str, y_title: str, lines: Sequence[Line]) -> str:
+def alt_text(title: str, x: AxisText, y: AxisText, lines: Sequence[Line]) -> str:
     """The text alternative: the first, last and highest point of each line."""
     told = []
     for line in lines:
@@ -179,43 +190,52 @@ def alt_text(title: str, x_title: str, y_title: str, lines: Sequence[Line]) -> s
         first, last = points[0], points[-1]
         top = max(points, key=lambda point: point.y)
         ends = (
-            f"from {format_short(first.y)} at {format_short(first.x)}"
-            f" to {format_short(last.y)} at {format_short(last.x)}"
+            f"from {y.value(first.y)} at {x.value(first.x)}"
+            f" to {y.value(last.y)} at {x.value(last.x)}"
         )
-        peak = (
-            ""
-            if top in (first, last)
-            else f", at most {format_short(top.y)} at {format_short(top.x)}"
-        )
+        peak = "" if top in (first, last) else f", at most {y.value(top.y)} at {x.value(top.x)}"
         gaps = ", with gaps" if len(points) < len(line.points) else ""
         told.append(f"{line.name}: {ends}{peak}{gaps}")
-    return f"{title}. {y_title}, against {x_title}. {'; '.join(told)}."
+    return f"{title}. {y.title}, against {x.title}. {'; '.join(told)}."
 
 
 def bars(
-    title: str, x_title: str, rows: Sequence[Point], names: Sequence[str], origin: float = 0.0
+    title: str,
+    x_title: str,
+    rows: Sequence[Point],
+    names: Sequence[str],
+    origin: float = 0.0,
+    covers: Sequence[float] = (),
 ) -> str:
     """A plot with a bar for each value and its spread.
 
     Args:
         title: the beginning of the text alternative.
         x_title: the title of the axis, with its unit.
-        rows: `x` is the value, `low` and `high` its spread; `y` is not used.
+        rows: `x` is the value, `low` and `high` its spread; `y` is not used. If `x` is NaN, the
+            row shows its `hint` instead of a bar.
         names: the names of the rows.
         origin: the value at which bars begin. It is 1 for ratios, whose scale is logarithmic, so
             that 0.5 and 2 have the same distance from it.
+        covers: values that the axis includes, so that several plots share a scale.
     """
     height = BAR * len(rows) + BOTTOM + 4
-    values = [origin, *(value for row in rows for value in (row.x, row.low, row.high))]
-    ends = 8.0, WIDTH - 58.0
+    known = [row for row in rows if row.is_known]
+    values = [origin, *covers, *(value for row in known for value in (row.x, row.low, row.high))]
+    ends = 8.0, WIDTH - 76.0
     if origin:
         xs = Scale(_round_down(min(values)), _round_up(max(values) * 1.01), True, *ends)
     else:
         xs = _linear(0.0, max(values), *ends)
-    drawn = [*_ticks_below(xs, height, x_title, 0)]
+    text = axis_text(x_title, [xs.most])
+    drawn = [*_ticks_below(xs, height, text, 0)]
     begin = xs.at(origin)
     for number, (row, name) in enumerate(zip(rows, names, strict=True)):
         y = BAR * number + 16
+        if not row.is_known:
+            words = f'<text class="missing" x="8" y="{y + 15}">{html.escape(row.hint)}</text>'
+            drawn += _bar_name(name, y), words
+            continue
         x = xs.at(row.x)
         drawn.append(
             f'<g class="s0"><title>{html.escape(row.hint)}</title>'
@@ -224,12 +244,13 @@ def bars(
             f'<path class="spread" d="M{xs.at(row.low):.1f} {y + 10}H{xs.at(row.high):.1f}"/>'
             f"{_bar_name(name, y)}"
             f'<text class="value" x="{xs.at(max(row.high, row.x, origin)) + 6:.1f}" y="{y + 14}">'
-            f"{format_short(row.x)}</text></g>"
+            f"{text.value(row.x)}</text></g>"
         )
     told = "; ".join(
-        f"{name}: {format_short(row.x)}" for name, row in zip(names, rows, strict=True)
+        f"{name}: {text.value(row.x) if row.is_known else row.hint}"
+        for name, row in zip(names, rows, strict=True)
     )
-    return _svg(f"{title}. {x_title}. {told}.", height, drawn)
+    return _svg(f"{title}. {text.title}. {told}.", height, drawn)
 
 
 def stacked_bars(
@@ -250,7 +271,8 @@ def stacked_bars(
     """
     height = BAR * len(rows) + BOTTOM + 4
     xs = _linear(0.0, max(map(sum, rows)), 8.0, WIDTH - RIGHT)
-    drawn = [*_ticks_below(xs, height, x_title, 0)]
+    text = axis_text(x_title, [xs.most])
+    drawn = [*_ticks_below(xs, height, text, 0)]
     for place, (row, name) in enumerate(zip(rows, names, strict=True)):
         y = BAR * place + 16
         drawn.append(_bar_name(name, y))
@@ -258,12 +280,12 @@ def stacked_bars(
         for number, (part, length) in enumerate(zip(parts, row, strict=True)):
             begin, end = end, end + length
             drawn.append(
-                f'<g class="s{number}"><title>{html.escape(part)}: {format_short(length)}</title>'
+                f'<g class="s{number}"><title>{html.escape(part)}: {text.value(length)}</title>'
                 f'<rect class="fill bar" x="{xs.at(begin):.1f}" y="{y + 5}" height="10"'
                 f' width="{max(xs.at(end) - xs.at(begin), 1):.1f}"/></g>'
             )
     told = f"{', then '.join(parts)}. {'; '.join(names)}"
-    return _svg(f"{title}. {x_title}. {told}.", height, drawn)
+    return _svg(f"{title}. {text.title}. {told}.", height, drawn)
 
 
 def legend_mark(number: int, *, marked: bool = True, faint: bool = False) -> str:
@@ -289,25 +311,40 @@ def _svg(told: str, height: int, drawn: Sequence[str]) -> str:
     )
 
 
-def _ticks_left(ys: Scale, y_title: str) -> Iterator[str]:
+def _ticks_left(ys: Scale, text: AxisText) -> Iterator[str]:
     for value in ticks(ys):
         y = ys.at(value)
         yield f'<path class="grid" d="M{LEFT} {y:.1f}H{WIDTH - RIGHT}"/>'
-        yield f'<text class="end" x="{LEFT - 6}" y="{y + 4:.1f}">{format_short(value)}</text>'
-    yield f'<text class="title" x="4" y="{TOP + 1}">{html.escape(y_title)}</text>'
+        yield f'<text class="end" x="{LEFT - 6}" y="{y + 4:.1f}">{text.tick(value)}</text>'
+    yield f'<text class="title" x="4" y="{TOP + 1}">{html.escape(text.title)}</text>'
 
 
 def _ticks_below(
-    xs: Scale, height: int, title: str, top: int, values: Sequence[float] = ()
+    xs: Scale, height: int, text: AxisText, top: int, values: Sequence[float] = ()
 ) -> Iterator[str]:
     taken = -math.inf
     for value in values or ticks(xs):
-        x, words = xs.at(value), format_short(value)
+        x, words = xs.at(value), text.tick(value)
         yield f'<path class="grid" d="M{x:.1f} {top}V{height - BOTTOM}"/>'
-        if x - 4 * len(words) > taken:
-            yield f'<text class="middle" x="{x:.1f}" y="{height - BOTTOM + 16}">{words}</text>'
+        if text.categories:  # unlike a number, a name that is left out cannot be inferred
+            # Names that would overlap alternate between two lines, and then shrink.
+            room = (
+                (xs.end - xs.begin)
+                / len(values)
+                / (LETTER_WIDTH * max(1, *map(len, text.categories)))
+            )
+            lines = 1 if room >= 10 else 2
+            style = f' style="font-size: {min(lines * room, 10.5):.1f}px"' * (room < 14)
+            yield _tick_label(words, x, height - BOTTOM + 14 + 11 * (round(value) % lines), style)
+        elif x - 4 * len(words) > taken:
+            yield _tick_label(words, x, height - BOTTOM + 16)
             taken = x + 4 * len(words)
-    yield (f'<text class="title end" x="{xs.end:.0f}" y="{height - 8}">{html.escape(title)}</text>')
+    title = html.escape(text.title)
+    yield f'<text class="title end" x="{xs.end:.0f}" y="{height - 8}">{title}</text>'
+
+
+def _tick_label(words: str, x: float, y: int, style: str = "") -> str:
+    return f'<text class="middle" x="{x:.1f}" y="{y}"{style}>{html.escape(words)}</text>'
 
 
 def _line(number: int, line: Line, xs: Scale, ys: Scale, *, marked: bool) -> Iterator[str]:

@@ -32,6 +32,7 @@ PLOTS = (
 @media (min-width: 600px) { figure text { font-size: 12px } }
 figure text.title, figure text.name, figure text.value { fill: var(--ink) }
 figure text.value { font-weight: 650 }
+figure text.missing { fill: var(--bad); font-style: italic }
 .end { text-anchor: end } .middle { text-anchor: middle }
 .grid { stroke: var(--rule); fill: none }
 .moment { stroke: var(--bad); stroke-width: 1.5; stroke-dasharray: 5 4; fill: none }

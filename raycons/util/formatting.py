@@ -80,6 +80,17 @@ def format_short(value: float) -> str:
     return f"{value:.3g}"
 
 
+def format_duration(time_ms: float) -> str:
+    """A time with its unit, which is seconds from one second on.
+
+    >>> format_duration(20.44), format_duration(999.7), format_duration(1800)
+    ('20.4 ms', '1 s', '1.8 s')
+    """
+    if round(abs(time_ms)) < 1000:
+        return f"{format_number(time_ms)} ms"
+    return f"{format_number(time_ms / 1000)} s"
+
+
 def format_bytes(count: float) -> str:
     """A number of bytes, with a suitable unit.
 

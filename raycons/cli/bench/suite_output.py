@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 
 from rich.console import Group, RenderableType
 from rich.table import Table
 
-from raycons.cli.output import stderr
+from raycons.cli.output import Text, stderr
 from raycons.lab.bench.suite.progress import STEP, ShowStep, progress_bar
-from raycons.lab.bench.suite.records import Result
+from raycons.lab.bench.suite.records import Result, Violation
 from raycons.lab.bench.suite.statistics import POOLED_FAMILIES
 from raycons.lab.bench.suite.summary import SuiteSummary
-from raycons.lab.report.formatting import figure_text
+from raycons.lab.report.formatting import figure_text, reaches_seconds
 from raycons.lab.report.loading import read
 from raycons.lab.report.lower_bounds import bound_notes
 from raycons.lab.report.searches import THROUGHPUT, at_common_rate, common_rate_text, is_search
+from raycons.lab.report.violations import mark, violation_notes, violations
 
 COLUMNS = {"operations_per_second": "operations/s", "p50_ms": "p50 ms", "p99_ms": "p99 ms"}
 ELECTION_COLUMNS = {"p50_ms": "failover p50 ms", "max_ms": "failover max ms"}
@@ -62,24 +63,28 @@ def render_summary(summary: SuiteSummary) -> RenderableType:
         for case in summary.cases
         if case.problem
     ]
-    violations = [f"{one.case.name}: {one.violation.label}" for one in results if one.violation]
     groups = (
         (others, COLUMNS, "median"),
         (searches, search_columns, "median"),
         (elections, ELECTION_COLUMNS, "all trials"),
     )
-    tables = (_table(cases, columns, title) for cases, columns, title in groups if cases)
-    return Group(*tables, *bound_notes(results), *violations, *failures)
+    broken = violations(results)
+    tables = (_table(cases, columns, title, broken) for cases, columns, title in groups if cases)
+    return Group(*tables, *bound_notes(results), *map(Text, [*violation_notes(results), *failures]))
 
 
-def _table(results: list[Result], columns: dict[str, str], title: str) -> Table:
+def _table(
+    results: list[Result], columns: dict[str, str], title: str, broken: Mapping[str, Violation]
+) -> Table:
     repeated = any(len(result.rounds) > 1 for result in results)
     table = Table(
         title=f"{title} (range of the rounds)" if repeated else None, title_justify="left"
     )
     table.add_column("case", overflow="fold")
-    for column in columns.values():
-        table.add_column(column, justify="right")
+    is_long = {name: reaches_seconds(results, name) for name in columns}
+    for name, column in columns.items():
+        table.add_column(column.replace(" ms", "") if is_long[name] else column, justify="right")
     for result in results:
-        table.add_row(result.case.name, *(figure_text(result, name) or "-" for name in columns))
+        cells = (figure_text(result, name, with_unit=is_long[name]) or "-" for name in columns)
+        table.add_row(result.case.name + mark(result.case, broken), *cells)
     return table

@@ -65,16 +65,27 @@ def command(
 ) -> int:
     """Write a suite's results as a web page.
 
-    A Markdown summary is written next to it.
+    A Markdown summary is written next to it. DIRECTORY can also be the folder of a sweep, a
+    .raycons file with a saved experiment, or a folder with such files.
     """
-    from raycons.lab.report import write
+    from raycons.cli.tools.report_experiments import experiment_files, read_experiments
+    from raycons.lab.report.writing import write, write_experiments
 
     if fail_if_worse and against is None:
         raise click.UsageError("--fail-if-worse needs --against")
     if tolerance is not None and not fail_if_worse:
         raise click.UsageError("--tolerance needs --fail-if-worse")
-    written = write(directory, against, out or directory / "report.html")
-    for problem in written.problems:
+    beside_file = directory.parent / f"{directory.stem}-report.html"
+    page = out or (beside_file if directory.is_file() else directory / "report.html")
+    if not (files := experiment_files(directory)):
+        written = write(directory, against, page)
+    elif against is None:
+        written = write_experiments(read_experiments(files), directory, page)
+    else:
+        raise click.UsageError(
+            f"--against compares sweeps or suites, but {files[0]} is an experiment"
+        )
+    for problem in (*written.problems, *written.violations):
         note(problem)
     tolerance = TOLERANCE_PERCENT if tolerance is None else tolerance
     worse = written.regressions(tolerance) if fail_if_worse else None

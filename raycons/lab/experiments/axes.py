@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from raycons.charts.plot import Scale, scale, ticks
-from raycons.util.formatting import format_short
+from raycons.util.formatting import format_duration, format_short
 
 WIDTH = 42  # pixels, left of the plots
 TICK_SPACING = 13  # pixels
@@ -39,7 +39,16 @@ def latency_axis(latencies_ms: Sequence[float], height: int) -> Scale:
     return Scale(least, scale([high / 1e3, high], 0, height).most, True, 0, height)
 
 
-def draw(axis: Scale, base: int) -> Iterator[str]:
+def latency_label(latency_ms: float) -> str:
+    """A tick on an axis in milliseconds.
+
+    >>> latency_label(500), latency_label(2000)
+    ('500', '2 s')
+    """
+    return format_duration(latency_ms).removesuffix(" ms")
+
+
+def draw(axis: Scale, base: int, label: Callable[[float], str] = format_short) -> Iterator[str]:
     """The grid lines and their labels, upward from `base`."""
     levels = ticks(axis)
     if axis.is_log and axis.at(2 * axis.least) < TICK_SPACING:
@@ -51,5 +60,5 @@ def draw(axis: Scale, base: int) -> Iterator[str]:
             yield (
                 f'<line class="level" x1="-3" x2="100%" y1="{y:.1f}" y2="{y:.1f}"/>'
                 f'<text class="soft" x="-6" y="{y + 4:.1f}" text-anchor="end">'
-                f"{format_short(level)}</text>"
+                f"{label(level)}</text>"
             )

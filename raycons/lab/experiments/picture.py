@@ -237,7 +237,7 @@ def _latency(
     yield _bars(failing, Scale(0, 1, False, 0, PLOT), "failed", y)
     yield _bars([max(each, default=0.0) for each in bins], axis, "slowest", y)
     yield _bars([median(each or [0.0]) for each in bins], axis, "median", y)
-    yield from axes.draw(axis, y + PLOT_ROW) if any(bins) else ()
+    yield from axes.draw(axis, y + PLOT_ROW, axes.latency_label) if any(bins) else ()
 
 
 def _idle_bands(idle: Iterable[Period], scale: TimeScale, y: int) -> Iterator[str]:

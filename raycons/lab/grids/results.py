@@ -13,10 +13,12 @@ import numpy as np
 from raycons.lab.bench.harness.job_files import keep_for_download
 from raycons.lab.bench.suite.records import Family, ResultStore, Round, Samples
 from raycons.lab.report.headlines import completeness
+from raycons.lab.report.labeling import labeled
 from raycons.lab.report.loading import read
 from raycons.lab.report.page import notebook_view
 from raycons.lab.report.rows import Row, case_columns, rate_columns, round_rows
 from raycons.lab.report.sections import failures_table
+from raycons.lab.report.violations import violations
 from raycons.lab.report.writing import Report, write
 
 # The column for a family's samples, if they are not latencies; None: they are not durations.
@@ -41,7 +43,7 @@ class Results:
     @property
     def failures(self) -> list[str]:
         """Explanations of why cases could not be measured."""
-        return failures_table([one for one in self._reading.results if not one.outcome])
+        return failures_table(labeled(self._reading).results)
 
     def to_pandas(self) -> Any:
         """Return a DataFrame with one row per combination and round.
@@ -63,8 +65,9 @@ class Results:
         It also includes the parameters and `round`.
         """
         pandas, records = _pandas(), ResultStore(self.path)
+        broken = violations(self._reading.results)
         rounds = [
-            (case_columns(result.case) | {"round": int(number)} | rate, column, part_s)
+            (case_columns(result.case, broken) | {"round": int(number)} | rate, column, part_s)
             for result in self._reading.results
             if (column := SAMPLE_COLUMNS.get(result.case.family, "latency_ms"))
             for number, times_s in records.samples(result.case.name).items()

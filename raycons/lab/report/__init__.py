@@ -1,4 +1,4 @@
-"""The results of a benchmark suite, as one web page and a summary in Markdown.
+"""The results of a suite, a sweep or an experiment, as one web page and a summary in Markdown.
 
 `loading`, `archive` and `writing` use files; the rest is pure: records in, text out.
 """

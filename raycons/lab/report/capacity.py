@@ -12,11 +12,11 @@ from raycons.charts.plot import Point
 from raycons.lab.bench.suite.records import AUTO, Case, Result
 from raycons.lab.bench.suite.statistics import is_sustained
 from raycons.lab.report.curves import line_pictures
-from raycons.lab.report.formatting import format_parameter, heading, title_text
+from raycons.lab.report.formatting import format_parameter, title_text
 from raycons.lab.report.lower_bounds import bound_mark
 from raycons.lab.report.parts import Picture
 from raycons.lab.report.searches import THROUGHPUT, highest_rate, sustains
-from raycons.util.formatting import format_number
+from raycons.util.formatting import format_duration, format_number
 
 OFFERED = "offered_per_second"
 
@@ -91,8 +91,8 @@ def _points(curve: Curve, figure: str) -> Iterator[Point]:
         if figure in load.figures:
             values = [one[figure] for one in load.rounds if figure in one]
             x, y = load.figures[THROUGHPUT], load.figures[figure]
-            latency = bound_mark(figure, load.rounds) + format_number(y)
-            hint = f"{load.label}: {format_number(x)}/s, {heading(figure)} {latency}"
+            latency = bound_mark(figure, load.rounds) + format_duration(y)
+            hint = f"{load.label}: {format_number(x)}/s, {title_text(figure)} {latency}"
             yield Point(x, y, min(values), max(values), hint)
 
 

@@ -6,10 +6,10 @@ import statistics
 from collections.abc import Iterator, Sequence
 
 from raycons.lab.bench.suite.records import NodeUse, Result
-from raycons.lab.report.formatting import with_spread
+from raycons.lab.report.formatting import listed, member_name, with_spread
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.parts import Table
-from raycons.lab.report.searches import is_search
+from raycons.lab.report.searches import THROUGHPUT, is_search
 from raycons.util.formatting import format_bytes, format_number
 
 MAX_OTHER_LOAD_PERCENT = 25.0  # Ray and the kernel alone take about 10 % of two cores
@@ -25,34 +25,32 @@ SETTINGS = {
     "keys": "{} keys",
     "heartbeat_ms": "a heartbeat every {} ms",
 }
+NODE_THROUGHPUT = (
+    "Throughput compares implementations more than algorithms. The built-in protocols batch their"
+    " operations and have their own client. A Node uses the same kind of sockets, but handles one"
+    " request at a time unless its code batches them."
+)
 
 
 def distortions(reading: LoadedSuite) -> list[str]:
-    """Warnings about too few cores and other load, for the top of the report."""
+    """A warning about the load of other programs, for the top of the report."""
+    facts = [] if reading.is_simulated else [*_other_load(reading)]
+    return [f"Other load: {fact}. Repeat the run on idle hosts." for fact in facts]
+
+
+def caveats(reading: LoadedSuite) -> list[str]:
+    """Notes on shared cores and on the throughput of a `Node`, for the top of the report."""
     if reading.is_simulated:
         return []
-    nodes = _nodes(reading)
-    if not nodes:
-        return list(_estimated_distortions(reading))
-    crowded: dict[str, list[str]] = {}  # hosts by fact
-    disturbed = []
-    for uses in nodes:
-        host, cores, most = uses[0].host, uses[0].cores, max(use.processes for use in uses)
-        if most > cores:
-            crowded.setdefault(f"up to {most} processes shared {cores:g} cores", []).append(host)
-        busy = sum(use.other_load_percent > MAX_OTHER_LOAD_PERCENT for use in uses)
-        if busy > MAX_DISTURBED_SHARE * len(uses):
-            disturbed.append((busy, len(uses), host))
-    facts = [
-        f"{fact} on {hosts[0] if len({*hosts}) == 1 else f'{len({*hosts})} hosts'}"
-        for fact, hosts in crowded.items()
-    ]
-    worst = [
-        f"other programs used more than {MAX_OTHER_LOAD_PERCENT:g} % of the cores of {host} in"
-        f" {busy} of {total} measurements{', and of other hosts too' * (len(disturbed) > 1)}"
-        for busy, total, host in sorted(disturbed)[-1:]
-    ]
-    return [*_too_few_cores(facts), *_other_load(worst)]
+    notes = []
+    if facts := "; ".join(_shared_cores(reading)):
+        notes.append(
+            f"{facts[0].upper()}{facts[1:]}, so larger clusters look slower than they would with a"
+            " core for each process."
+        )
+    if any(one.case.is_node and one.values(THROUGHPUT) for one in reading.results):
+        notes.append(NODE_THROUGHPUT)
+    return notes
 
 
 def round_settings(results: Sequence[Result]) -> list[str]:
@@ -60,7 +58,9 @@ def round_settings(results: Sequence[Result]) -> list[str]:
     parts = []
     for name, words in SETTINGS.items():
         if values := sorted({one.settings[name] for one in results if name in one.settings}):
-            part = words.format(" or ".join(f"{value:,g}" for value in values))
+            part = words.format(listed((f"{value:,g}" for value in values), "or"))
+            if name == "heartbeat_ms" and any(one.case.is_node for one in results):
+                part += " in the built-in protocols"
             if name == "seconds" and any(map(is_search, results)):
                 part += " per rate"
             parts.append(part.removesuffix("s") if part in ("1 faults", "1 keys") else part)
@@ -82,7 +82,7 @@ def store_disks(reading: LoadedSuite) -> dict[str, float]:
         for result in reading.results
         if result.case.parameters.get("storage") != "memory"
         and result.case.family != "simulated-election"
-        and not result.case.is_simulated
+        and not (result.case.is_simulated or result.case.is_node)
     ]
     found: dict[str, float] = {}
     for uses in _nodes(reading._replace(results=results)):
@@ -100,9 +100,19 @@ def leaders(result: Result) -> str:
     if not (has_matrix or "leader" in given or any(one.leader_changed for one in result.rounds)):
         return ""
     names = [
-        f"{one.leader}{' (replaced)' * one.leader_changed}" for one in result.rounds if one.leader
+        member_name(result.case, one.leader) + " (replaced)" * one.leader_changed
+        for one in result.rounds
+        if one.leader
     ]
     return ", ".join(names if len({*names}) > 1 else names[:1])
+
+
+def leader_cells(results: Sequence[Result]) -> list[str]:
+    """The `leaders` for a column; all are empty if they only repeat the parameter `leader`."""
+    cells = [*map(leaders, results)]
+    chosen = [str(result.case.parameters.get("leader")) for result in results]
+    is_news = any(cell and cell != name for cell, name in zip(cells, chosen, strict=True))
+    return cells if is_news else [""] * len(cells)
 
 
 def network_rtt_ms(reading: LoadedSuite) -> float | None:
@@ -168,30 +178,38 @@ def _nodes(reading: LoadedSuite) -> list[list[NodeUse]]:
     return [nodes[key] for key in sorted(nodes)]
 
 
-def _estimated_distortions(reading: LoadedSuite) -> Iterator[str]:
-    """The same warnings from the description of the host, for rounds without nodes."""
-    sizes = [one.case.parameters.get("replicas") for one in reading.results if one.rounds]
-    most = max((size for size in sizes if isinstance(size, int)), default=0)
-    if reading.suite is None or not most:
-        return
-    host = reading.suite.environment
-    if host.machines == 1 and most >= host.cores:
-        yield from _too_few_cores([f"{most} members and their clients shared {host.cores} cores"])
-    if host.load_average > host.cores / 2:
-        yield from _other_load([f"the load average was {host.load_average:g} before the start"])
+def _shared_cores(reading: LoadedSuite) -> Iterator[str]:
+    crowded: dict[str, set[str]] = {}  # hosts by fact
+    for uses in (nodes := _nodes(reading)):
+        host, cores, most = uses[0].host, uses[0].cores, max(use.processes for use in uses)
+        if most > cores:
+            crowded.setdefault(f"up to {most} processes shared {cores:g} cores", set()).add(host)
+    for fact, hosts in crowded.items():
+        yield f"{fact} on {min(hosts) if len(hosts) == 1 else f'{len(hosts)} hosts'}"
+    if not nodes and reading.suite is not None:  # the description of the host must do
+        sizes = [one.case.parameters.get("replicas") for one in reading.results if one.rounds]
+        most = max((size for size in sizes if isinstance(size, int)), default=0)
+        known = reading.suite.environment
+        if known.machines == 1 and most >= known.cores:
+            yield f"{most} members and their clients shared {known.cores} cores"
 
 
-def _too_few_cores(facts: Sequence[str]) -> Iterator[str]:
-    if facts:
+def _other_load(reading: LoadedSuite) -> Iterator[str]:
+    disturbed = []
+    for uses in (nodes := _nodes(reading)):
+        busy = sum(use.other_load_percent > MAX_OTHER_LOAD_PERCENT for use in uses)
+        if busy > MAX_DISTURBED_SHARE * len(uses):
+            disturbed.append((busy, len(uses), uses[0].host))
+    for busy, total, host in sorted(disturbed)[-1:]:
         yield (
-            f"Too few cores: {'; '.join(dict.fromkeys(facts))}. Larger clusters look slower than"
-            " they would with a core for each member and client process."
+            f"other programs used more than {MAX_OTHER_LOAD_PERCENT:g} % of the cores of {host} in"
+            f" {busy} of {total} measurements{', and of other hosts too' * (len(disturbed) > 1)}"
         )
-
-
-def _other_load(facts: Sequence[str]) -> Iterator[str]:
-    if facts:
-        yield f"Other load: {'; '.join(dict.fromkeys(facts))}. Repeat the run on idle hosts."
+    has_members = any(one.rounds and "replicas" in one.case.parameters for one in reading.results)
+    if not nodes and has_members and reading.suite is not None:
+        known = reading.suite.environment
+        if known.load_average > known.cores / 2:
+            yield f"the load average was {known.load_average:g} before the start"
 
 
 def _range(counts: Sequence[int]) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
@@ -16,16 +17,21 @@ from raycons.lab.report.formatting import (
     format_figure,
     format_parameter,
     heading,
+    outcome_notes,
+    sentences,
+    split_unit,
     title_text,
 )
 from raycons.lab.report.lower_bounds import AT_LEAST, is_lower_bound
 from raycons.lab.report.noise import figure_spread
 from raycons.lab.report.parts import LegendEntry, Picture
 from raycons.lab.report.searches import THROUGHPUT, common_rate_text
-from raycons.util.formatting import format_short
+from raycons.lab.report.violations import SEPARATE_ROLES
+from raycons.util.formatting import format_duration, format_short
 
 CDF_STEPS = 120  # the points of a line; more would be invisible
 MAX_BARS = 12  # in a picture
+MAX_MIXED_LINES = 4  # of several protocols in one picture, unless each has only one
 
 
 class ParameterSweep(NamedTuple):
@@ -85,6 +91,22 @@ def panels(cases: Sequence[Case], without: str = "", limit: int = MAX_SERIES) ->
     return dealt
 
 
+def line_panels(
+    cases: Sequence[Case], without: str = "", max_mixed: int = MAX_MIXED_LINES
+) -> list[list[int]]:
+    """As `panels`, but with a picture for each protocol where their lines would hide each other."""
+    subjects: dict[str, list[int]] = {}
+    for number, case in enumerate(cases):
+        subjects.setdefault(case.subject, []).append(number)
+    if len(cases) <= max(len(subjects), max_mixed):
+        return panels(cases, without) if cases else []
+    return [
+        [part[number] for number in panel]
+        for part in subjects.values()
+        for panel in panels([cases[number] for number in part], without)
+    ]
+
+
 def plot_by_parameter(results: Sequence[Result], along: str, figure: str) -> Iterator[Picture]:
     """A figure over a parameter, with one line for each group of otherwise equal cases."""
     lines, drawn = [], []
@@ -92,10 +114,11 @@ def plot_by_parameter(results: Sequence[Result], along: str, figure: str) -> Ite
         points = [parameter_point(result, along, figure) for result in sweep.results]
         lines.append((sweep.case, points))
         drawn += sweep.results
+    on_axis = [result for result in results if along in result.case.parameters]
     is_failover = any(result.case.family == "election" for result in drawn)
     title = f"{'failover' if is_failover else title_text(figure)} against {title_text(along)}"
-    for picture in line_pictures(title, along, figure, lines, along):
-        yield picture._replace(note=picture.note + rate_suffix(drawn, figure))
+    for picture in line_pictures(title, along, figure, lines, along, results=on_axis):
+        yield picture._replace(note=sentences(picture.note, rate_note(drawn, figure)))
 
 
 def parameter_point(result: Result, along: str, figure: str) -> Point:
@@ -114,7 +137,7 @@ def distributions(
     lines, earlier = (_cumulative(results, each) for each in (samples, earlier_samples or {}))
     title = "distribution of failover times"
     yield from line_pictures(
-        title, "time_ms", "trials_percent", lines, marked=False, earlier=earlier
+        title, "time_ms", "trials_percent", lines, marked=False, earlier=earlier, results=results
     )
 
 
@@ -157,17 +180,22 @@ def varying_only(results: Sequence[Result], varied: Collection[str]) -> list[Res
 
 def bar_chart(results: Sequence[Result], figure: str, title: str) -> Iterator[Picture]:
     """One bar for each case, for cases without a common numeric parameter."""
-    whole = [result for result in results if result.values(figure)]
+    whole = [result for result in results if result.values(figure) or result.outcome]
     cases = [result.case for result in whole]
+    highest = [figure_spread(result, figure).max for result in whole if not result.outcome]
     for panel in panels(cases, limit=MAX_BARS) if cases else ():
         common, names = common_and_distinct([cases[number] for number in panel])
-        rows = []
-        for number in panel:
-            x = figure_spread(whole[number], figure)
-            rows.append(Point(x.median, 0, x.min, x.max, median_text(figure, whole[number])))
+        rows = [_bar(whole[number], figure) for number in panel]
         names = [name + _bound_suffix([row]) for name, row in zip(names, rows, strict=True)]
-        note = common + rate_suffix([whole[number] for number in panel], figure)
-        yield Picture(title, bars(title, heading(figure), rows, names), note=note)
+        note = sentences(common, rate_note([whole[number] for number in panel], figure))
+        yield Picture(title, bars(title, heading(figure), rows, names, covers=highest), note=note)
+
+
+def _bar(result: Result, figure: str) -> Point:
+    if result.outcome:
+        return Point(math.nan, 0, math.nan, math.nan, result.outcome)
+    x = figure_spread(result, figure)
+    return Point(x.median, 0, x.min, x.max, median_text(figure, result))
 
 
 def pooled_samples(rounds: Mapping[str, Samples]) -> Samples:
@@ -180,6 +208,9 @@ def pooled_samples(rounds: Mapping[str, Samples]) -> Samples:
 def median_text(figure: str, result: Result) -> str:
     """A figure's median in words."""
     mark = AT_LEAST * is_lower_bound(result, figure)
+    if split_unit(figure)[1] == "ms":
+        name = heading(figure).removesuffix(", ms")
+        return f"{name} {mark}{format_duration(result.value(figure))}"
     return f"{heading(figure)} {mark}{format_figure(figure, result.value(figure))}"
 
 
@@ -192,37 +223,63 @@ def line_pictures(
     *,
     marked: bool = True,
     earlier: Sequence[tuple[Case, Sequence[Point]]] = (),
+    results: Sequence[Result] = (),
+    max_mixed: int = MAX_MIXED_LINES,
 ) -> Iterator[Picture]:
-    """Draw a line for each case, and its `earlier` one, in as many pictures as they need."""
+    """Draw a line for each case, and its `earlier` one, in pictures that share their scales.
+
+    The notes name those `results` that have an outcome instead of a point.
+    """
     cases = [case for case, _ in lines]
+    subjects = {case.subject for case in cases}
     old = {case.identity: points for case, points in earlier}
-    for panel in panels(cases, without) if cases else ():
+    every = [point for _, points in lines for point in points if point.is_known]
+    for place, panel in enumerate(line_panels(cases, without, max_mixed)):
         common, names = common_and_distinct([cases[number] for number in panel], without)
         drawn = [
             Line(name, lines[number][1], old.get(cases[number].identity, ()))
             for name, number in zip(names, panel, strict=True)
         ]
-        values = {point.x for line in drawn for point in line.points} if x == without else set()
-        svg = plot(title, heading(x), heading(y), drawn, marked=marked, x_ticks=sorted(values))
-        keys = [
-            LegendEntry(line.name + _bound_suffix(line.points), legend_mark(n, marked=marked))
-            for n, line in enumerate(drawn)
-        ]
-        keys += [
-            LegendEntry(
-                line.earlier_name + _bound_suffix(line.earlier),
-                legend_mark(n, marked=marked, faint=True),
-            )
-            for n, line in enumerate(drawn)
-            if line.earlier
-        ]
-        yield Picture(_capitalize(title), svg, keys, common)
+        own, own_title = {cases[number].subject for number in panel}, _capitalize(title)
+        if len(own) == 1 < len(subjects):
+            [subject] = own
+            own_title = f"{subject}: {title}"
+            common = common.removeprefix(subject.removesuffix(SEPARATE_ROLES)).removeprefix(", ")
+        if place == 0:  # it also speaks for the protocols without any line
+            own |= {result.case.subject for result in results} - subjects
+        svg = plot(
+            own_title,
+            heading(x),
+            heading(y),
+            drawn,
+            marked=marked,
+            x_ticks=sorted({point.x for point in every}) if x == without else (),
+            x_covers=[point.x for point in every],
+            y_covers=[value for point in every for value in (point.y, point.low, point.high)],
+        )
+        note = sentences(common, outcome_notes([it for it in results if it.case.subject in own]))
+        yield Picture(own_title, svg, _legend(drawn, marked=marked), note)
 
 
-def rate_suffix(results: Sequence[Result], figure: str) -> str:
-    """The end of a note, with the rate at which searches measured this figure."""
+def _legend(lines: Sequence[Line], *, marked: bool) -> list[LegendEntry]:
+    keys = [
+        LegendEntry(line.name + _bound_suffix(line.points), legend_mark(n, marked=marked))
+        for n, line in enumerate(lines)
+    ]
+    return keys + [
+        LegendEntry(
+            line.earlier_name + _bound_suffix(line.earlier),
+            legend_mark(n, marked=marked, faint=True),
+        )
+        for n, line in enumerate(lines)
+        if line.earlier
+    ]
+
+
+def rate_note(results: Sequence[Result], figure: str) -> str:
+    """A sentence with the rate at which searches measured this figure; "" without searches."""
     rate = common_rate_text(results)
-    return f"; searches are compared {rate}" if rate and figure != THROUGHPUT else ""
+    return f"Searches are compared {rate}." if rate and figure != THROUGHPUT else ""
 
 
 def _bound_suffix(points: Sequence[Point]) -> str:

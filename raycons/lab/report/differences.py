@@ -6,14 +6,16 @@ Two cases are compared only if they are equal on all other axes. `paired` has th
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import product
 from typing import NamedTuple
 
 from raycons.lab.bench.suite.records import Result
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.lower_bounds import are_comparable
-from raycons.lab.report.overview import Column, Row, axes, compared, coordinates
+from raycons.lab.report.overview import ANY, Column, Row, axes, compared, coordinates
 from raycons.lab.report.paired import MARGIN, MIN_PAIRS, are_interleaved, direction, paired_values
 from raycons.lab.report.searches import THROUGHPUT, common_rate_text, is_search
+from raycons.lab.report.violations import MARK
 from raycons.util.formatting import format_number
 
 METHOD = (
@@ -25,6 +27,7 @@ METHOD = (
 BEYOND, WITHIN = "Exceeds the noise", "Within the noise"
 UNKNOWN = f"Noise unknown, with fewer than {MIN_PAIRS} rounds"
 APART = "Noise unknown, because the rounds did not alternate"
+MISSING = "Not compared"
 
 
 class Difference(NamedTuple):
@@ -38,18 +41,27 @@ def differences(reading: LoadedSuite) -> list[Difference]:
     """Compare each value of each axis with the first one."""
     rows, columns = compared(reading)
     pairs: dict[str, list[tuple[Row, Row]]] = {}
-    for change, first, other in _pairs(
-        [row for row in rows if any(r.rounds for r in row.values())]
-    ):
-        pairs.setdefault(change, []).append((first, other))
+    measured = [row for row in rows if any(it.rounds or it.outcome for it in row.values())]
+    for change, first, other in _pairs(measured):
+        pairs.setdefault(_with_mark(change, first), []).append((first, other))
     found = [Difference(change, _effects(alike, columns)) for change, alike in pairs.items()]
     faults = [column for column in columns if column.fault]
     for column in faults[1:]:
         old, new = faults[0].fault, column.fault
-        alike = [({new: row[old]}, row) for row in rows if old in row]
-        effects = _effects(alike, [column._replace(head="failover")])
-        found.append(Difference(f"fault {old} → {new}", effects))
+        pairs = {}
+        for row in (row for row in rows if old in row):
+            change = _with_mark(f"fault {old} → {new}", row)
+            pairs.setdefault(change, []).append(({new: row[old]}, row))
+        failover = [column._replace(head="failover")]
+        found += [Difference(change, _effects(alike, failover)) for change, alike in pairs.items()]
     return [one for one in found if one.effects]
+
+
+def _with_mark(change: str, row: Row) -> str:
+    """A broken protocol gets its own line, so that no range includes its numbers unmarked."""
+    subject = next(iter(row.values())).case.subject
+    is_hidden = MARK.search(subject) and not change.startswith("protocol ")
+    return f"{change}, for {subject}" if is_hidden else change
 
 
 def _pairs(rows: Sequence[Row]) -> Iterator[tuple[str, Row, Row]]:
@@ -58,26 +70,32 @@ def _pairs(rows: Sequence[Row]) -> Iterator[tuple[str, Row, Row]]:
     for axis in swept:
         firsts: dict[tuple[str, ...], int] = {}
         for number, place in enumerate(places):
-            first = firsts.setdefault(tuple(place[name] for name in swept if name != axis), number)
-            if first != number:
-                pairs.append((first, number))
+            others = (swept[it] if place[it] == ANY else [place[it]] for it in swept if it != axis)
+            if place[axis] != ANY:
+                alike = (firsts.setdefault(key, number) for key in product(*others))
+                pairs += [(first, number) for first in alike if first != number]
     # Where combinations are impossible, a case can differ from all others on several axes.
     paired = {number for pair in pairs for number in pair}
     pairs += [(0, number) for number in range(1, len(rows)) if number not in paired]
-    for first, other in pairs:
+    for first, other in dict.fromkeys(pairs):
         old, new = places[first], places[other]
-        steps = (f"{axis} {old[axis]} → {new[axis]}" for axis in swept if old[axis] != new[axis])
+        changed = (it for it in swept if old[it] != new[it] and ANY not in (old[it], new[it]))
+        steps = (f"{axis} {old[axis]} → {new[axis]}" for axis in changed)
         yield " and ".join(steps), rows[first], rows[other]
 
 
 def _effects(pairs: Sequence[tuple[Row, Row]], columns: Sequence[Column]) -> list[str]:
-    found: dict[str, list[str]] = {BEYOND: [], WITHIN: [], UNKNOWN: [], APART: []}
+    found: dict[str, list[str]] = {BEYOND: [], WITHIN: [], UNKNOWN: [], APART: [], MISSING: []}
     for column in columns:
         fault, figure = column.fault, column.figure
         judged: dict[tuple[str, str], list[tuple[float, float]]] = {}  # by verdict and rate
+        outcomes: dict[str, None] = {}
         for old, new in (
             (one[fault], two[fault]) for one, two in pairs if fault in one and fault in two
         ):
+            outcomes |= {
+                f"{it.case.subject}: {it.outcome}": None for it in (old, new) if it.outcome
+            }
             if figure != THROUGHPUT and is_search(old) != is_search(new):
                 continue
             if are_comparable(old, new, figure):
@@ -89,6 +107,8 @@ def _effects(pairs: Sequence[tuple[Row, Row]], columns: Sequence[Column]) -> lis
             share = f" (in {len(alike)} of {total} pairs)" if len(alike) < total else ""
             name = f"{column.name} {rate}".rstrip()
             found[verdict].append(f"{name} {_amount(alike)}{share}")
+        if outcomes and figure == "p50_ms":
+            found[MISSING].append(f"{column.name} ({'; '.join(outcomes)})")
     return [f"{verdict}: {', '.join(told)}." for verdict, told in found.items() if told]
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from raycons.lab.bench.suite.records import Result, Samples
+from raycons.lab.report.formatting import stored_case
 from raycons.lab.report.loading import LoadedSuite
 
 
@@ -14,10 +15,10 @@ def matching_results(
     before: Sequence[Result], after: Sequence[Result]
 ) -> Iterator[tuple[Result, Result]]:
     """The earlier and the later result of each case that both runs have."""
-    old = {result.case.identity: result for result in before}
+    old = {stored_case(result.case).identity: result for result in before}
     for result in after:
-        if result.case.identity in old:
-            yield old[result.case.identity], result
+        if (identity := stored_case(result.case).identity) in old:
+            yield old[identity], result
 
 
 class EarlierRun:

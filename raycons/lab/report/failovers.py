@@ -19,9 +19,15 @@ from raycons.lab.report.curves import (
     pooled_samples,
     sweeps,
 )
-from raycons.lab.report.formatting import common_and_distinct, format_parameters
+from raycons.lab.report.formatting import (
+    common_and_distinct,
+    format_parameters,
+    outcome_notes,
+    own_parameters,
+    sentences,
+)
 from raycons.lab.report.parts import LegendEntry, Picture, Table
-from raycons.util.formatting import format_number, format_short
+from raycons.util.formatting import format_duration, format_number
 
 AllSamples = Mapping[str, Mapping[str, Samples]]
 Edges = npt.NDArray[np.floating[Any]]  # the limits of the steps of a histogram
@@ -52,8 +58,9 @@ MIN_OUTAGE_S = 0.005  # the minimum, to avoid a division by zero
 
 def wait_plots(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
     """Pictures of the waits for each fault, and for each election timeout."""
-    timeout = most_common_values(results).get(TIMEOUT)
-    usual = [result for result in results if result.case.parameters.get(TIMEOUT) == timeout]
+    timed = [result for result in results if TIMEOUT not in result.case.inapplicable]
+    timeout = most_common_values(timed).get(TIMEOUT)
+    usual = [it for it in results if it not in timed or it.case.parameters.get(TIMEOUT) == timeout]
     for panel in panels([result.case for result in usual], limit=MAX_BARS):
         yield from _phases([usual[number] for number in panel])
     yield from distributions(usual, samples)
@@ -65,18 +72,27 @@ def wait_plots(results: Sequence[Result], samples: AllSamples) -> Iterator[Pictu
 
 def percentiles(results: Sequence[Result], samples: AllSamples) -> Iterator[Table]:
     """The duration of the trials of all rounds, with the percentiles that their number allows."""
-    pooled = [result for result in results if result.pooled]
-    if not pooled:
+    pooled = [result for result in results if result.pooled or result.outcome]
+    if not any(result.pooled for result in pooled):
         return
+    is_long = any(round(result.pooled.get("max_ms", 0)) >= 1000 for result in pooled)
+
+    def cell(result: Result, name: str) -> str:
+        if name not in result.pooled:
+            return result.outcome if name != "trials" else ""
+        return (format_duration if is_long and name != "trials" else format_number)(
+            result.pooled[name]
+        )
+
     common, labels = common_and_distinct([result.case for result in pooled])
     names = [name for name in STATISTICS if any(name in result.pooled for result in pooled)]
     rows = [
-        [label, *(format_number(one.pooled[name]) if name in one.pooled else "" for name in names)]
+        [label, *(cell(one, name) for name in names)]
         for label, one in zip(labels, pooled, strict=True)
     ]
     shared = f"; {common}" if common else ""
     yield Table(
-        f"Percentiles in ms, across the trials of all rounds{shared}",
+        f"Percentiles{'' if is_long else ' in ms'}, across the trials of all rounds{shared}",
         ["case", *(STATISTICS[name] for name in names)],
         rows,
     )
@@ -89,17 +105,24 @@ def _phases(results: Sequence[Result]) -> Iterator[Picture]:
         return
     common, labels = common_and_distinct([result.case for result in split])
     rows = [[result.value(phase) for phase in PHASES] for result in split]
-    names = [
-        f"{label}: {' + '.join(map(format_short, row))} ms"
-        for label, row in zip(labels, rows, strict=True)
-    ]
+    names = [f"{label}: {_sum_text(row)}" for label, row in zip(labels, rows, strict=True)]
     title = "Failover time by phase"
     keys = [
         LegendEntry(name, legend_mark(place, marked=False))
         for place, name in enumerate(PHASES.values())
     ]
-    svg = stacked_bars(title, "ms, medians", rows, names, list(PHASES.values()))
-    yield Picture(title, svg, keys, common)
+    svg = stacked_bars(title, "median time, ms", rows, names, list(PHASES.values()))
+    yield Picture(title, svg, keys, sentences(common, outcome_notes(results)))
+
+
+def _sum_text(times_ms: Sequence[float]) -> str:
+    """Times as a sum.
+
+    >>> _sum_text([20, 9.5, 5]), _sum_text([1130, 442, 5])
+    ('20 + 9.5 + 5 ms', '1.13 s + 442 ms + 5 ms')
+    """
+    text = " + ".join(map(format_duration, times_ms))
+    return text if " s" in text else text.replace(" ms + ", " + ")
 
 
 def timelines(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
@@ -156,4 +179,4 @@ def _timeline(
     points = [Point(float(x), y, y, y) for x, y in zip(edges[:-1], rates, strict=True)]
     line = Line(result.case.subject, points)
     svg = plot(title, x_title, "operations/s", [line], marked=False, moments=moments)
-    return Picture(title, svg, note=format_parameters(result.case.parameters))
+    return Picture(title, svg, note=format_parameters(own_parameters(result.case)))

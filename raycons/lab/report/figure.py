@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from raycons.charts.plot import Line, Point, legend_mark, plot
 from raycons.charts.saving import save_picture
@@ -15,12 +16,16 @@ from raycons.lab.report.standalone import standalone_svg
 class Figure:
     """A line plot with a title and a legend. A notebook displays it as a picture.
 
+    An axis whose title has the unit "ms" shows seconds if it reaches one.
+
     Args:
         title: the title above the plot.
         x_title: the title of the x axis, with its unit.
         y_title: the title of the y axis, with its unit.
-        lines: up to eight lines: their names, each with a list of points (x, y). If y is NaN or
-            None, the line has a gap.
+        lines: up to eight lines: their names, each with a list of points (x, y), or with a
+            pandas Series. If y is NaN or None, the line has a gap. If x is text, such as a region,
+            the axis lists these names, and each point has a marker. A DataFrame has a line per
+            column.
         marked: whether to draw a marker at each point.
         moments: positions on the x axis to mark with a vertical line.
         from_zero: whether the y axis begins at zero; if not, wide ranges use a logarithmic scale.
@@ -31,20 +36,31 @@ class Figure:
         title: str,
         x_title: str,
         y_title: str,
-        lines: Mapping[str, Sequence[tuple[float, float | None]]],
+        lines: Mapping[str, Sequence[tuple[float | str, float | None]]],
         *,
         marked: bool = False,
         moments: Sequence[float] = (),
         from_zero: bool = False,
     ) -> None:
         self.title = title
+        pairs = {name: _pairs(lines[name]) for name in lines}
+        xs = [x for points in pairs.values() for x, _ in points]
+        names = [*dict.fromkeys(map(str, xs))] if any(isinstance(x, str) for x in xs) else []
+        marked = marked or bool(names)
         self._legend = [
             LegendEntry(str(name), legend_mark(number, marked=marked))
             for number, name in enumerate(lines)
         ]
-        drawn = [Line(name, [_point(x, y) for x, y in lines[name]]) for name in lines]
+        drawn = [Line(name, _points(points, names)) for name, points in pairs.items()]
         self._plot = plot(
-            title, x_title, y_title, drawn, marked=marked, moments=moments, from_zero=from_zero
+            title,
+            x_title,
+            y_title,
+            drawn,
+            marked=marked,
+            moments=moments,
+            from_zero=from_zero,
+            categories=names,
         )
 
     def svg(self) -> str:
@@ -60,6 +76,16 @@ class Figure:
 
     def _repr_svg_(self) -> str:
         return self.svg()
+
+
+def _pairs(line: Any) -> list[tuple[Any, float | None]]:
+    return list(line.items() if hasattr(line, "items") else line)
+
+
+def _points(pairs: Sequence[tuple[Any, float | None]], names: Sequence[str]) -> list[Point]:
+    if not names:
+        return [_point(x, y) for x, y in pairs]
+    return sorted(_point(names.index(str(x)), y) for x, y in pairs)
 
 
 def _point(x: float, y: float | None) -> Point:

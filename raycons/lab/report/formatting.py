@@ -5,7 +5,7 @@ Figures and parameters carry their unit at the end of their name: p50_ms, value_
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -13,7 +13,8 @@ from raycons.lab.bench.suite.records import AUTO, PER_CLIENT, PER_PROCESS, Case,
 from raycons.lab.report.lower_bounds import AT_LEAST, is_lower_bound
 from raycons.lab.report.noise import Spread, figure_spread, spread
 from raycons.lab.report.searches import THROUGHPUT, common_rate_text
-from raycons.util.formatting import format_bytes, format_number
+from raycons.lab.report.violations import SEPARATE_ROLES
+from raycons.util.formatting import format_bytes, format_duration, format_number
 
 Value = str | int | float
 
@@ -50,6 +51,8 @@ TITLE_NAMES = {
     "p99_joining_ms": "p99 latency while a member joins",
     "join_s": "time until a new member votes",
     "restart_s": "member restart time",
+    "pre_vote": "pre-vote",
+    "raft": "Raft settings",
 }
 # parameters that are shown without their names, because the values are clear
 UNLABELLED = (
@@ -61,6 +64,44 @@ SINGULARS = {"processes": "process", "proxies": "proxy"}
 IMPLIED = ("protocol", "read_share")
 ROLES = ("proposers", "acceptors", "replicas", "proxies")  # in the order of --roles
 MORE_IS_BETTER = {"/s": True, "µs": False, "ms": False, "s": False, "bytes": False, "%": False}
+
+
+class LabeledCase(Case, frozen=True, kw_only=True):
+    """A case in the words of a report; see `labeling`."""
+
+    stored: Case
+    shared: Mapping[str, Value]  # with all other cases of the run to which they apply
+
+
+def stored_case(case: Case) -> Case:
+    """A case as its file has it."""
+    return case.stored if isinstance(case, LabeledCase) else case
+
+
+def shared_parameters(case: Case) -> Mapping[str, Value]:
+    """The parameters that a report states once for all cases."""
+    return case.shared if isinstance(case, LabeledCase) else {}
+
+
+def own_parameters(case: Case) -> dict[str, Value]:
+    """The parameters that a caption or a label must state."""
+    shared = shared_parameters(case)
+    return {name: value for name, value in case.parameters.items() if name not in shared}
+
+
+def member_name(case: Case, member: int) -> str:
+    """The label of a member, such as its region, or else its number."""
+    return case.labels[member - 1] if 0 < member <= len(case.labels) else str(member)
+
+
+def listed(words: Iterable[str], conjunction: str = "and") -> str:
+    """Several items in a sentence.
+
+    >>> listed("abc"), listed("ab", "or"), listed("a")
+    ('a, b and c', 'a or b', 'a')
+    """
+    *others, last = words
+    return f"{', '.join(others)} {conjunction} {last}" if others else last
 
 
 def split_unit(name: str) -> tuple[str, str]:
@@ -109,18 +150,37 @@ def with_spread(name: str, values: Sequence[float]) -> str:
     return _spread_text(name, spread(values)) if values else ""
 
 
-def figure_text(result: Result, name: str) -> str:
-    """A figure with the range of its rounds; "" if it was not measured."""
+def figure_text(result: Result, name: str, *, with_unit: bool = False) -> str:
+    """A figure with the range of its rounds, or else the outcome of its case, if it has one.
+
+    A time in milliseconds can be written `with_unit`, which is seconds from one second on.
+    """
     if not result.values(name):
-        return ""
+        return result.outcome
     if name == THROUGHPUT and all(taken.confirmed_rate == 0 for taken in result.rounds):
         return "no rate"
-    return AT_LEAST * is_lower_bound(result, name) + _spread_text(name, figure_spread(result, name))
+    text = _spread_text(name, figure_spread(result, name), with_unit=with_unit)
+    return AT_LEAST * is_lower_bound(result, name) + text
 
 
-def cell_text(result: Result, name: str) -> str:
-    """A figure beside a throughput, with its own rate if it was measured at another one."""
-    text, rate = figure_text(result, name), common_rate_text([result])
+def reaches_seconds(results: Iterable[Result], name: str) -> bool:
+    """Whether a figure is in milliseconds, and one of its values is a second or more."""
+    values = (one for it in results if it.values(name) for one in figure_spread(it, name))
+    return split_unit(name)[1] == "ms" and any(round(value) >= 1000 for value in values)
+
+
+def figure_column(head: str, results: Sequence[Result | None], name: str) -> tuple[str, list[str]]:
+    """The head and the cells of a figure. If times reach a second, each has its own unit."""
+    with_unit = reaches_seconds(filter(None, results), name)
+    cells = ["" if it is None else _cell_text(it, name, with_unit=with_unit) for it in results]
+    return head.removesuffix(", ms") if with_unit else head, cells
+
+
+def _cell_text(result: Result, name: str, *, with_unit: bool) -> str:
+    if result.problem and not (result.rounds or result.outcome):
+        return "not measured" if result.absent else "failed"
+    text, rate = figure_text(result, name, with_unit=with_unit), common_rate_text([result])
+    # Beside a throughput, a figure names its own rate if it was measured at another one.
     return f"{text} {rate}" if text and rate and name != THROUGHPUT else text
 
 
@@ -130,9 +190,15 @@ def roles_text(parameters: Mapping[str, Value]) -> str:
     return ",".join(str(parameters[name]) for name in ROLES) if has_roles else ""
 
 
-def _spread_text(name: str, values: Spread) -> str:
-    middle, least, most = (format_figure(name, value) for value in values)
-    return middle if least == most else f"{middle} ({least} to {most})"
+def _spread_text(name: str, values: Spread, *, with_unit: bool = False) -> str:
+    middle, least, most = (
+        format_duration(value) if with_unit else format_figure(name, value) for value in values
+    )
+    if least == most:
+        return middle
+    if with_unit and least.split()[1] == most.split()[1]:
+        least = least.split()[0]
+    return f"{middle} ({least} to {most})"
 
 
 def format_parameter(name: str, value: Value) -> str:
@@ -144,6 +210,8 @@ def format_parameter(name: str, value: Value) -> str:
     'value 1 KiB'
     >>> format_parameter("storage", "disk"), format_parameter("timeout_ms", "12-24")
     ('disk', 'timeout 12-24 ms')
+    >>> format_parameter("election_timeout_ms", 1250), format_parameter("heartbeat_ms", "default")
+    ('election timeout 1.25 s', 'default heartbeat')
     """
     words, unit = split_unit(name)
     if name in UNLABELLED:
@@ -153,7 +221,11 @@ def format_parameter(name: str, value: Value) -> str:
     if name == "rtt_ms":  # on top of the network's own, which `conditions` reports
         if not value:
             return "no added delay"
-        words = "added rtt"
+        words, unit = "added rtt", "" if isinstance(value, str) else unit
+    if name in ("pre_vote", "raft"):
+        words = title_text(name)
+    if value == "default":
+        return f"default {words}"
     if name == "max_p99_ms":
         words = "p99 within"
     if value == 1 and name in SINGULARS:
@@ -166,6 +238,8 @@ def format_parameter(name: str, value: Value) -> str:
         return f"{format_number(value)} {words.removesuffix('s') if value == 1 else words}"
     if unit == "bytes":
         return f"{words} {format_bytes(value)}"
+    if unit == "ms" and value >= 1000:
+        return f"{words} {value / 1000:g} s"
     shown = f"{value:,}" if isinstance(value, int) else format_number(value)
     return f"{words} {shown}{'' if unit == '/s' else ' '}{unit}".rstrip()
 
@@ -177,6 +251,8 @@ def format_parameters(values: Mapping[str, Value]) -> str:
 
 def common_and_distinct(cases: Sequence[Case], without: str = "") -> tuple[str, list[str]]:
     """The common properties of all cases, and for each case those that distinguish it.
+
+    Both leave out what the whole run shares.
 
     Args:
         cases: at least one.
@@ -196,19 +272,44 @@ def common_and_distinct(cases: Sequence[Case], without: str = "") -> tuple[str, 
         own = {k: v for k, v in case.parameters.items() if k not in common and k != without}
         told = format_parameters(own)
         labels.append(_join_nonempty("" if one_subject and told else case.subject, told))
-    subject = "" if cases[0].subject in labels or not one_subject else cases[0].subject
+    is_stated = cases[0].subject in labels or "protocol" in shared_parameters(cases[0])
+    subject = cases[0].subject if one_subject and not is_stated else ""
     return _join_nonempty(subject, format_parameters(common)), labels
 
 
+def outcome_notes(results: Sequence[Result]) -> str:
+    """Sentences on the cases that have an outcome instead of numbers, and so no line or bar."""
+    labels = common_and_distinct([result.case for result in results])[1] if results else []
+    alike: dict[str, list[tuple[str, str]]] = {}
+    for label, result in zip(labels, results, strict=True):
+        alike.setdefault(result.case.subject, []).append((label, result.outcome))
+    notes = []
+    for subject, cases in alike.items():
+        is_uniform = len({outcome for _, outcome in cases}) == 1
+        notes += [(subject, cases[0][1])] if is_uniform else cases
+    return " ".join(f"{label}: {outcome}." for label, outcome in notes if outcome)
+
+
+def sentences(*parts: str) -> str:
+    """Join the parts of a caption, of which the first needs no period if it is alone.
+
+    >>> sentences("kill", "", "Bars span the rounds."), sentences("kill", ""), sentences("", "A.")
+    ('kill. Bars span the rounds.', 'kill', 'A.')
+    """
+    *others, last = [*filter(None, parts)] or [""]
+    return " ".join([*(f"{part.removesuffix('.')}." for part in others), last])
+
+
 def _with_roles_together(case: Case, without: str, *, as_one: bool) -> Case:
-    """List separate roles in order, or `as_one` parameter beside clusters that have none."""
+    """Keep a case's own parameters, with roles in order, or `as_one` if others have none."""
+    own = own_parameters(case)
     if not roles_text(case.parameters):
-        return case
-    roles = {name: case.parameters[name] for name in ROLES if name != without}
-    others = {name: value for name, value in case.parameters.items() if name not in ROLES}
+        return replace(case, parameters=own)
+    roles = {name: own[name] for name in ROLES if name in own and name != without}
+    others = {name: value for name, value in own.items() if name not in ROLES}
     if as_one:
         roles = {"roles": format_parameters(roles)}
-    subject = case.subject.removesuffix(" with separate roles")
+    subject = case.subject.removesuffix(SEPARATE_ROLES)
     return replace(case, subject=subject, parameters=roles | others)
 
 

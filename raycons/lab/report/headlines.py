@@ -9,12 +9,12 @@ from raycons.lab.bench.options import PROFILES
 from raycons.lab.bench.suite.records import PER_CLIENT, CheckResult, Family, Result
 from raycons.lab.report.curves import varying_only
 from raycons.lab.report.failovers import TIMEOUT
-from raycons.lab.report.formatting import format_parameter, format_parameters
+from raycons.lab.report.formatting import format_parameter, format_parameters, own_parameters
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.lower_bounds import AT_LEAST, is_lower_bound
 from raycons.lab.report.peers import OWN_PREFIX, Ratio, ratios
 from raycons.lab.report.searches import THROUGHPUT
-from raycons.util.formatting import format_number, format_short
+from raycons.util.formatting import format_duration, format_number, format_short
 
 VARIED = ("clients", "operation", "read_share")  # loads of the headlines may differ in these
 
@@ -54,18 +54,20 @@ def common_parameters(results: Sequence[Result]) -> str:
     if not loads:
         return ""
     case = loads[0].case
-    common = {name: value for name, value in case.parameters.items() if name not in VARIED}
-    return f"The other results are for {case.subject}: {format_parameters(common)}."
+    common = {name: value for name, value in own_parameters(case).items() if name not in VARIED}
+    words = ": ".join(filter(None, [case.subject, format_parameters(common)]))
+    return f"The other results are for {words}."
 
 
 def completeness(reading: LoadedSuite) -> str:
     """How much of the plan was measured, with all rounds."""
     if reading.suite is None:
-        measured = sum(bool(result.rounds) for result in reading.results)
+        measured = sum(bool(result.rounds or result.outcome) for result in reading.results)
         return f"{measured} cases were measured; the full plan is unknown."
     planned = reading.suite.rounds
     taken = {result.case.name: len(result.rounds) for result in reading.results}
     missing = {name for name, rounds in planned.items() if taken.get(name, 0) < rounds}
+    missing -= {result.case.name for result in reading.results if result.outcome}
     if not missing:
         return f"All {len(planned)} planned cases were measured."
     if missing <= {result.case.name for result in reading.results if result.problem}:
@@ -100,7 +102,7 @@ def _load_headlines(results: Sequence[Result]) -> Iterator[Headline]:
         if timed:
             least = min(timed, key=lambda result: result.value("p50_ms"))
             mark = AT_LEAST * is_lower_bound(least, "p50_ms")
-            figure = f"{mark}{format_number(least.value('p50_ms'))} ms"
+            figure = mark + format_duration(least.value("p50_ms"))
             yield Headline(figure, f"median {operation} latency{clients_suffix(least)}")
 
 
@@ -111,7 +113,7 @@ def clients_suffix(result: Result) -> str:
         return ""
     words = format_parameter("clients", clients)
     connections = result.case.parameters.get("connections")
-    if clients == 1 or connections is None:
+    if clients == 1 or connections is None or result.case.is_node:
         return f", with {words}"
     kind = "independent" if connections in (PER_CLIENT, clients) else "batching"
     return f", with {words.replace('clients', f'{kind} clients')}"
@@ -128,7 +130,7 @@ def _fault_headlines(results: Sequence[Result]) -> Iterator[Headline]:
         if result.values("p50_ms"):
             fault = result.case.parameters.get("fault", "unknown")
             yield Headline(
-                f"{format_number(result.value('p50_ms'))} ms",
+                format_duration(result.value("p50_ms")),
                 f"median failover; fault: {fault}{_timeout_suffix(result)}",
             )
 
@@ -140,7 +142,7 @@ def _election_headlines(results: Sequence[Result]) -> Iterator[Headline]:
     ]
     if ours:
         least = min(ours, key=lambda result: result.value("p50_ms"))
-        figure = f"{format_number(least.value('p50_ms'))} ms"
+        figure = format_duration(least.value("p50_ms"))
         told = format_parameters(least.case.parameters)
         yield Headline(figure, f"median of the fastest simulated elections: {told}")
 

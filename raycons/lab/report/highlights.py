@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raycons.charts.plot import MAX_SERIES
 from raycons.lab.bench.suite.records import Case, Result
 from raycons.lab.report.capacity import Curve, curve_pictures, curves
 from raycons.lab.report.conditions import disks, leaders, round_settings
-from raycons.lab.report.curves import bar_chart, distributions, varying_only
+from raycons.lab.report.curves import bar_chart, distributions, line_panels, varying_only
 from raycons.lab.report.earlier import EarlierRun
 from raycons.lab.report.failovers import MIN_TRIALS
-from raycons.lab.report.formatting import common_and_distinct
+from raycons.lab.report.formatting import common_and_distinct, listed
 from raycons.lab.report.headlines import (
     VARIED,
     Headline,
@@ -32,7 +32,8 @@ from raycons.lab.report.peers import OWN_PREFIX
 from raycons.lab.report.searches import THROUGHPUT, is_search
 from raycons.lab.report.text import SIMULATION
 from raycons.lab.report.trends import trend_pictures, trends
-from raycons.util.formatting import format_number
+from raycons.lab.report.violations import MARK
+from raycons.util.formatting import format_duration, format_number
 
 OTHERS = "Other results"  # the title of `Highlights.others`
 
@@ -57,46 +58,51 @@ def highlights(reading: LoadedSuite, before: LoadedSuite | None = None) -> Highl
     """The best curve of each protocol, and its failover. The charts also show `before`."""
     loads, faults = _loads(reading), _faults(reading)
     found = curves(loads)
-    groups: dict[object, list[Curve]] = {}
+    groups: dict[tuple[str, object], list[Curve]] = {}
     for curve in found:
         groups.setdefault((curve.case.subject, curve.case.parameters.get(BOUND)), []).append(curve)
     best = [max(alike, key=_rank) for alike in groups.values()]
-    cards = [
-        Card(
+    cards = {
+        key: Card(
             _name(curve, found),
             [*light_load(curve, best), _capacity(curve), *_failover(curve.case, reading)],
         )
-        for curve in best
-    ]
+        for key, curve in zip(groups, best, strict=True)
+    }
     subjects = {curve.case.subject for curve in best}
-    for case in (result.case for result in faults):
+    for case in (it.case for it in (*faults, *(one for one in reading.results if one.outcome))):
         if case.subject not in subjects:
             subjects.add(case.subject)
-            cards.append(Card(case.subject, [*_failover(case, reading)]))
+            cards[case.subject, None] = Card(case.subject, [*_failover(case, reading)])
+    for (subject, _), card in cards.items():
+        card.figures.extend(_outcomes(subject, reading))
     earlier = EarlierRun(before, reading)
     pictures = [picture for trend in trends(reading, earlier) for picture in trend_pictures(trend)]
     has_trends = bool(pictures)
     if reading.is_simulated:
         if not has_trends and earlier.of(loads):  # otherwise the comparison has the same chart
-            pictures += islice(_latency_bars(loads, earlier), 1)
+            pictures += islice(_median_bars(loads, earlier, "Median latency"), 1)
+        elif not has_trends and faults and len(best) > 1:  # beside the chart of failovers
+            on_cards = [curve.loads[0].result for curve in best]
+            pictures += islice(bar_chart(on_cards, "p50_ms", "Median latency"), 1)
     elif not has_trends or any(len(curve.loads) > 1 for curve in found):
-        shown = found if len(found) <= MAX_SERIES else best
+        shown = found if _fit_one_picture([curve.case for curve in found]) else best
         pictures += islice(curve_pictures(shown, "p50_ms", curves(earlier.of(loads))), 1)
-    if not has_trends or any(one.pooled.get("trials", 0) >= MIN_TRIALS for one in faults):
+    if further := _shared_faults(reading):
+        pictures += islice(_failover_bars([*faults, *further], earlier), 1)
+    elif not has_trends or any(one.pooled.get("trials", 0) >= MIN_TRIALS for one in faults):
         pictures += islice(distributions(faults, reading.samples, earlier.samples), 1)
-    rest = (
-        [] if reading.is_grid else [*_uncovered(reading, loads, faults + _shared_faults(reading))]
-    )
-    has_bounds = any(AT_LEAST in words for card in cards for one in card.figures for words in one)
+    rest = [] if reading.is_grid else [*_uncovered(reading, loads, faults + further)]
+    has_bounds = any(AT_LEAST in "".join(one) for card in cards.values() for one in card.figures)
     notes = [
         SIMULATION * reading.is_simulated,
         common_parameters(rest),
         NOTE * has_bounds,
-        *round_settings([*loads, *faults]),
+        *(() if reading.is_grid else round_settings([*loads, *faults, *further])),
         *disks(reading),
         completeness(reading),
     ]
-    return Highlights(cards, pictures, headlines(rest), " ".join(filter(None, notes)))
+    return Highlights([*cards.values()], pictures, headlines(rest), " ".join(filter(None, notes)))
 
 
 def _capacity(curve: Curve) -> Headline:
@@ -108,12 +114,27 @@ def _capacity(curve: Curve) -> Headline:
     return Headline(cost, f"messages per commit ({load.label})")
 
 
-def _latency_bars(loads: Sequence[Result], earlier: EarlierRun) -> Iterator[Picture]:
+def _fit_one_picture(cases: Sequence[Case]) -> bool:
+    return len(line_panels(cases)) <= 1
+
+
+def _failover_bars(faults: Sequence[Result], earlier: EarlierRun) -> Iterator[Picture]:
+    """A bar for each protocol and fault. As on the cards, its name stands for its cluster."""
     results = []
-    for result in loads:
+    for result in faults:
+        case = result.case
+        own = {name: value for name, value in case.parameters.items() if name not in CLUSTER}
+        results.append(replace(result, case=replace(case, parameters=own)))
+    kinds = dict.fromkeys(f"a {_fault_name(result)}" for result in faults)
+    return _median_bars(results, earlier, f"Median failover after {listed(kinds, 'or')}")
+
+
+def _median_bars(new: Sequence[Result], earlier: EarlierRun, title: str) -> Iterator[Picture]:
+    results = []
+    for result in new:
         case = replace(result.case, subject=f"{result.case.subject}, earlier run")
         results += [result, *(replace(old, case=case) for old in earlier.of([result]))]
-    return bar_chart(results, "p50_ms", "Median latency")
+    return bar_chart(results, "p50_ms", title)
 
 
 def _uncovered(
@@ -146,7 +167,7 @@ def _loads(reading: LoadedSuite) -> list[Result]:
 def _faults(reading: LoadedSuite) -> list[Result]:
     """All cases of a small grid; otherwise the first of each protocol, with the same fault."""
     faults = [*_measured(reading, "election")]
-    if reading.is_grid and len(faults) <= MAX_SERIES:
+    if reading.is_grid and _fit_one_picture([result.case for result in faults]):
         return faults
     first: dict[str, Result] = {}
     for result in faults:
@@ -171,7 +192,7 @@ def _shared_faults(reading: LoadedSuite) -> list[Result]:
 
 def _measured(reading: LoadedSuite, family: str) -> Iterator[Result]:
     for result in reading.results:
-        if result.case.family == family and result.rounds:
+        if result.case.family == family and (result.rounds or result.outcome):
             subject = result.case.subject.removeprefix(f"{OWN_PREFIX}, ")
             yield replace(result, case=replace(result.case, subject=subject))
 
@@ -180,10 +201,13 @@ def _name(curve: Curve, found: Sequence[Curve]) -> str:
     """The protocol, with what distinguishes this curve from its others."""
     details = [_distinction(curve.case, [one.case for one in found])]
     leader = leaders(curve.peak.result)
-    if leader.isdigit() and "leader" not in details[0]:
+    if (leader.isdigit() or leader in curve.case.labels) and "leader" not in details[0]:
         details.append(f"leader {leader}")
     words = ", ".join(filter(None, details))
-    return f"{curve.case.subject} ({words})" if words else curve.case.subject
+    subject = curve.case.subject
+    if MARK.search(subject):
+        return ", ".join(filter(None, [subject, words]))
+    return f"{subject} ({words})" if words else subject
 
 
 def _distinction(case: Case, cases: Sequence[Case]) -> str:
@@ -193,21 +217,43 @@ def _distinction(case: Case, cases: Sequence[Case]) -> str:
 
 
 def _failover(case: Case, reading: LoadedSuite) -> Iterator[Headline]:
-    """The first fault of the cluster most like that of `case`, and those that all cards share."""
+    """The faults of the cluster most like that of `case`, and those that all cards share."""
     faults = _measured(reading, "election") if reading.is_grid else _faults(reading)
-    own = [one for one in faults if one.case.subject == case.subject and one.values("p50_ms")]
-    if own:
-        result = max(own, key=lambda it: len(it.case.parameters.items() & case.parameters.items()))
-        fault = result.case.parameters.get("fault", "fault")
-        alike = [one.case for one in own if one.case.parameters.get("fault", "fault") == fault]
-        yield _failover_headline(result, _distinction(result.case, alike))
+    by_fault: dict[str, list[Result]] = {}
+    for result in faults:
+        if result.case.subject == case.subject:
+            by_fault.setdefault(_fault_name(result), []).append(result)
+    for alike in by_fault.values():
+        if own := [result for result in alike if result.values("p50_ms")]:
+            result = max(
+                own, key=lambda it: len(it.case.parameters.items() & case.parameters.items())
+            )
+            yield _failover_headline(result, _distinction(result.case, [it.case for it in alike]))
     for result in _shared_faults(reading):
         if result.case.subject == case.subject and result.values("p50_ms"):
             yield _failover_headline(result)
 
 
 def _failover_headline(result: Result, label: str = "") -> Headline:
-    fault = result.case.parameters.get("fault", "fault")
-    words = f"median failover after a {'node failure' if fault == 'node' else fault}"
-    figure = f"{format_number(result.value('p50_ms'))} ms"
+    words = f"median failover after a {_fault_name(result)}"
+    figure = format_duration(result.value("p50_ms"))
     return Headline(figure, f"{words} ({label})" if label else words)
+
+
+def _outcomes(subject: str, reading: LoadedSuite) -> Iterator[Headline]:
+    """What a protocol showed instead of numbers, even if only in cases that its card omits."""
+    groups: dict[str, list[Result]] = {}
+    for result in reading.results:
+        if result.case.subject.removeprefix(f"{OWN_PREFIX}, ") == subject:
+            is_fault = "fault" in result.case.parameters
+            when = f"after a {_fault_name(result)}" if is_fault else "under load"
+            groups.setdefault(when, []).append(result)
+    for when, alike in groups.items():
+        for outcome, count in Counter(it.outcome for it in alike if it.outcome).items():
+            share = f", in {count} of {len(alike)} cases" if count < len(alike) else ""
+            yield Headline(outcome, when + share)
+
+
+def _fault_name(result: Result) -> str:
+    fault = result.case.parameters.get("fault", "fault")
+    return "node failure" if fault == "node" else str(fault)

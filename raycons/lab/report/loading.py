@@ -152,6 +152,8 @@ def _connections(case: Case) -> str | int:
 
 
 def _advice(directory: Path) -> str:
+    if experiments := sorted(directory.glob("*.raycons")):
+        return f"to open the experiment there, name its file: {experiments[0]}"
     return f"run a benchmark first: raycons bench suite --out {directory}"
 
 

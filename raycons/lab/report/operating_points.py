@@ -12,7 +12,7 @@ from raycons.lab.report.formatting import format_parameter
 from raycons.lab.report.headlines import Headline, clients_suffix
 from raycons.lab.report.lower_bounds import bound_mark
 from raycons.lab.report.searches import THROUGHPUT, is_search
-from raycons.util.formatting import format_number
+from raycons.util.formatting import format_duration, format_number
 
 BOUND = "max_p99_ms"
 MAX_GAP = 2  # the ratio of the first rate that was too high to the last one that was not
@@ -93,4 +93,4 @@ def _spread(load: Load) -> str:
 
 def _latency(rounds: Sequence[Mapping[str, float]]) -> str:
     median_ms = median(figures["p50_ms"] for figures in rounds if "p50_ms" in figures)
-    return f"{bound_mark('p50_ms', rounds)}{format_number(median_ms)} ms"
+    return bound_mark("p50_ms", rounds) + format_duration(median_ms)

@@ -8,35 +8,39 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from raycons.lab.bench.suite.records import AUTO, Case, Result
-from raycons.lab.report.conditions import leaders
-from raycons.lab.report.curves import bar_chart, varying_only
+from raycons.lab.report.conditions import leader_cells
+from raycons.lab.report.curves import bar_chart, numeric_parameters, sweeps, varying_only
 from raycons.lab.report.formatting import (
     IMPLIED,
     ROLES,
     Value,
-    cell_text,
     common_and_distinct,
+    figure_column,
     format_parameters,
     heading,
+    own_parameters,
     roles_text,
     split_unit,
     title_text,
 )
 from raycons.lab.report.loading import OLD_MEASURES, LoadedSuite
 from raycons.lab.report.lower_bounds import bound_notes
-from raycons.lab.report.parts import Section, Table
+from raycons.lab.report.parts import Picture, Section, Table
 from raycons.lab.report.peers import OWN_PREFIX
+from raycons.lab.report.pivot import axis_across, pivot_table
 from raycons.lab.report.searches import THROUGHPUT, at_common_rate, common_rate_notes
+from raycons.lab.report.violations import SEPARATE_ROLES
 
 CLUSTER = ("protocol", *ROLES)  # the parameters in which the rows of a profile differ
+ANY = ""  # the coordinate of a row on an axis that does not apply to it
 COSTS = (
     "Messages between members and CPU time are summed over all members, per acknowledged "
-    "operation. They carry over to other hardware better than throughput does. Concurrent "
-    "operations are batched, so there can be fewer messages than operations."
+    "operation. They carry over to other hardware better than throughput does. The built-in "
+    "protocols batch concurrent operations, so there can be fewer messages than operations."
 )
 MESSAGES = (
-    "Messages between members are counted per acknowledged operation. Concurrent operations are "
-    "batched, so there can be fewer messages than operations."
+    "Messages between members are counted per acknowledged operation. The built-in protocols "
+    "batch concurrent operations, so there can be fewer messages than operations."
 )
 
 
@@ -66,23 +70,29 @@ def compared(reading: LoadedSuite) -> tuple[list[Row], list[Column]]:
         column
         for column in _columns(loads, faults)
         if len(cases := [row[column.fault] for row in rows if column.fault in row]) >= least
-        and any(result.values(column.figure) for result in cases)
+        and any(
+            it.values(column.figure) or (it.outcome and column.figure == "p50_ms") for it in cases
+        )
         and not (reading.is_simulated and column.figure == THROUGHPUT)
     ]
     return rows, columns
 
 
 def coordinates(rows: Sequence[Row]) -> list[dict[str, str]]:
-    """The value of each row on each axis, in words."""
+    """The value of each row on each axis, in words, or `ANY`."""
     places, cases = [], [*map(_cluster, rows)]
     is_mixed = not all(roles_text(case.parameters) for case in cases)
     varied = [it for it in ROLES if is_mixed or len({case.parameters[it] for case in cases}) > 1]
     for case in cases:
         roles = {name: case.parameters[name] for name in varied if roles_text(case.parameters)}
         given: dict[str, Value] = {
-            "protocol": case.subject.removesuffix(" with separate roles"),
+            "protocol": case.subject.removesuffix(SEPARATE_ROLES),
+            **{name: ANY for name in case.inapplicable if name != "roles"},
             **{k: v for k, v in case.parameters.items() if k not in (*IMPLIED, *ROLES)},
-            "replicas": case.parameters.get("replicas", "none") if is_mixed else "none",
+            # Among separate roles, replicas are not the size of the cluster.
+            "replicas": ANY
+            if roles_text(case.parameters)
+            else case.parameters.get("replicas", "none"),
             "separate_roles": format_parameters(roles) or "none",
         }
         places.append({title_text(name): _with_unit(name, value) for name, value in given.items()})
@@ -95,7 +105,7 @@ def axes(rows: Sequence[Row]) -> dict[str, list[str]]:
     found: dict[str, dict[str, None]] = {}
     for place in coordinates(rows):
         for name, value in place.items():
-            found.setdefault(name, {})[value] = None
+            found.setdefault(name, {}).update({} if value == ANY else {value: None})
     return {name: list(values) for name, values in found.items() if len(values) > 1}
 
 
@@ -117,31 +127,39 @@ def overview(reading: LoadedSuite) -> list[Section]:
     rows, columns = compared(reading)
     if not columns:
         return []
-    loads, faults = _loads_and_faults(reading)
-    common, labels = common_and_distinct([_cluster(row) for row in rows])
-    if not reading.is_grid:
-        common = "; ".join(filter(None, [common, *_circumstances(loads, faults)]))
-    table = Table(
-        f"By {', '.join(axes(rows)) or 'case'}: median (range of the rounds); {common}",
-        ["case" if reading.is_grid else "cluster", *(column.head for column in columns)],
-        [
-            [label, *(_cell(row.get(column.fault), column.figure) for column in columns)]
-            for label, row in zip(labels, rows, strict=True)
-        ],
-        leads=True,
-    ).with_column("leader", [leaders(next(iter(row.values()))) for row in rows])
-    pictures = [
-        picture
-        for fault, figure, _, title in columns
-        if title
-        for picture in bar_chart([row[fault] for row in rows if fault in row], figure, title)
-    ]
+    loads, _ = _loads_and_faults(reading)
+    across = axis_across([*map(_cluster, rows)]) if reading.is_grid else ""
+    tables = [] if across else [_table(reading, rows, columns)]
+    pictures: list[Picture] = []
+    for fault, figure, head, title in columns:
+        results = [row[fault] for row in rows if fault in row]
+        if across:
+            tables.append(pivot_table(results, figure, head, across))
+        quantities = (name for name in numeric_parameters(results) if name != "leader")
+        # In a large grid, the lines of the highlights say more than dozens of bars.
+        if title and not (across and any(sweeps(results, name) for name in quantities)):
+            pictures += bar_chart(results, figure, title)
     words = [*common_rate_notes(loads), *bound_notes(loads)]
     if any(result.values("messages_per_commit") for result in loads):
         words.append(MESSAGES if reading.is_simulated else COSTS)
     if reading.has_old_measures:
         words.append(OLD_MEASURES)
-    return [Section("comparison", "Comparison", words, pictures, [table])]
+    return [Section("comparison", "Comparison", words, pictures, tables)]
+
+
+def _table(reading: LoadedSuite, rows: Sequence[Row], columns: Sequence[Column]) -> Table:
+    common, labels = common_and_distinct([_cluster(row) for row in rows])
+    more = () if reading.is_grid else _circumstances(*_loads_and_faults(reading))
+    caption = f"By {', '.join(axes(rows)) or 'case'}: median (range of the rounds)"
+    table = Table(
+        "; ".join(filter(None, [caption, common, *more])),
+        ["case" if reading.is_grid else "cluster"],
+        [[label] for label in labels],
+        leads=True,
+    )
+    for fault, figure, head, _ in columns:
+        table = table.with_column(*figure_column(head, [row.get(fault) for row in rows], figure))
+    return table.with_column("leader", leader_cells([next(iter(row.values())) for row in rows]))
 
 
 def _loads_and_faults(reading: LoadedSuite) -> tuple[list[Result], list[Result]]:
@@ -158,8 +176,12 @@ def _loads_and_faults(reading: LoadedSuite) -> tuple[list[Result], list[Result]]
 def _with_unit(name: str, value: Value) -> str:
     if value == AUTO:
         return "highest sustained"
-    number = value if isinstance(value, str) else f"{value:.12g}"
-    return f"{number} {split_unit(name)[1]}".replace(" /s", "/s").rstrip()
+    unit = split_unit(name)[1]
+    if isinstance(value, str):
+        return f"{value} {unit}".rstrip() if value[:1].isdigit() else value
+    if unit == "ms" and value >= 1000:
+        value, unit = value / 1000, "s"
+    return f"{value:.12g} {unit}".replace(" /s", "/s").rstrip()
 
 
 def _columns(loads: Sequence[Result], faults: Sequence[Result]) -> Iterator[Column]:
@@ -168,7 +190,11 @@ def _columns(loads: Sequence[Result], faults: Sequence[Result]) -> Iterator[Colu
     yield Column("", "p99_ms", "p99 latency, ms")
     for fault in dict.fromkeys(map(_fault, faults)):
         yield Column(fault, "p50_ms", f"failover after a {fault}, ms", f"Failover after a {fault}")
-    yield Column("", "messages_per_commit", "messages per commit")
+    # Messages are the only cost that a simulation or a `Node` has.
+    has_chart = any(result.case.is_simulated or result.case.is_node for result in loads)
+    yield Column(
+        "", "messages_per_commit", "messages per commit", "Messages per commit" * has_chart
+    )
     yield Column("", "cpu_per_commit_us", "CPU per commit, µs", "CPU time per commit")
     if any(roles_text(result.case.parameters) for result in loads):
         # Separate roles raise the total, in order to lower these.
@@ -210,14 +236,7 @@ def _fault(result: Result) -> str:
 def _circumstances(loads: Sequence[Result], faults: Sequence[Result]) -> Iterator[str]:
     for what, results in (("load", loads), ("failover", faults)):
         if results:
-            given = results[0].case.parameters
+            given = own_parameters(results[0].case)
             rest = {name: given[name] for name in given if name not in (*CLUSTER, "fault")}
-            yield f"{what}: {format_parameters(rest)}"
-
-
-def _cell(result: Result | None, figure: str) -> str:
-    if result is None:
-        return ""
-    if result.problem and not result.rounds:
-        return "not measured" if result.absent else "failed"
-    return cell_text(result, figure)
+            if words := format_parameters(rest):
+                yield f"{what}: {words}"

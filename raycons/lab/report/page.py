@@ -7,21 +7,31 @@ import html
 import re
 from collections.abc import Iterator, Sequence
 
+from raycons.lab.bench.suite.records import (
+    NEVER_RECOVERED,
+    NO_LEADER,
+    NO_PROGRESS,
+    NO_SUCH_OPERATION,
+)
 from raycons.lab.report.archive import Archive
-from raycons.lab.report.conditions import distortions
+from raycons.lab.report.conditions import caveats, distortions
 from raycons.lab.report.differences import METHOD, differences
+from raycons.lab.report.formatting import sentences
 from raycons.lab.report.headlines import describe_claim
 from raycons.lab.report.highlights import OTHERS, Card, highlights
+from raycons.lab.report.labeling import labeled
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.noise import Significance
 from raycons.lab.report.overview import overview, swept
-from raycons.lab.report.parts import Picture, Section, Table
+from raycons.lab.report.parts import ExperimentReport, Picture, Section, Table
 from raycons.lab.report.regressions import changes, comparison, method_warnings, summarize_changes
 from raycons.lab.report.rows import to_csv
 from raycons.lab.report.sections import failures_table, sections
+from raycons.lab.report.shared_setup import setup, shared_text
 from raycons.lab.report.standalone import standalone_svg
 from raycons.lab.report.style import MAX_COLUMNS, STYLE
 from raycons.lab.report.text import environment, methodology, subtitle
+from raycons.lab.report.violations import MARK, violation_notes
 
 # Prevents loading anything, even by mistake.
 CONTENT_SECURITY_POLICY = "default-src 'none'; style-src 'unsafe-inline'; img-src data:"
@@ -30,6 +40,8 @@ MAX_NARROW_COLUMNS = 3  # a table with more columns does not fit beside a pictur
 NUMERIC = re.compile(
     r"(≥ )?[-+]?[\d.,]+( \w+)?( \(.*\)| %| to \d+)?( at \S+/s)?|failed|no rate|not measured|"
 )
+OUTCOMES = (NEVER_RECOVERED, NO_LEADER, NO_PROGRESS, NO_SUCH_OPERATION)
+BROKEN = "Some protocols gave wrong results:"
 DETAIL = re.compile(r"\(.*\)|at \S+/s")  # of a number: its range, and its rate
 
 
@@ -47,29 +59,47 @@ def page(
         before: another run, to compare with.
         pictures: complete SVG documents, to show below the first charts.
     """
-    parts = sections(reading)
+    stored, reading = reading, labeled(reading)
+    parts, shared = sections(reading), shared_text(reading)
     if before is not None:
         parts.insert(0, comparison(before, reading))
-    title = "raycons benchmark report"
     ends = (("method", "Method"), ("environment", "Environment"), ("data", "Raw data"))
     links = [(part.anchor, part.title) for part in parts] + list(ends)
+    body = [
+        *_opening(reading, before, pictures),
+        '<nav aria-label="Contents"><ul>',
+        *(f'<li><a href="#{anchor}">{_escape(words)}</a></li>' for anchor, words in links),
+        "</ul></nav>",
+        *(line for part in parts for line in _section(part, shared)),
+        *_section(Section("method", "Method", methodology(reading))),
+        *_section(Section("environment", "Environment", [], tables=environment(reading))),
+        *_data(stored, archive),
+    ]
+    return _document("raycons benchmark report", subtitle(reading), "highlights", body)
+
+
+def experiments_page(report: ExperimentReport, source: str) -> str:
+    """The page of the saved experiments in `source`."""
+    body = [
+        *_problems(BROKEN, report.violations),
+        *_problems("Some files could not be read:", report.problems),
+    ]
+    for part in report.sections:
+        body += _section(part._replace(pictures=()), images=part.pictures)
+    return _document(report.title, source, report.sections[0].anchor, body)
+
+
+def _document(title: str, below_title: str, first_anchor: str, body: Sequence[str]) -> str:
     return "\n".join(
         [
             '<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">',
             f'<meta http-equiv="Content-Security-Policy" content="{CONTENT_SECURITY_POLICY}">',
             '<meta name="viewport" content="width=device-width, initial-scale=1">',
             f"<title>{title}</title>\n<style>{STYLE}</style>\n</head>\n<body>",
-            '<a class="skip" href="#highlights">Skip to the highlights</a>',
-            f'<header><h1>{title}</h1><p class="soft">{_escape(subtitle(reading))}</p></header>',
+            f'<a class="skip" href="#{first_anchor}">Skip to the results</a>',
+            f'<header><h1>{title}</h1><p class="soft">{_escape(below_title)}</p></header>',
             "<main>",
-            *_opening(reading, before, pictures),
-            '<nav aria-label="Contents"><ul>',
-            *(f'<li><a href="#{anchor}">{_escape(words)}</a></li>' for anchor, words in links),
-            "</ul></nav>",
-            *(line for part in parts for line in _section(part)),
-            *_section(Section("method", "Method", methodology(reading))),
-            *_section(Section("environment", "Environment", [], tables=environment(reading))),
-            *_data(reading, archive),
+            *body,
             "</main>\n<footer>Written by <code>raycons report</code>.</footer>\n</body>\n</html>\n",
         ]
     )
@@ -77,7 +107,7 @@ def page(
 
 def notebook_view(reading: LoadedSuite) -> str:
     """The highlights and the comparison, for a notebook."""
-    body = "\n".join(_opening(reading, None, ()))
+    body = "\n".join(_opening(labeled(reading), None, ()))
     return framed(f"<!doctype html><style>{STYLE}</style><main>{body}</main>", excerpt(reading))
 
 
@@ -98,12 +128,14 @@ def framed(document: str, substitute: str) -> str:
 
 def excerpt(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
     """The first chart and the main table, in the HTML that an untrusted notebook keeps."""
+    reading = labeled(reading)
     parts = [*overview(reading)] or sections(reading)
     pictures = [
         *highlights(reading, before).pictures,
         *(it for part in parts for it in part.pictures),
     ]
-    lines = [*distortions(reading), *_failures(reading)]
+    lines = [*violation_notes(reading.results), *distortions(reading), *_failures(reading)]
+    lines += filter(None, [*caveats(reading), shared_text(reading)])
     if before is not None:
         lines.append(summarize_changes(changes(before.results, reading.results)))
     shown = [f"<p>{_escape(line)}</p>" for line in lines]
@@ -128,17 +160,20 @@ def _opening(
 ) -> Iterator[str]:
     for warning in (*distortions(reading), *(method_warnings(before, reading) if before else ())):
         yield f'<p class="problems"><strong>Warning.</strong> {_escape(warning)}</p>'
+    yield from _problems(BROKEN, violation_notes(reading.results))
     yield from _problems("Some cases failed:", _failures(reading))
     yield from _problems("Some results could not be read:", reading.problems)
     yield from _problems(
         "Some checks failed:", [claim.claim for claim in reading.claims if not claim.holds]
     )
+    yield from (f'<p class="note caveat">{_escape(note)}</p>' for note in caveats(reading))
     yield from _highlights(reading, before, pictures)
+    yield from (line for part in setup(reading) for line in _section(part))
     if axes := swept(reading):
         yield '<h2 id="axes">Axes</h2><ul>'
         yield from (f"<li>{_escape(axis)}</li>" for axis in axes)
         yield "</ul>"
-    yield from (line for part in overview(reading) for line in _section(part))
+    yield from (line for part in overview(reading) for line in _section(part, shared_text(reading)))
     yield from _differences(reading)
 
 
@@ -162,7 +197,11 @@ def _highlights(
         yield "</p>"
     cards, charts, figures, note = highlights(reading, before)
     yield from ('<div class="cards">', *map(_card, cards), "</div>")
-    yield from ('<div class="parts">', *map(_picture, charts), "</div>")
+    yield from (
+        '<div class="parts">',
+        *(_picture(it, shared_text(reading)) for it in charts),
+        "</div>",
+    )
     if reading.claims:
         yield '<ul class="claims">'
         for claim in reading.claims:
@@ -176,9 +215,9 @@ def _highlights(
 
 
 def _card(card: Card) -> str:
-    lines = (f"<p><b>{_escape(one.figure)}</b> {_escape(one.words)}</p>" for one in card.figures)
+    lines = (f"<p><b>{_marked(one.figure)}</b> {_escape(one.words)}</p>" for one in card.figures)
     text = re.sub(r"(?<=\d) (?=m?s\b)", "&nbsp;", "".join(lines))  # a number stays with its unit
-    return f"<div><h3>{_escape(card.name)}</h3>{text}</div>"
+    return f"<div><h3>{_marked(card.name)}</h3>{text}</div>"
 
 
 def _differences(reading: LoadedSuite) -> Iterator[str]:
@@ -186,31 +225,34 @@ def _differences(reading: LoadedSuite) -> Iterator[str]:
         yield '<h2 id="differences">Differences</h2>'
         yield '<ul class="differences">'
         for change, effects in lines:
-            yield f"<li><strong>{_escape(change)}</strong>"
+            yield f"<li><strong>{_marked(change)}</strong>"
             yield from (f"<div>{_escape(effect)}</div>" for effect in effects)
             yield "</li>"
         yield f'</ul><p class="note">{METHOD}</p>'
 
 
-def _section(section: Section) -> Iterator[str]:
+def _section(section: Section, shared: str = "", images: Sequence[Picture] = ()) -> Iterator[str]:
     anchor = section.anchor
     yield f'<section id="{anchor}" aria-labelledby="{anchor}-title">'
-    yield f'<h2 id="{anchor}-title">{_escape(section.title)}</h2>'
+    yield f'<h2 id="{anchor}-title">{_marked(section.title)}</h2>'
     yield from (_table(table, has_gap=False) for table in section.tables if table.leads)
     yield from (f"<p>{_escape(words)}</p>" for words in section.words)
+    yield from map(_image, images)
     if section.pictures or section.tables:
         yield '<div class="parts">'
-        yield from (_picture(picture) for picture in section.pictures)
+        yield from (_picture(picture, shared) for picture in section.pictures)
         has_gap = len(section.pictures) % 2 == 1
         yield from (_table(table, has_gap=has_gap) for table in section.tables if not table.leads)
         yield "</div>"
     yield "</section>"
 
 
-def _picture(picture: Picture) -> str:
-    keys = "".join(f"<li>{key.mark}{_escape(key.name)}</li>" for key in picture.legend)
+def _picture(picture: Picture, shared: str) -> str:
+    """A chart. Its download leaves the page, so it also states the `shared` setup."""
+    keys = "".join(f"<li>{key.mark}<span>{_marked(key.name)}</span></li>" for key in picture.legend)
+    alone = picture._replace(note=sentences(picture.note, shared))
     legend = f'<ul class="legend">{keys}</ul>' if keys else ""
-    return _figure(picture, picture.svg + legend, _data_uri(standalone_svg(picture)))
+    return _figure(picture, picture.svg + legend, _data_uri(standalone_svg(alone)))
 
 
 def _image(picture: Picture) -> str:
@@ -226,7 +268,7 @@ def _figure(picture: Picture, content: str, address: str) -> str:
         f'<a download="{name}.svg" aria-label="Download SVG: {_escape(picture.title)}"'
         f' href="{address}">Download SVG</a>'
     )
-    caption = f"{download}<h3>{_escape(picture.title)}</h3>{note}"
+    caption = f"{download}<h3>{_marked(picture.title)}</h3>{note}"
     return f"<figure><figcaption>{caption}</figcaption>{content}</figure>"
 
 
@@ -237,7 +279,7 @@ def _data_uri(svg: str) -> str:
 def _table(table: Table, *, has_gap: bool) -> str:
     """A collapsible table; `has_gap` is true if there is room beside the last picture."""
     columns = zip(*table.rows, strict=True)
-    kinds = ["" if all(map(NUMERIC.fullmatch, cells)) else ' class="words"' for cells in columns]
+    kinds = ["" if all(map(_is_figure, cells)) else ' class="words"' for cells in columns]
     heads = "".join(
         f'<th scope="col"{kind}>{_escape(head)}</th>'
         for head, kind in zip(table.heads, kinds, strict=True)
@@ -259,10 +301,14 @@ def _table(table: Table, *, has_gap: bool) -> str:
     )
 
 
+def _is_figure(cell: str) -> bool:
+    return cell in OUTCOMES or bool(NUMERIC.fullmatch(cell))
+
+
 def _row(cells: Sequence[str], heads: Sequence[str], kinds: Sequence[str]) -> str:
-    parts = [f'<th scope="row">{_escape(cells[0])}</th>']
+    parts = [f'<th scope="row">{_marked(cells[0])}</th>']
     for cell, head, kind in zip(cells[1:], heads[1:], kinds[1:], strict=True):
-        text = _escape(cell) if kind else DETAIL.sub(r"<small>\g<0></small>", _escape(cell))
+        text = _escape(cell) if kind else DETAIL.sub(r"<small>\g<0></small>", _marked(cell))
         parts.append(f'<td{kind} data-head="{_escape(head)}">{text}</td>')
     return "".join(parts)
 
@@ -289,6 +335,13 @@ def _data(reading: LoadedSuite, archive: Archive) -> Iterator[str]:
             "that ran the benchmark.</p>"
         )
     yield "</section>"
+
+
+def _marked(words: str) -> str:
+    """Escaped text, in which an outcome or the mark of a broken protocol stands out."""
+    if words in OUTCOMES:
+        return f'<span class="bad">{words}</span>'
+    return MARK.sub(r'<span class="bad">\g<0></span>', _escape(words))
 
 
 def _escape(words: str) -> str:

@@ -46,3 +46,12 @@ class Section(NamedTuple):
     words: Sequence[str]  # paragraphs
     pictures: Sequence[Picture] = ()
     tables: Sequence[Table] = ()
+
+
+class ExperimentReport(NamedTuple):
+    """The content of a report on saved experiments."""
+
+    sections: list[Section]  # one for each experiment; its pictures are complete SVG documents
+    violations: list[str]
+    problems: list[str]  # the files that are unreadable
+    title: str = "raycons experiment report"

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from raycons.lab.bench.suite.records import Case, Environment, Result
 from raycons.lab.report.conditions import leaders, store_disks
 from raycons.lab.report.earlier import matching_results
@@ -14,6 +16,8 @@ from raycons.lab.report.formatting import (
     figure_text,
     format_parameter,
     heading,
+    outcome_notes,
+    reaches_seconds,
     split_unit,
 )
 from raycons.lab.report.loading import OLD_MEASURES, OLD_METHOD, LoadedSuite
@@ -22,6 +26,7 @@ from raycons.lab.report.noise import Significance, compare_rounds
 from raycons.lab.report.parts import Section, Table
 from raycons.lab.report.searches import THROUGHPUT, at_common_rate, common_rate_text, is_search
 from raycons.lab.report.text import subtitle
+from raycons.lab.report.violations import violation_notes
 
 RULE = (
     "A change is reported if both runs have at least three rounds, their ranges do not overlap, "
@@ -113,16 +118,14 @@ def comparison(before: LoadedSuite, after: LoadedSuite) -> Section:
 
 def _table(caption: str, found: Sequence[Change]) -> Table:
     common, labels = common_and_distinct([one.case for one in found])
-    rows = [
-        [
-            label,
-            one.heading,
-            figure_text(one.before, one.figure),
-            figure_text(one.after, one.figure),
-            "" if one.percent is None else f"{one.percent:+.0f} %",
-        ]
-        for label, one in zip(labels, found, strict=True)
-    ]
+    rows = []
+    for label, one in zip(labels, found, strict=True):
+        is_long = reaches_seconds([one.before, one.after], one.figure)
+        values = (figure_text(it, one.figure, with_unit=is_long) for it in (one.before, one.after))
+        percent = "" if one.percent is None else f"{one.percent:+.0f} %"
+        rows.append(
+            [label, one.heading.replace(", ms", "") if is_long else one.heading, *values, percent]
+        )
     shared = f": all with {common}" if common else ""
     return Table(caption + shared, ["case", "figure", "before", "now", "change"], rows)
 
@@ -137,17 +140,20 @@ def summarize_changes(found: Sequence[Change]) -> str:
 
 
 def method_warnings(before: LoadedSuite, after: LoadedSuite) -> list[str]:
-    """A warning if the same system would get other figures in the two runs."""
+    """Warnings if the earlier run broke safety, or if its method gives other figures."""
+    broken = [f"In the earlier run, {note}" for note in violation_notes(before.results)]
     if before.method is None or after.method is None or before.method == after.method:
-        return []
+        return broken
     warning = "The methods differ, which may explain changes."
     if 1 in (before.method, after.method):
         warning += f" {'The earlier' if before.method == 1 else 'This'} run used {OLD_METHOD}"
-    return [warning]
+    return [*broken, warning]
 
 
 def _omissions(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
     pairs = [*map(at_common_rate, matching_results(before.results, after.results))]
+    if lost := outcome_notes([new for old, new in pairs if old.rounds]):
+        yield f"Some cases had results in the earlier run, but have none now. {lost}"
     if any(is_search(one) and not common_rate_text([one]) for pair in pairs for one in pair):
         yield "Searches that have no rate in common are compared only by their throughput."
     for note in bound_notes(one for pair in pairs for one in pair):
@@ -173,7 +179,7 @@ def _warnings(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
     ):
         yield "The numbers of client processes differ, which may explain changes."
     if any(
-        leaders(old) and leaders(new) and leaders(old) != leaders(new)
+        leaders(old) and leaders(new) and leaders(replace(old, case=new.case)) != leaders(new)
         for old, new in matching_results(before.results, after.results)
     ):
         yield "The leaders differ, which may explain changes."

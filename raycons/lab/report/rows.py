@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import statistics
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from raycons.lab.bench.suite.records import (
     AUTO,
@@ -15,10 +15,12 @@ from raycons.lab.bench.suite.records import (
     RateStep,
     Result,
     Round,
+    Violation,
 )
 from raycons.lab.bench.suite.statistics import POOLED_FAMILIES, is_sustained
 from raycons.lab.report.formatting import Value, roles_text
 from raycons.lab.report.searches import sustains
+from raycons.lab.report.violations import marked_subject, violations
 
 Row = dict[str, Value | None]
 
@@ -29,12 +31,15 @@ FAILOVER_COLUMNS = {"p50_ms": "failover_ms"} | {
 }
 
 
-def case_columns(case: Case) -> Row:
-    """The columns that identify a case. "none" is a string, because `groupby` drops a None."""
+def case_columns(case: Case, broken: Mapping[str, Violation]) -> Row:
+    """The columns that identify a case. "none" is a string, because `groupby` drops a None.
+
+    The `system` of a `broken` node has its mark, so that a legend made from these rows shows it.
+    """
     return {
         "case": case.name,
         "family": case.family,
-        "system": case.subject,
+        "system": marked_subject(case, broken) if case.is_node else case.subject,
         **case.parameters,
         **_load_columns(case),
         **({"pre_vote": False} if "pre_vote" in case.parameters else {}),
@@ -53,9 +58,10 @@ def rate_columns(rate: float | None) -> Row:
 def round_rows(results: Sequence[Result]) -> list[Row]:
     """One row per case, round and rate, including a failed round. All rows have the same keys."""
     rows: list[Row] = []
+    broken = violations(results)
     varied = {name for result in results for name in result.case.parameters}
     for result in results:
-        labels = _omitted_columns(result.case, varied) | case_columns(result.case)
+        labels = _omitted_columns(result.case, varied) | case_columns(result.case, broken)
         if result.violation:
             labels["violation"] = result.violation.invariant
         names = FAILOVER_COLUMNS if result.case.family in POOLED_FAMILIES else {}
@@ -84,7 +90,7 @@ def round_rows(results: Sequence[Result]) -> list[Row]:
             )
         elif result.problem:
             rows.append({**labels, "round": len(result.rounds), "problem": result.problem})
-    first = (name for result in results for name in case_columns(result.case))
+    first = (name for result in results for name in case_columns(result.case, broken))
     empty: Row = dict.fromkeys([*first, *(name for row in rows for name in row), "problem"])
     return [empty | row for row in rows]
 

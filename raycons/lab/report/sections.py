@@ -6,9 +6,9 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from raycons.lab.bench.suite.records import Family, Result
+from raycons.lab.bench.suite.records import Case, Family, Result
 from raycons.lab.report.capacity import curve_pictures, curves, usual_limit
-from raycons.lab.report.conditions import leaders, round_settings
+from raycons.lab.report.conditions import leader_cells, round_settings
 from raycons.lab.report.curves import (
     bar_chart,
     distributions,
@@ -18,10 +18,11 @@ from raycons.lab.report.curves import (
 )
 from raycons.lab.report.failovers import AllSamples, percentiles, timelines, wait_plots
 from raycons.lab.report.formatting import (
-    cell_text,
     common_and_distinct,
+    figure_column,
     format_parameters,
     heading,
+    own_parameters,
 )
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.lower_bounds import LOSSES, bound_notes
@@ -134,7 +135,7 @@ SECTIONS: dict[Family, SectionSpec] = {
     "election": SectionSpec(
         "Elections",
         "How long writes stall after the leader fails. When a process or a Ray node dies, its "
-        "connections close, so the other raycons members notice immediately. They detect a paused "
+        "connections close, so the built-in protocols notice immediately. They detect a paused "
         "or disconnected leader only after the election timeout. The curves show the fraction of "
         "trials that recovered within a given time.",
         wait_plots,
@@ -220,7 +221,9 @@ def sections(reading: LoadedSuite) -> list[Section]:
     for family, part in specs.items():
         results = [result for result in reading.results if result.case.family == family]
         if results:
-            measured = at_common_rate([result for result in results if result.rounds])
+            measured = at_common_rate(
+                [result for result in results if result.rounds or result.outcome]
+            )
             pictures = list(part.draw(measured, reading.samples))
             tables = [*part.tabulate(measured, reading.samples)]
             tables += results_tables(measured)
@@ -228,9 +231,10 @@ def sections(reading: LoadedSuite) -> list[Section]:
             told = [words for name, words in part.figures.items() if name in measured_ones]
             words = [
                 " ".join([part.words, *told]),
-                *round_settings(measured),
+                *(() if reading.is_grid else round_settings(measured)),  # a grid has a setup
                 *common_rate_notes(measured),
                 *bound_notes(measured),
+                *outcome_details(results),
                 *failures_table(
                     [*results, *(not_interleaved(results) if family == "peer" else ())]
                 ),
@@ -262,34 +266,47 @@ def _results_table(title: str, results: Sequence[Result], names: Sequence[str]) 
     promises = {result.case.durable for result in results}
     durable = len(promises) > 1
     common, labels = common_and_distinct([result.case for result in results])
-    heads = ["case", *["durability when acknowledged"] * durable, "rounds", *map(heading, names)]
-    rows = []
-    for label, result in zip(labels, results, strict=True):
-        row = [label, *[result.case.durable] * durable, str(len(result.rounds))]
-        rows.append(row + [cell_text(result, name) for name in names])
+    heads = ["case", *["durability when acknowledged"] * durable, "rounds"]
+    rows = [
+        [label, *[_durability(result.case)] * durable, str(len(result.rounds) or "")]
+        for label, result in zip(labels, results, strict=True)
+    ]
     shared = "".join(f"; {words}" for words in (common, *(() if durable else promises)) if words)
-    return (
-        Table(f"{title}: median (range of the rounds){shared}", heads, rows)
-        .with_column("leader", [*map(leaders, results)])
-        .with_column("limited by", [*map(usual_limit, results)])
-    )
+    table = Table(f"{title}: median (range of the rounds){shared}", heads, rows)
+    for name in names:
+        table = table.with_column(*figure_column(heading(name), results, name))
+    table = table.with_column("leader", leader_cells(results))
+    return table.with_column("limited by", [*map(usual_limit, results)])
+
+
+def _durability(case: Case) -> str:
+    return "depends on its code" if case.is_node else case.durable
 
 
 def failures_table(results: Sequence[Result]) -> list[str]:
     """What could not be measured, and what to do about it; a system's reasons are not repeated."""
+    return _problems([result for result in results if not result.outcome])
+
+
+def outcome_details(results: Sequence[Result]) -> list[str]:
+    """Why cases have an outcome, such as "never recovered", instead of numbers."""
+    return _problems([result for result in results if result.outcome])
+
+
+def _problems(results: Sequence[Result]) -> list[str]:
     shared: dict[tuple[str, str], list[Result]] = {}
     for result in results:
         if result.problem:
             shared.setdefault((result.case.subject, result.problem), []).append(result)
     return [
-        f"{subject}, {_describe_cases(alike)}: {problem}"
+        f"{', '.join(filter(None, [subject, _describe_cases(alike)]))}: {problem}"
         for (subject, problem), alike in shared.items()
     ]
 
 
 def _describe_cases(results: Sequence[Result]) -> str:
     if len(results) == 1:
-        return format_parameters(results[0].case.parameters)
+        return format_parameters(own_parameters(results[0].case))
     return f"{len(results)} cases"
 
 

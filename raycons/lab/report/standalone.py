@@ -20,6 +20,7 @@ RULES = (
     "text { font-size: 10.5px; fill: #5a6475 }",
     ".heading { font-weight: bold; font-size: 13px; fill: #1c2330 }",
     *(f".{kind} {{ fill: #1c2330 }}" for kind in ("title", "name", "value")),
+    ".missing { fill: #b3261e; font-style: italic }",
     ".end { text-anchor: end }",
     ".middle { text-anchor: middle }",
     ".grid { stroke: #dfe3e8; fill: none }",

@@ -22,6 +22,8 @@ a { color: var(--accent) }
 .skip:focus { left: 12px; top: 8px; background: var(--card); padding: 6px 12px }
 .soft, .note { color: var(--soft) }
 .note { font-size: .85rem; margin: 2px 0 0 }
+.caveat { max-width: none }
+.bad { color: var(--bad) }
 nav ul { display: flex; flex-wrap: wrap; gap: 4px 18px; list-style: none; padding: 0;
   margin: 18px 0 }
 nav a { display: inline-block; padding: 4px 0 }
@@ -70,9 +72,14 @@ td small { display: block; color: var(--soft) }
 header p { max-width: 100%; margin: 2px 0; font-size: .9rem }
 #highlights > p { max-width: none; margin: 10px 0 }
 #highlights .parts { align-items: stretch }
+#highlights .parts figure { display: grid; grid-template: subgrid / minmax(0, 1fr);
+  grid-row: span 3; row-gap: 0; align-items: start }
 #highlights figure > svg { max-height: 305px }
 #highlights h2 { margin-top: 12px }
-#axes, #differences, #comparison h2 { margin-top: 24px }
+#setup h2, #axes, #differences, #comparison h2, #run-1 h2 { margin-top: 24px }
+#setup > p { max-width: none }
+#setup .wide { grid-column: auto }
+section > details + details { margin-top: 16px }
 th:first-child, .words { text-align: left; overflow-wrap: anywhere; min-width: 8rem;
   max-width: 24rem }
 th:first-child { padding-left: 0 }

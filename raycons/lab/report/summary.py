@@ -4,30 +4,40 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raycons.lab.report.conditions import distortions
+from raycons.lab.report.conditions import caveats, distortions
 from raycons.lab.report.differences import METHOD, differences
 from raycons.lab.report.headlines import Headline, describe_claim
 from raycons.lab.report.highlights import OTHERS, Card, highlights
+from raycons.lab.report.labeling import labeled
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.overview import overview, swept
-from raycons.lab.report.parts import Section, Table
+from raycons.lab.report.parts import ExperimentReport, Section, Table
 from raycons.lab.report.regressions import comparison, method_warnings
 from raycons.lab.report.sections import sections
+from raycons.lab.report.shared_setup import setup
 from raycons.lab.report.text import environment, methodology, subtitle
+from raycons.lab.report.violations import violation_notes
 
 
 def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
     """The whole text; `before` is another run, to compare with."""
+    reading = labeled(reading)
     parts = sections(reading)
     if before is not None:
         parts.insert(0, comparison(before, reading))
-    warnings = [*distortions(reading), *(method_warnings(before, reading) if before else ())]
+    warnings = [
+        *violation_notes(reading.results),
+        *distortions(reading),
+        *(method_warnings(before, reading) if before else ()),
+    ]
     lines = [
         "# raycons benchmark report",
         "",
         _escape_markdown(subtitle(reading)),
         *(f"\n> **Warning.** {_escape_markdown(one)}" for one in warnings),
+        *(f"\n{_escape_markdown(note)}" for note in caveats(reading)),
         *_highlights(reading),
+        *_sections(setup(reading)),
         *_axes(reading),
         *_sections(overview(reading)),
     ]
@@ -49,6 +59,12 @@ def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
         Section("environment", "Environment", [], tables=environment(reading)),
     ]
     return "\n".join([*lines, *_sections(parts)]) + "\n"
+
+
+def experiments_summary(report: ExperimentReport) -> str:
+    """The text for saved experiments."""
+    problems = (f"\n> **Warning.** {_escape_markdown(one)}" for one in report.problems)
+    return "\n".join([f"# {report.title}", *problems, *_sections(report.sections)]) + "\n"
 
 
 def _highlights(reading: LoadedSuite) -> Iterator[str]:

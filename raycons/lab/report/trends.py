@@ -16,16 +16,17 @@ from raycons.lab.report.curves import (
     numeric_parameters,
     parameter_point,
     pooled_samples,
-    rate_suffix,
+    rate_note,
     sweeps,
 )
 from raycons.lab.report.earlier import EarlierRun
 from raycons.lab.report.failovers import AllSamples
-from raycons.lab.report.formatting import ROLES, title_text
+from raycons.lab.report.formatting import ROLES, listed, sentences, title_text
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.overview import Column, compared
 from raycons.lab.report.parts import Picture
 from raycons.lab.report.searches import THROUGHPUT, at_rate_of
+from raycons.lab.report.violations import protocol_name
 
 MEASURES = (THROUGHPUT, "p50_ms")  # with a fault, the second is the failover time
 SIMULATED_MEASURES = ("p50_ms", "messages_per_commit")
@@ -38,8 +39,9 @@ class Trend(NamedTuple):
     along: str
     measure: str
     lines: list[tuple[Case, list[Point]]]
-    note: str  # continues the list of what the lines have in common
+    note: str  # follows what the lines have in common
     earlier: list[tuple[Case, list[Point]]]  # the same lines in an earlier run
+    results: Sequence[Result]  # including those without a point
 
 
 def trends(reading: LoadedSuite, earlier: EarlierRun) -> Iterator[Trend]:
@@ -56,10 +58,12 @@ def trends(reading: LoadedSuite, earlier: EarlierRun) -> Iterator[Trend]:
 
 
 def trend_pictures(trend: Trend) -> Iterator[Picture]:
-    """Draw a trend, with a tick at each value of its axis."""
-    title, along, measure, lines, note, earlier = trend
-    for picture in line_pictures(title, along, measure, lines, along, earlier=earlier):
-        yield picture._replace(note=picture.note + note)
+    """Draw a trend, with a picture for each protocol if they have several lines."""
+    title, along, measure, lines, note, earlier, results = trend
+    for picture in line_pictures(
+        title, along, measure, lines, along, earlier=earlier, results=results, max_mixed=0
+    ):
+        yield picture._replace(note=sentences(picture.note, note))
 
 
 def _trend(
@@ -69,11 +73,13 @@ def _trend(
     found, note = _lines(measured, along)
     if not found:
         return
-    if len(found) > MAX_SERIES:
-        subjects = [line.case.subject for line in found]
+    subjects = [line.case.subject for line in found]
+    if max(map(subjects.count, subjects)) > MAX_SERIES:
         found = [found[subjects.index(subject)] for subject in dict.fromkeys(subjects)]
     drawn = [result for line in found for result in line.results]
-    note += rate_suffix(drawn, column.figure)
+    notes = [note, rate_note(drawn, column.figure)]
+    if exempt := {protocol_name(it.case): None for it in results if along in it.case.inapplicable}:
+        notes.append(f"This axis does not apply to {listed(exempt, 'or')}.")
     lines = [
         (line.case, [_point(reading.samples, result, along, column) for result in line.results])
         for line in found
@@ -81,9 +87,11 @@ def _trend(
     old = [(line.case, [*_earlier_points(earlier, line, along, column)]) for line in found]
     if any(point.low < point.high for _, points in lines for point in points):
         spread = "middle half of the trials" if column.fault else "range of the rounds"
-        note += f". Points are medians, and bars span the {spread}."
+        notes.append(f"Points are medians, and bars span the {spread}.")
     measure = "failover_ms" if column.fault else column.figure
-    yield Trend(f"{column.name} against {title_text(along)}", along, measure, lines, note, old)
+    on_axis = [result for result in results if along in result.case.parameters]
+    title = f"{column.name} against {title_text(along)}"
+    yield Trend(title, along, measure, lines, sentences(*notes), old, on_axis)
 
 
 def _lines(results: Sequence[Result], along: str) -> tuple[list[ParameterSweep], str]:
@@ -96,7 +104,7 @@ def _lines(results: Sequence[Result], along: str) -> tuple[list[ParameterSweep],
     loose = _without(results, tied)
     if len({(one.case.subject, *one.case.parameters.items()) for one in loose}) < len(loose):
         return [], ""  # a line would have several points at one value
-    return sweeps(loose, along), f"; also varied along the axis: {', '.join(map(title_text, tied))}"
+    return sweeps(loose, along), f"Also varied along the axis: {', '.join(map(title_text, tied))}."
 
 
 def _tied_parameters(results: Sequence[Result], along: str) -> list[str]:

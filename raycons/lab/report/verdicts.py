@@ -94,7 +94,8 @@ def _lost_results(before: LoadedSuite, after: LoadedSuite) -> Iterator[Result]:
     planned = {} if after.suite is None else after.suite.rounds
     for old, new in matching_results(before.results, after.results):
         needed = min(MIN_ROUNDS, len(old.rounds), planned.get(new.case.name, 0))
-        if not new.absent and (len(new.rounds) < needed or (new.problem and not old.problem)):
+        is_lost = len(new.rounds) < needed or (new.problem and not old.problem)
+        if is_lost and (new.outcome or not new.absent):
             yield old
     unmeasured = planned.keys() - {result.case.name for result in after.results}
     yield from (old for old in before.results if old.case.name in unmeasured)

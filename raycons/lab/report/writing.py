@@ -11,10 +11,11 @@ from raycons.errors import BadArgument
 from raycons.lab.bench.options import TOLERANCE_PERCENT
 from raycons.lab.report.archive import pack
 from raycons.lab.report.loading import read
-from raycons.lab.report.page import excerpt, framed, page
-from raycons.lab.report.parts import Picture
-from raycons.lab.report.summary import summary
+from raycons.lab.report.page import excerpt, experiments_page, framed, page
+from raycons.lab.report.parts import ExperimentReport, Picture
+from raycons.lab.report.summary import experiments_summary, summary
 from raycons.lab.report.verdicts import MetricChange, metric_changes, regressions
+from raycons.lab.report.violations import violation_notes
 
 
 class _Files(NamedTuple):
@@ -28,6 +29,8 @@ class Report(_Files):
 
     changes: Sequence[MetricChange] = ()
     """Each metric that an earlier run also has; empty without `against`."""
+    violations: Sequence[str] = ()
+    """An explanation for each protocol that was not linearizable, or broke another promise."""
     _excerpt = ""
 
     def regressions(self, tolerance_percent: float = TOLERANCE_PERCENT) -> list[MetricChange]:
@@ -59,11 +62,29 @@ def write(
 
     Raises BadArgument if a directory has nothing to report, or the files cannot be written.
     """
-    if file.suffix != ".html":
-        raise BadArgument(f"{file}: the report's file name must end in .html")
     reading = read(directory)
     earlier = None if before is None else read(before)
     html, markdown = page(reading, pack(directory), earlier, pictures), summary(reading, earlier)
+    problems = [*reading.problems, *([] if earlier is None else earlier.problems)]
+    report = Report(file, _save(file, html, markdown), problems)
+    report.changes = [] if earlier is None else metric_changes(earlier, reading)
+    report.violations = violation_notes(reading.results)
+    report._excerpt = excerpt(reading, earlier)
+    return report
+
+
+def write_experiments(content: ExperimentReport, source: Path, file: Path) -> Report:
+    """As `write`, for the experiments that were read from `source`."""
+    html, markdown = experiments_page(content, str(source)), experiments_summary(content)
+    report = Report(file, _save(file, html, markdown), content.problems)
+    report.violations = content.violations
+    return report
+
+
+def _save(file: Path, html: str, markdown: str) -> Path:
+    """Write the page and the summary; returns the path of the summary."""
+    if file.suffix != ".html":
+        raise BadArgument(f"{file}: the report's file name must end in .html")
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(html, encoding="utf-8")
@@ -73,11 +94,7 @@ def write(
         raise BadArgument(
             f"{file} cannot be written ({error.strerror}); choose another path"
         ) from error
-    problems = [*reading.problems, *([] if earlier is None else earlier.problems)]
-    report = Report(file, summary_file, problems)
-    report.changes = [] if earlier is None else metric_changes(earlier, reading)
-    report._excerpt = excerpt(reading, earlier)
-    return report
+    return summary_file
 
 
 def _summary_file(page: Path, title: str) -> Path:

@@ -50,6 +50,7 @@ return {
     [e.querySelector("h3").textContent, e.getBoundingClientRect().bottom <= innerHeight]),
   loaded: all("img").map((e) => e.naturalWidth > 0),
   warnings: all(".problems").map((e) => e.textContent.split(":")[0]),
+  notes: all(".caveat").map((e) => e.textContent),
 }"""
 
 
@@ -64,11 +65,12 @@ def test_a_desktop_shows_whole_tables_and_both_charts_without_scrolling(tmp_path
             assert browser.run(LOOK)["wide"] == []
     assert seen["figures"] == [
         ["Median latency against throughput", True],
-        ["Distribution of failover times", True],
+        ["Median failover after a kill or a pause", True],
         ["One election", False],
     ]
     assert seen["loaded"] == [True]
-    assert seen["warnings"] == ["Warning. Too few cores"]
+    assert seen["warnings"] == []
+    assert "processes shared 2 cores" in seen["notes"][0]
 
 
 @pytest.mark.usefixtures("processes")

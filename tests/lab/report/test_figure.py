@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from xml.etree import ElementTree
 
+import pandas as pd
 import pytest
 
 from raycons.lab.report.figure import Figure
@@ -55,3 +56,31 @@ def test_a_missing_value_leaves_a_gap(missing: float | None) -> None:
     assert (some.count("M"), some.count("L"), none) == (2, 1, "")
     assert len(picture.findall(".//*[@class='fill']")) == 1  # the point without neighbors
     assert "no values" in Figure("", "", "", {"none": lines["none"]}).svg()
+
+
+def texts(figure: Figure, kind: str) -> list[str | None]:
+    found = ElementTree.fromstring(figure.svg()).iter(f"{SVG}text")
+    return [text.text for text in found if text.get("class") == kind]
+
+
+def test_names_on_the_x_axis_are_all_shown() -> None:
+    regions = [f"<asia>-southeast-{number}" for number in range(7)]
+    lines = {"raft": [(name, 20) for name in regions], "chain": pd.Series({regions[2]: 30})}
+    figure = Figure("Latency", "leader", "ms", lines)
+    assert texts(figure, "middle") == regions
+    assert "chain: from 30 ms at &lt;asia&gt;-southeast-2" in figure.svg()
+
+
+@pytest.mark.parametrize(
+    ("title", "highest", "shown", "tick"),
+    [
+        ("failover, ms", 1800, "failover, s", "2"),
+        ("ms without service", 1800, "seconds without service", "2"),
+        ("failover, ms", 800, "failover, ms", "800"),
+        ("items per ms", 1800, "items per ms", "2k"),
+    ],
+)
+def test_long_times_are_in_seconds(title: str, highest: float, shown: str, tick: str) -> None:
+    figure = Figure("", title, title, {"line": [(0, 0), (highest, highest)]})
+    assert texts(figure, "title") == texts(figure, "title end") == [shown]
+    assert texts(figure, "end")[-1] == texts(figure, "middle")[-1] == tick

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -52,6 +53,10 @@ def test_each_card_of_the_demo_has_both_faults(tmp_path: Path) -> None:
     both = ["median failover after a kill", "median failover after a pause"]
     assert [[words for _, words in card.figures] for card in section.cards] == [both] * 3
     assert not section.others
+    [chart] = section.pictures
+    assert re.findall(r'class="name"[^>]*>([^<]*)', chart.svg) == [
+        f"{card.name}, {fault}" for fault in ("kill", "pause") for card in section.cards
+    ]
 
 
 @pytest.mark.parametrize(

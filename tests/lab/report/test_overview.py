@@ -78,7 +78,7 @@ def test_a_load_has_the_percentiles_that_its_samples_allow(tmp_path: Path) -> No
 
 @pytest.mark.parametrize(
     ("node", "warnings"),
-    [({}, []), ({"cores": 2}, ["Too few cores"]), ({"other_load_percent": 40}, ["Other load"])],
+    [({}, []), ({"cores": 2}, ["shared 2 cores"]), ({"other_load_percent": 40}, ["Other load"])],
 )
 def test_distortions_are_named_at_the_top(
     node: dict[str, int], warnings: list[str], tmp_path: Path
@@ -86,7 +86,8 @@ def test_distortions_are_named_at_the_top(
     fill_plan(tmp_path / "run", plan_grid({}), replace(IDLE_NODE, **node))
     for text in written(tmp_path / "run"):
         top, _, rest = text.partition("Comparison")
-        assert [one for one in ("Too few cores", "Other load") if one in top] == warnings
+        assert [one for one in ("shared 2 cores", "Other load") if one in top] == warnings
+        assert ("Warning" in top) == ("Other load" in warnings)
         assert IDLE_NODE.host in rest
 
 

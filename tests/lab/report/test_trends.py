@@ -62,7 +62,7 @@ def test_each_numeric_axis_has_charts(
 
 
 def test_a_large_grid_holds_the_other_axes_at_their_first_values(tmp_path: Path) -> None:
-    reading = measured(tmp_path, protocol=BOTH, replicas=[3, 5], clients=range(2, 7))
+    reading = measured(tmp_path, protocol=BOTH, replicas=[3, 5], clients=range(2, 11))
     first = highlights(reading).pictures[0]
     assert [entry.name for entry in first.legend] == ["Raft", "MultiPaxos"]
     assert "2 clients" in first.note

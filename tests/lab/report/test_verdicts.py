@@ -127,7 +127,7 @@ def test_the_first_charts_show_the_earlier_run(grid: dict[str, Any], tmp_path: P
         assert names == [*now, *(f"{name}, earlier run" for name in now)]
     assert pictures[0].svg in load(after).report(against=before).page.read_text()
     if "rate" in grid:  # at the same rate
-        assert "Raft: from 8 at 3 to 8 at 5; Raft, earlier run: from 2 at 3" in pictures[1].svg
+        assert "Raft: from 8 ms at 3 to 8 ms at 5; Raft, earlier run: from 2 ms" in pictures[1].svg
 
 
 def test_an_untrusted_notebook_keeps_a_chart_and_the_table(tmp_path: Path) -> None:

@@ -1,0 +1,45 @@
+"""The protocols that broke a safety property. One such case marks all results of its protocol."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+
+from raycons.lab.bench.suite.records import Case, Result, Violation
+
+SEPARATE_ROLES = " with separate roles"
+MARK = re.compile(r"\((not linearizable|fails an assertion|violates [\w ]+)\)")  # in a name
+
+
+def violations(results: Sequence[Result]) -> dict[str, Violation]:
+    """The first violation of each protocol that has one, by its name."""
+    found: dict[str, Violation] = {}
+    for result in results:
+        if result.violation is not None:
+            found.setdefault(protocol_name(result.case), result.violation)
+    return found
+
+
+def protocol_name(case: Case) -> str:
+    """The name of a case's protocol, without its roles or a mark."""
+    return MARK.sub("", case.subject.removesuffix(SEPARATE_ROLES)).removeprefix("raycons, ").strip()
+
+
+def mark(case: Case, broken: Mapping[str, Violation]) -> str:
+    """A suffix such as " (not linearizable)"; "" if the protocol of this case is not `broken`."""
+    violation = broken.get(protocol_name(case))
+    return "" if violation is None else f" ({violation.label})"
+
+
+def marked_subject(case: Case, broken: Mapping[str, Violation]) -> str:
+    """The subject of a stored case, with its mark."""
+    protocol, roles, _ = case.subject.partition(SEPARATE_ROLES)
+    return protocol + mark(case, broken) + roles
+
+
+def violation_notes(results: Sequence[Result]) -> list[str]:
+    """A paragraph for each broken protocol."""
+    return [
+        f"{protocol} ({violation.label}): {' '.join(violation.explanation.split())}"
+        for protocol, violation in violations(results).items()
+    ]
