@@ -47,7 +47,7 @@ export RAY_USAGE_STATS_ENABLED := 0
 
 .DEFAULT_GOAL := help
 .PHONY: figures debian-etcd help setup demo test test-rest test-all test-full newest-ray lower-bounds kubernetes
-.PHONY: slurm buckets benchmark behavior branches regressions notebooks docs dist pictures check format clean
+.PHONY: slurm buckets benchmark behavior branches regressions notebooks docs dist pictures lint check format clean
 # Each target uses all cores, and several install into the same environment.
 .NOTPARALLEL:
 
@@ -87,18 +87,20 @@ $(STAMP): $(RUNTIME)
 demo: $(RUNTIME) ## compare Raft and MultiPaxos on Ray: throughput, latency and failover; verify and report
 	@$(BIN)/raycons demo --compare
 
-check: $(STAMP) ## run the linters, the type checker and the import layer check
+lint: $(STAMP) ## run the linter and check the formatting
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+
+check: lint ## also run the type checker and the import layer check
 	$(BIN)/python tools/private_names.py
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-test: check ## run check, the fast tests and one scenario per guarantee; requires Linux; about 7 minutes on two cores
+test: lint ## run lint, the fast tests and failovers on Ray; requires Linux; under 3 minutes on two cores
 	@$(NEEDS_LINUX)
 	$(PYTEST) -m 'quick and not long'
 
-test-rest: setup ## run the remaining tests except the long ones, or only one KIND: pure, own_processes, shared_ray
+test-rest: setup check ## run check and the remaining tests except the long ones, or only one KIND: pure, own_processes, shared_ray
 	@$(NEEDS_LINUX)
 	$(PYTEST) -m 'not quick and not long$(if $(KIND), and $(KIND))'
 

@@ -1,6 +1,6 @@
 """Fixtures for tests of several layers.
 
-Three plugins beside this file apply to all tests: `environment`, `kinds` and `scheduling`.
+Four plugins beside this file apply to all tests: `environment`, `kinds`, `scheduling` and `budget`.
 """
 
 from __future__ import annotations

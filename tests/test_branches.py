@@ -35,6 +35,7 @@ ENTRY = f'[[branch]]\nfunction = "{GUARD.function}"\ncode = "{GUARD.code}"\n'
 EXPLAINED = f'{ENTRY}reason = "Terms are never negative."\n'
 
 
+@pytest.mark.slow
 def test_it_finds_all_code_that_did_not_run_except_declarations(tmp_path: Path) -> None:
     (tmp_path / "voter.py").write_text(MODULE)
     (tmp_path / "unused.py").write_text("LIMIT = 1\n")

@@ -81,6 +81,7 @@ def test_a_member_loads_only_what_it_runs() -> None:
     assert sum(name.startswith("raycons") for name in loaded) <= 300
 
 
+@pytest.mark.slow
 def test_no_modules_import_each_other_in_a_circle() -> None:
     graph = grimp.build_graph("raycons", exclude_type_checking_imports=True, cache_dir=None)
     # The class of an actor, which Ray pickles by value, imports from its own module.

@@ -42,6 +42,7 @@ def test_dir_lists_the_exports_before_their_first_use() -> None:
     assert {*raycons.__all__, "aio"} <= set(dir(raycons))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("handle", ["Cluster", "Job", "Queue", "Ticket", "Kv", "Limiter"])
 def test_the_types_that_a_handle_returns_are_exported(handle: str) -> None:
     methods = inspect.getmembers(getattr(raycons, handle), inspect.isfunction)

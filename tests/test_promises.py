@@ -1,7 +1,7 @@
 """One short test of each main promise of the README, with programs like a user's.
 
-None of them may be marked `long`. `make test` runs the `quick` ones, and `make test-full` repeats
-all with the oldest dependencies and with the newest Ray.
+None of them may be marked `long`. `make test-full` repeats them with the oldest dependencies and
+with the newest Ray.
 """
 
 from __future__ import annotations
@@ -75,7 +75,6 @@ def kill_worker(folder: Path) -> bool:
     return True
 
 
-@pytest.mark.quick
 @pytest.mark.timeout(600)
 def test_a_map_goes_on_after_its_program_a_worker_the_leader_and_ray_are_killed(
     sandbox: Sandbox,
@@ -180,7 +179,6 @@ time.sleep(600)
 """
 
 
-@pytest.mark.quick
 def test_a_lock_has_one_holder_and_is_released_when_that_dies(shared: Sandbox) -> None:
     with running_script(shared, HOLDER) as first:
         free, held = first.wait_for(2)
@@ -221,7 +219,6 @@ print(json.dumps([entry.name for entry in kv.scan(prefix="by/")]))
 """
 
 
-@pytest.mark.quick
 def test_tasks_and_actors_get_a_handle_or_connect_by_name(shared: Sandbox) -> None:
     assert run(shared, TASKS) == [["by/cluster", "by/kv", "by/name"]]
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.environment import suite_environment
 
-PLUGINS = ("xdist.plugin", "tests.environment", "tests.kinds", "tests.scheduling")
+PLUGINS = ("xdist.plugin", "tests.environment", "tests.kinds", "tests.scheduling", "tests.budget")
 
 KINDS = """
 import asyncio, contextlib, multiprocessing, os, subprocess, threading
@@ -90,6 +90,23 @@ def test_alone(processes, number):
         print(os.environ["PYTEST_XDIST_WORKER"], file=workers)
 """
 
+BUDGET = """
+import pytest
+from tests import budget
+
+budget.LIMIT_LOOPS, budget.ALWAYS_ALLOWED_S = 2, 0
+
+def test_fast(): ...
+
+def test_grown():
+    for _ in range(12):
+        budget.loop()
+
+@pytest.mark.slow
+def test_marked():
+    test_grown()
+"""
+
 
 def outcomes(project: Path, *arguments: str) -> dict[str, str]:
     """By the names of the tests, in the order in which they ran."""
@@ -130,6 +147,12 @@ def test_workers_share_the_tests_and_set_a_files_fixture_up_once(tmp_path: Path)
     assert 'errors="0" failures="0" skipped="0" tests="32"' in (tmp_path / "report.xml").read_text()
     assert sorted((tmp_path / "setups").read_text().split()) == ["test_one", "test_two"]
     assert {*(tmp_path / "workers").read_text().split()} == {"gw0", "gw1"}
+
+
+@pytest.mark.usefixtures("processes")
+def test_a_quick_test_fails_when_it_grows_slow(tmp_path: Path) -> None:
+    (tmp_path / "test_budget.py").write_text(BUDGET)
+    assert outcomes(tmp_path) == {"fast": "PASSED", "grown": "FAILED", "marked": "PASSED"}
 
 
 def test_nothing_of_the_developer_reaches_a_test(tmp_path: Path) -> None:

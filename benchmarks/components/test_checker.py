@@ -34,6 +34,7 @@ def history(keys: int) -> list[Operation]:
     return operations
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [1, 100], ids=["1-key", "100-keys"])
 def test_check_10_000_operations_of_10_clients(benchmark: BenchmarkFixture, keys: int) -> None:
     """On few keys more operations overlap that must be told apart."""

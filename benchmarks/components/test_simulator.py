@@ -8,6 +8,7 @@ from pytest_benchmark.fixture import BenchmarkFixture
 from raycons.lab.simulation.campaign import PROTOCOLS, simulate
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_1_seed_of_5_virtual_seconds(benchmark: BenchmarkFixture, protocol: str) -> None:
     """The saved run has the number of events, which a change of the protocol changes, too."""

@@ -145,6 +145,7 @@ def test_a_proof_is_not_read_as_markup(capsys: pytest.CaptureFixture[str]) -> No
     assert "Verdict: a check failed (1 s)" in shown
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("holds", "code"), [(True, 0), (False, 1)])
 def test_a_demo_whose_proof_fails_is_exit_code_one(
     holds: bool,

@@ -140,6 +140,7 @@ def test_a_subclass_of_a_relocated_class_is_pickled_as_itself() -> None:
     assert pickle.loads(cloudpickle.dumps(Local)) is Local
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["raycons", *(f"raycons.{m}" for m in raycons._LATE_MODULES)])
 def test_inspect_finds_the_source_of_each_public_class(name: str) -> None:
     """If this fails for a class in PICKLED, give it the metaclass `Relocated`."""

@@ -41,6 +41,7 @@ class Parsed(HTMLParser):
         return [each["action"] for _, each in self.tags if each.get("method") == "post"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("view", VIEWS)
 def test_markup_in_names_values_and_errors_stays_text(view: str) -> None:
     plain = Parsed(view, page(full()[view]))

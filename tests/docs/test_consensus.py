@@ -49,6 +49,7 @@ def test_a_step_prints_what_it_says(program: str, capsys: pytest.CaptureFixture[
     assert list(Path().glob("*.svg"))
 
 
+@pytest.mark.slow
 def test_failover_grows_with_the_timeout(capsys: pytest.CaptureFixture[str]) -> None:
     lines = run(PAGE, PLOT.replace("range(5)", "range(1)"), capsys)["lines"]
     for protocol in ("raft", "multipaxos"):

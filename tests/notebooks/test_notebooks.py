@@ -40,6 +40,7 @@ def imported(source: str) -> set[str]:
     return names
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", NOTEBOOKS, ids=by_name)
 def test_what_is_kept_is_whole_and_clean(path: Path) -> None:
     notebook = nbformat.read(path, as_version=4)

@@ -45,6 +45,7 @@ def test_in_memory_it_goes_on_with_what_it_held(
     run_async(story)
 
 
+@pytest.mark.slow
 def test_in_memory_it_begins_a_new_life(
     tmp_path: Path, recordings: Recordings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -68,6 +69,7 @@ def test_in_memory_it_begins_a_new_life(
     run_async(story)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("steady_s", "pause_s"), [(0.0, 0.01), (60.0, 0.3)])
 def test_on_disk_its_process_ends_the_later_the_sooner_it_broke(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steady_s: float, pause_s: float

@@ -59,6 +59,7 @@ def test_the_search_for_wall_clocks_finds_them(tmp_path: Path) -> None:
     assert len(list(names_of_clocks(file))) == 3
 
 
+@pytest.mark.slow
 def test_no_part_of_the_package_asks_a_wall_clock() -> None:
     """But for dates that people read: in a picture of several hosts, of a holder, and of a backup.
 
@@ -102,6 +103,7 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
     assert {str(file.relative_to(PACKAGE)) for file in files} == {*allowed}
 
 
+@pytest.mark.slow
 def test_members_and_clients_ask_one_clock_only() -> None:
     files = [*PACKAGE.glob("runtime/member/**/*.py"), *PACKAGE.glob("runtime/client/**/*.py")]
     found = [name for file in sorted(files) for name in names_of_clocks(file)]
@@ -139,6 +141,7 @@ def listen_to(monkeypatch: pytest.MonkeyPatch) -> set[tuple[str, int]]:
     return asked
 
 
+@pytest.mark.slow
 def test_a_wall_clock_that_jumps_expires_nobody(
     tmp_path: Path, recordings: Recordings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -183,6 +186,7 @@ def times_us(members: LocalCluster, id: int) -> list[int]:
     return [msgspec.msgpack.decode(value)[5] for _, value in entries]
 
 
+@pytest.mark.slow
 def test_replicated_time_goes_on_after_a_reboot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

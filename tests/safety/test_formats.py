@@ -111,6 +111,7 @@ async def three_and_an_impostor(members: LocalCluster) -> tuple[int, int, TcpMem
     return leader, replaced, speaker
 
 
+@pytest.mark.slow
 def test_unknown_kinds_of_a_peer_are_counted_and_skipped(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -125,6 +126,7 @@ def test_unknown_kinds_of_a_peer_are_counted_and_skipped(tmp_path: Path) -> None
     run_async(story)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "message",
     [Submit(1, 0, b""), LeaderHint(10**6, 2, ())],
@@ -146,6 +148,7 @@ def test_what_only_clients_say_harms_no_peer(tmp_path: Path, message: Any) -> No
     run_async(story)
 
 
+@pytest.mark.slow
 def test_what_only_peers_say_has_no_effect_from_a_client(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -171,6 +174,7 @@ def test_the_protocol_rises_with_the_format_of_the_state() -> None:
     assert PROTOCOL_VERSION >= FORMAT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("strange", [PROTOCOL_VERSION - 1, PROTOCOL_VERSION + 1])
 def test_a_peer_of_an_unknown_version_gets_ours_and_causes_no_election(
     tmp_path: Path, strange: int
@@ -219,6 +223,7 @@ class NewVersion:
         self._server.close()
 
 
+@pytest.mark.slow
 def test_dialing_a_strange_version_backs_off_and_elects_nobody(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path, raft=PATIENT) as members:
@@ -252,6 +257,7 @@ def test_dialing_a_strange_version_backs_off_and_elects_nobody(tmp_path: Path) -
 # --- what frames and entries carry ----------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_frames_carry_version_kind_group_and_incarnation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

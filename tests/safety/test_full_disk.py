@@ -26,6 +26,7 @@ HEAD = ActorMetadata(kind="A", version=0, parameters=[], epoch=1, made=True, hos
 PARTS = 40  # in which the keys are deleted
 
 
+@pytest.mark.slow
 def test_data_is_refused_and_deletions_go_on_until_there_is_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -63,6 +64,7 @@ def test_data_is_refused_and_deletions_go_on_until_there_is_room(
     run_async(story)
 
 
+@pytest.mark.slow
 def test_what_frees_space_may_store_small_records(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

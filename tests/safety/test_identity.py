@@ -46,6 +46,7 @@ async def founded_and_written(members: LocalCluster) -> None:
 # --- the disk is gone or damaged ------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_constructor_run_again_on_a_lost_disk_makes_nothing(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -71,6 +72,7 @@ def plant_making_constructor(patch: Patch) -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_constructor_that_makes_a_lost_store_anew_is_seen_and_let_in_by_nobody(
     tmp_path: Path,
 ) -> None:
@@ -96,6 +98,7 @@ def test_a_constructor_that_makes_a_lost_store_anew_is_seen_and_let_in_by_nobody
     run_async(story)
 
 
+@pytest.mark.slow
 def test_a_store_made_anew_under_an_old_id_is_a_stranger(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -141,6 +144,7 @@ def leave_a_log(path: Path) -> None:
     copy.rename(path / "db")
 
 
+@pytest.mark.slow
 def test_a_damaged_log_retires_the_identity_for_good(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -165,6 +169,7 @@ def test_a_damaged_log_retires_the_identity_for_good(tmp_path: Path) -> None:
     run_async(story)
 
 
+@pytest.mark.slow
 def test_a_damage_found_while_serving_retires_the_identity(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -194,6 +199,7 @@ def test_a_damage_found_while_serving_retires_the_identity(tmp_path: Path) -> No
 # --- copies of a store ----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_disk_image_from_yesterday_does_not_serve(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -250,6 +256,7 @@ def test_a_greeting_lists_a_bounded_number_of_openings() -> None:
     assert len(encode_greeting(whole)) <= MAX_GREETING_BYTES
 
 
+@pytest.mark.slow
 def test_of_two_holders_of_one_image_the_second_gets_no_place(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -277,6 +284,7 @@ def test_of_two_holders_of_one_image_the_second_gets_no_place(tmp_path: Path) ->
     run_async(story)
 
 
+@pytest.mark.slow
 def test_the_age_of_a_peer_is_remembered_over_a_restart(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -301,6 +309,7 @@ def test_the_age_of_a_peer_is_remembered_over_a_restart(tmp_path: Path) -> None:
     run_async(story)
 
 
+@pytest.mark.slow
 def test_the_age_of_a_peer_is_on_disk_though_nothing_else_is_written(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -357,6 +366,7 @@ def test_a_store_of_another_cluster_of_that_name_is_not_opened(tmp_path: Path) -
     run_async(story)
 
 
+@pytest.mark.slow
 def test_a_member_that_is_asked_to_cut_a_committed_entry_keeps_its_store(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -379,6 +389,7 @@ def test_a_member_that_is_asked_to_cut_a_committed_entry_keeps_its_store(tmp_pat
     run_async(story)
 
 
+@pytest.mark.slow
 def test_an_old_copy_counts_as_retired_until_the_store_itself_returns(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:

@@ -11,6 +11,7 @@ from raycons.runtime.transport.network_filter import CLIENTS
 from .local_cluster import local_cluster, run_async
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "cut_off"),
     [

@@ -8,6 +8,8 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from raycons.config import RaftSettings
 from raycons.consensus.raft.replica import RaftReplica
 from raycons.features.kv.handle import AsyncKv
@@ -33,6 +35,7 @@ def holds_lease(replica: RaftReplica) -> bool:
     return leader is not None and leader.reads.lease_holds(boottime())
 
 
+@pytest.mark.slow
 def test_a_leader_with_a_lease_asks_nobody_before_it_answers(
     recordings: Recordings, tmp_path: Path
 ) -> None:
@@ -61,6 +64,7 @@ def test_a_leader_with_a_lease_asks_nobody_before_it_answers(
     run_async(story)
 
 
+@pytest.mark.slow
 def test_nobody_else_leads_while_a_cut_off_leader_holds_its_lease(
     recordings: Recordings, tmp_path: Path
 ) -> None:

@@ -31,6 +31,7 @@ async def lose_files(members: LocalCluster, id: int) -> None:
     assert str(members.store_path(id)) in members.status(id)["reason"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "caspaxos"])
 def test_a_lone_member_without_files_refuses_writes(
     tmp_path: Path, recordings: Recordings, protocol: str
@@ -51,6 +52,7 @@ def test_a_lone_member_without_files_refuses_writes(
     run_async(story)
 
 
+@pytest.mark.slow
 def test_a_member_without_files_is_part_of_no_quorum(
     tmp_path: Path, recordings: Recordings
 ) -> None:

@@ -225,6 +225,7 @@ def excuse(found: str) -> str | None:
     return next((each for each in (found, place, *folders) if each in UNRECORDED), None)
 
 
+@pytest.mark.slow
 def test_every_handle_to_a_cluster_records() -> None:
     found = [
         one

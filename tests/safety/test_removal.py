@@ -27,6 +27,7 @@ def is_committed(status: dict[str, Any]) -> bool:
     return bool(status["commit"] >= status["configuration_index"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leads", [True, False])
 def test_a_removal_needs_no_timeout_and_ends_the_links(tmp_path: Path, leads: bool) -> None:
     async def story() -> None:

@@ -42,6 +42,7 @@ class StuckStore:
         self._store.sync()
 
 
+@pytest.mark.slow
 def test_with_a_stuck_disk_nobody_waits_and_another_leads(
     tmp_path: Path, recordings: Recordings, monkeypatch: pytest.MonkeyPatch
 ) -> None:

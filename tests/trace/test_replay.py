@@ -37,6 +37,7 @@ def test_a_planted_bug_is_seen_where_it_broke_something(name: str, tmp_path: Pat
     assert len(page) < 500_000
 
 
+@pytest.mark.slow
 def test_an_impostor_with_a_members_id_has_its_own_name_in_the_trace() -> None:
     mutant = find("twin-not-fenced")
     found = run_campaign(mutant, 0, 200)

@@ -206,6 +206,7 @@ def test_the_same_words_much_later_are_another_message() -> None:
     assert [event.at_s for event in told if event.actor == "m1"] == [1.0, 2.0]
 
 
+@pytest.mark.slow
 def test_a_message_that_crosses_the_edge_of_a_part_is_not_called_lost(failover: Trace) -> None:
     """Nor is one that was under way when the simulation ended."""
     for end_ms in range(1010, 1030):

@@ -202,6 +202,7 @@ def test_a_planted_error_is_found(name: str) -> None:
     assert answer(ops) == NO
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in PLANTED if not name.startswith("true")])
 def test_a_planted_error_is_found_among_much_else(name: str) -> None:
     noise = concurrent_history(3, 2000, 5, 3, unknown=0.02)

@@ -53,11 +53,13 @@ def test_a_failed_swap_has_seen_the_newest_value() -> None:
     assert check([*ops, swap, op(1, "get", 30, 35, out="1")], Sessions()).answer == NO
 
 
+@pytest.mark.slow
 @given(random_histories())
 def test_the_search_agrees_with_the_definition(ops: list[Operation]) -> None:
     assert (check(ops, Sessions()).answer == YES) == is_linearizable(ops, Sessions())
 
 
+@pytest.mark.slow
 @given(random_histories())
 def test_what_is_linearizable_also_satisfies_every_session(ops: list[Operation]) -> None:
     if check(ops).answer == YES:

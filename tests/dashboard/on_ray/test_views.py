@@ -120,7 +120,6 @@ def test_keys_come_in_pages_without_those_of_raycons(cluster: Cluster, served: S
     assert key["value"] == "postgresql://ada:***@db" and 500 < key["ttl_s"] <= 600
 
 
-@pytest.mark.quick
 def test_locks_limits_schedules_and_actors(cluster: Cluster, served: Served) -> None:
     @raycons.durable
     class Counter:

@@ -219,6 +219,7 @@ def test_the_names_that_errors_recommend_exist() -> None:
             raycons.start("x", **{name: {}})  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 def test_every_error_that_a_user_can_meet_is_used() -> None:
     package = Path(raycons.__file__).parent
     lists = (package / "errors.py", package / "__init__.py")

@@ -135,6 +135,7 @@ def test_a_status_shows_the_members_while_the_head_is_silent(silent_head: None) 
     assert note.endswith("is not responding; lost replicas are not replaced until it recovers")
 
 
+@pytest.mark.slow
 def test_a_status_does_not_wait_for_a_ray_that_has_ended(
     silent_head: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -145,6 +145,7 @@ def compare(burst: Burst, seeds: range) -> None:
         assert asyncio.run(results(burst, seed, 0.15)) == plain, f"seed {seed}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("burst", [dead_letter_calls, step_calls, limiter_calls])
 @pytest.mark.parametrize(
     "seeds", [range(1), pytest.param(range(1, 5), marks=pytest.mark.slow)], ids=["one", "more"]
@@ -153,6 +154,7 @@ def test_lost_answers_change_no_result(burst: Burst, seeds: range) -> None:
     compare(burst, seeds)
 
 
+@pytest.mark.slow
 def test_the_comparison_finds_a_table_that_stores_no_answer_without_a_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

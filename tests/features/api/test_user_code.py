@@ -152,6 +152,7 @@ def scene(program: Program, monkeypatch: pytest.MonkeyPatch) -> Scene:
     return Scene(program)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:schedule")
 @pytest.mark.parametrize("method", METHODS)
 def test_the_calling_thread_runs_the_code_of_the_user(scene: Scene, method: str) -> None:

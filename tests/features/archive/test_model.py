@@ -153,6 +153,7 @@ def test_nothing_that_was_archived_is_lost_in_any_interleaving() -> None:
     assert states > 10_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "bug",
     [

@@ -105,6 +105,7 @@ def test_a_damaged_backup_is_refused(tmp_path: Path, place: int) -> None:
         BackupReader(file).check()
 
 
+@pytest.mark.slow
 def test_any_flipped_bit_before_the_pieces_is_called_damage(tmp_path: Path) -> None:
     file = written(tmp_path / "prod.backup")
     whole = file.read_bytes()

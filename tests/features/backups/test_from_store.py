@@ -148,6 +148,7 @@ def test_a_crashed_member_has_every_write_that_it_acknowledged(
     assert saved(folder, file) == crashed_member.WRITTEN
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_the_log_continues_an_installed_snapshot(tmp_path: Path, file: Path, protocol: str) -> None:
     leader = Replay(MemoryStore(), MemberSettings(), layout.EMPTY)
@@ -166,6 +167,7 @@ def test_the_log_continues_an_installed_snapshot(tmp_path: Path, file: Path, pro
     assert read_header(file).time_us == 50, "time never runs backward"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("duty", [Duty.ALL, Duty.REPLICA])
 def test_slots_count_up_to_the_first_gap_unless_they_are_void(
     tmp_path: Path, file: Path, duty: Duty
@@ -182,6 +184,7 @@ def test_slots_count_up_to_the_first_gap_unless_they_are_void(
     assert read_header(file).time_us == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("protocol", "terms", "newest"),
     [
@@ -242,6 +245,7 @@ def make_unreadable(folder: Path, *patterns: str) -> None:
             path.symlink_to(path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "unneeded",
     [
@@ -290,12 +294,14 @@ def test_caspaxos_is_refused(tmp_path: Path, file: Path) -> None:
     assert "caspaxos" in refused(store_with(tmp_path, [], "caspaxos"), file, Unsupported)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("duty", [Duty.ACCEPTOR, Duty.PROPOSER, Duty.PROXY])
 def test_a_role_without_keys_is_refused(tmp_path: Path, file: Path, duty: Duty) -> None:
     folder = store_with(tmp_path, [put(1, b"a")], "multipaxos", duty)
     assert f"role {duty.name.lower()}, which holds no keys" in refused(folder, file, Unsupported)
 
 
+@pytest.mark.slow
 def test_a_member_that_has_received_nothing_is_refused(tmp_path: Path, file: Path) -> None:
     joining = store_with(tmp_path, [], configuration=Configuration((), 1))
     directory.create(tmp_path, cluster_name="prod", cluster_id="uuid", replica=4)
@@ -303,6 +309,7 @@ def test_a_member_that_has_received_nothing_is_refused(tmp_path: Path, file: Pat
         assert "has not received any data" in refused(folder, file, BadArgument)
 
 
+@pytest.mark.slow
 def test_a_newer_format_is_refused(tmp_path: Path, file: Path) -> None:
     newer = replace(THREE, version=VERSION + 1)
     for folder in (
@@ -312,6 +319,7 @@ def test_a_newer_format_is_refused(tmp_path: Path, file: Path) -> None:
         assert "upgrade raycons" in refused(folder, file, StoreFormatMismatch)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pattern", ["identity.json", "db", "db/CURRENT", "db/*.sst"])
 def test_a_damaged_store_is_refused(folder: Path, file: Path, pattern: str) -> None:
     for path in [*folder.glob(pattern)]:
@@ -324,6 +332,7 @@ def test_a_damaged_store_is_refused(folder: Path, file: Path, pattern: str) -> N
     assert str(file.parent) not in message, "the copy is gone"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "needed", [("db/*.sst",), ("db/MANIFEST-*",), ("db/wal/1",), ("db/wal.end", "db/wal/1")]
 )

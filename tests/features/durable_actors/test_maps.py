@@ -189,7 +189,7 @@ class LikeADict(RuleBasedStateMachine):
             assert dict(self.actor.map) == self.model
 
 
-TestLikeADict = LikeADict.TestCase
+TestLikeADict = pytest.mark.slow(LikeADict.TestCase)
 TestLikeADict.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
 
 

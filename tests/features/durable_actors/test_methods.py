@@ -202,6 +202,7 @@ def test_only_coroutines_are_awaited() -> None:
     assert list(numbers) == [0, 1, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["add", "add_later"])
 def test_arguments_are_released_once_the_call_is_stored(method: str) -> None:
     running, argument = Running(), Thing()

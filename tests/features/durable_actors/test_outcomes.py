@@ -114,6 +114,7 @@ def test_a_large_result_is_stored_only_if_a_write_follows_before_the_reply(
     assert program.retry(awaited).strip() == "out"  # it reads again
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", [("set", "on"), ("fill",)], ids=["small", "largest"])
 def test_outcomes_fit_in_a_page_and_a_commit(program: Program, write: Any) -> None:
     for _ in range(MAX_RESULTS + 1000):

@@ -124,6 +124,7 @@ def _no_cache_remains(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(maps, "_cache", None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seeds", [range(10), pytest.param(range(10, 100), marks=pytest.mark.slow)], ids=str
 )

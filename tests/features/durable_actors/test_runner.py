@@ -131,6 +131,7 @@ def test_a_restarted_actor_waits_for_the_calls_between_others() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_call_does_not_wait_longer_because_others_have_slow_arguments(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

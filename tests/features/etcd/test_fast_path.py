@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from aetcd.rpc import rpc_pb2 as pb
 from hypothesis import given
 from hypothesis import strategies as st
@@ -38,6 +39,7 @@ def test_bytes_that_pass_for_plain_mean_the_same_to_protobuf(drawn: list[int]) -
         assert pb.PutRequest.FromString(data) == pb.PutRequest(key=put.key, value=put.value)
 
 
+@pytest.mark.slow
 @given(texts.filter(len), texts, numbers, numbers, numbers, st.integers(-(2**63), 2**63 - 1))
 def test_a_pair_is_encoded_as_by_protobuf(
     key: bytes, value: bytes, create: int, mod: int, version: int, lease: int

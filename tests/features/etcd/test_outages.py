@@ -102,6 +102,7 @@ def test_without_a_quorum_the_living_member_is_described_without_waiting_for_the
         assert etcd.channel.unary_unary(HEALTH + "Check")(b"") == SERVING
 
 
+@pytest.mark.slow
 def test_probes_need_no_user(shared: GatewayCluster, connect: Any, tmp_path: Path) -> None:
     (tmp_path / "users").write_text("ada:1\n")
     port = shared.gateway(users=str(tmp_path / "users")).port

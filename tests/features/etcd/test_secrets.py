@@ -52,6 +52,7 @@ def test_all_keys_of_raycons_are_hidden() -> None:
     assert HIDDEN == INTERNAL
 
 
+@pytest.mark.slow
 def test_reads_give_the_keys_without_their_values(shared: GatewayCluster, etcd: EtcdClient) -> None:
     old = submit(shared, Put(KEY, SECRET))
     submit(shared, Put(KEY, SECRET + b"2"))

@@ -43,6 +43,7 @@ def fill(shared: GatewayCluster, prefix: bytes, count: int) -> None:
 # --- keys -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_kv_and_clients_of_etcd_share_keys_and_revisions(
     shared: GatewayCluster, etcd: EtcdClient
 ) -> None:
@@ -59,6 +60,7 @@ def test_kv_and_clients_of_etcd_share_keys_and_revisions(
     assert (pair.value, pair.create_revision, pair.mod_revision) == (b"ours", theirs, ours)
 
 
+@pytest.mark.slow
 def test_long_ranges_are_answered_whole_also_in_transactions(
     shared: GatewayCluster, etcd: EtcdClient
 ) -> None:
@@ -93,6 +95,7 @@ def test_only_the_first_page_counts_the_keys_of_its_range(
     assert etcd.get(first.kvs[-1].key + b"\0", range_end=b"paged0", limit=30).count == 71
 
 
+@pytest.mark.slow
 def test_the_keys_of_raycons_itself_are_read_but_not_changed(
     fresh: GatewayCluster, connect: Any
 ) -> None:
@@ -136,6 +139,7 @@ def test_without_a_quorum_errors_say_whether_a_write_may_happen(
 # --- leases ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_lease_ends_with_its_keys_unless_it_is_kept_alive(
     etcd: EtcdClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -195,6 +199,7 @@ def test_a_lock_passes_in_order_over_waiters_that_left_or_lost_their_lease(
         loses.result()
 
 
+@pytest.mark.slow
 def test_a_call_that_was_cancelled_does_not_take_the_lock_from_its_repetition(
     etcd: EtcdClient,
 ) -> None:

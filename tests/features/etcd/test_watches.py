@@ -38,6 +38,7 @@ def revisions(events: list[Any]) -> list[int]:
     return [each.kv.mod_revision for each in events]
 
 
+@pytest.mark.slow
 def test_a_watch_begins_after_the_revision_in_its_first_answer(etcd: EtcdClient) -> None:
     before = etcd.put(b"begin")
     stream = etcd.watches()
@@ -96,6 +97,7 @@ def test_only_watches_that_asked_get_progress_notices(shared: GatewayCluster, co
     assert (notice.watch_id, [*notice.events]) == (1, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fragment", [False, True])
 def test_a_large_revision_comes_whole_or_in_fragments(etcd: EtcdClient, fragment: bool) -> None:
     for number in range(5):
@@ -128,6 +130,7 @@ def test_a_client_that_does_not_read_holds_up_nobody_and_misses_nothing(
     assert revisions(events_up_to(slow, written[-1])) == written
 
 
+@pytest.mark.slow
 def test_a_watch_that_is_too_far_behind_ends_as_compacted(
     fresh: GatewayCluster, connect: Any
 ) -> None:
@@ -161,6 +164,7 @@ def test_a_quiet_watch_outlives_a_compaction_and_a_failover(
     assert revisions(stream.next().events) == [revision]
 
 
+@pytest.mark.slow
 def test_watches_that_have_ended_leave_no_questions_at_the_leader(
     fresh: GatewayCluster, connect: Any
 ) -> None:

@@ -30,6 +30,7 @@ def test_a_transaction_that_is_never_committed_warns() -> None:
         draft().otherwise(OP.get("a"))
 
 
+@pytest.mark.slow
 def test_other_transactions_do_not_warn() -> None:
     with warnings.catch_warnings():
         warnings.simplefilter("error")

@@ -186,6 +186,7 @@ def test_on_lost_acquires_the_lock_again_for_its_owner(cluster: Cluster) -> None
     assert not lock.locked() and not lock.lost.is_set()
 
 
+@pytest.mark.slow
 def test_the_lost_claim_of_a_thread_ends_with_the_thread(cluster: Cluster) -> None:
     lock = cluster.lock("one")
     with lock:  # the timers of the lease keep the context of the thread that makes it

@@ -13,6 +13,7 @@ from .test_work_queues import SECOND_US, Office, in_an_office, office, turns  # 
 LIMIT_S = 0.3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("version", "done"), [(6, 2), (5, 0)])
 @in_an_office
 async def test_items_outlast_their_limit_unless_the_members_are_of_an_earlier_release(

@@ -424,6 +424,7 @@ async def test_an_item_that_hangs_costs_the_others_of_its_list_no_attempt(
     assert (calls, returns[1]) == ([[0, 1, 2], [0], [1], [2], [2]], [0, 0, 0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("max_hung", [3, 1000])
 def test_a_plain_function_that_hangs_is_left_behind_in_its_thread(
     program: Program, monkeypatch: pytest.MonkeyPatch, max_hung: int

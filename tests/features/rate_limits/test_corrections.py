@@ -157,6 +157,7 @@ def exceeds(seed: int) -> bool:
     return any(world.most_in_a_window(rule) > rule.limit for rule in rules)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seeds", [range(6), pytest.param(range(6, 300), marks=pytest.mark.long)], ids=["few", "many"]
 )
@@ -181,6 +182,7 @@ BUGS: dict[str, tuple[int, Callable[..., Any], str, str]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_exceeds_the_limit(bug: str) -> None:
     known, *_ = BUGS[bug]

@@ -18,6 +18,7 @@ from .model import Process, World
 HOUR, DAY = 3600.0, 86_400.0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("limit", "per", "burst", "permits", "windows", "share"),
     [
@@ -76,6 +77,7 @@ def test_calls_of_all_processes_are_served_in_the_order_in_which_they_came() -> 
         assert all(other.at < use.at + 0.1 for other in world.uses if other.since < use.since)
 
 
+@pytest.mark.slow
 def test_the_order_holds_among_more_processes_than_the_cluster_remembers() -> None:
     world = World()
     for _ in range(MAX_BORROWERS + 30):
@@ -97,6 +99,7 @@ def test_a_large_call_is_not_starved_by_small_ones() -> None:
     assert any(use.process is large for use in world.uses)
 
 
+@pytest.mark.slow
 def test_processes_that_take_one_permit_and_die_reserve_no_more() -> None:
     world = World()
     for _ in range(600):
@@ -180,6 +183,7 @@ def test_five_an_hour_wait_for_an_hour_and_a_failover_adds_seconds() -> None:
     assert HOUR < world.uses[1].at < HOUR + 10
 
 
+@pytest.mark.slow
 def test_a_limit_for_a_day_is_reached_and_its_history_stays_short() -> None:
     world = World()
     process = Process(world, 10_000, DAY)

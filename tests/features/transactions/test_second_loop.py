@@ -59,6 +59,7 @@ def test_its_methods_and_its_pickling_may_call_raycons(program: Program, commit:
     assert (ledger.done, len(threads)) == (["prepare", "commit"] * 2, 1)
 
 
+@pytest.mark.slow
 def test_a_late_method_ends_before_the_rollback(commit: Commit) -> None:
     class Late(Ledger):
         async def has_written(self) -> bool:

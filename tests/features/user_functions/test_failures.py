@@ -42,6 +42,7 @@ def raises_without_a_task(number: int) -> int:
     return number
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "function", [awaits_a_cancelled_task, cancels_its_own_task, raises_without_a_task]
 )

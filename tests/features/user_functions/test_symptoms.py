@@ -112,6 +112,7 @@ CLIENTS = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.slow
 @CLIENTS
 def test_the_errors_of_a_client(get: Callable[[str, float], None], api: str) -> None:
     for expected, statuses in STATUSES.items():
@@ -128,6 +129,7 @@ def test_the_errors_of_a_client(get: Callable[[str, float], None], api: str) -> 
             assert symptom(get, url, 0.02) is symptom(get, f"{api}/0", 30) is Symptom.SERVICE
 
 
+@pytest.mark.slow
 @CLIENTS
 def test_a_backup_that_refuses_does_not_undo_the_first_request(
     get: Callable[[str, float], None], api: str
@@ -270,6 +272,7 @@ def with_grpc(url: str, timeout: float) -> None:
         channel.unary_unary("/s/m")(b"", timeout=timeout)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("get", [*CLIENTS.args[1], with_grpc])
 def test_an_untrusted_certificate_is_no_outage(
     get: Callable[[str, float], None], tmp_path: Path

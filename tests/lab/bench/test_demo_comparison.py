@@ -137,6 +137,7 @@ def test_a_cluster_that_fails_in_a_round_keeps_its_earlier_ones(host: Host, tmp_
     assert [len(one.rounds) for one in results] == [3] * 6 + [1] * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stall_s", [0.3, 5.0])
 def test_a_slice_without_a_write_is_repeated_for_longer(
     host: Host, tmp_path: Path, stall_s: float

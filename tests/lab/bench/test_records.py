@@ -49,6 +49,7 @@ def test_rounds_and_their_samples_come_back(tmp_path: Path) -> None:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("damage", "read"),
     [

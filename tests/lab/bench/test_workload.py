@@ -157,6 +157,7 @@ def test_an_error_ends_an_open_loop() -> None:
         asyncio.run(at_rate(ManualClock(), operation, seconds=1.0))
 
 
+@pytest.mark.slow
 def test_an_overload_accounts_for_every_operation_in_bounded_memory() -> None:
     clock, sent = ManualClock(), []
 

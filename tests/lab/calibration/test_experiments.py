@@ -20,6 +20,7 @@ from tests.lab.calibration.virtual_time import now, run
 from tests.waiting import eventually
 
 
+@pytest.mark.slow
 def test_a_low_rate_with_a_higher_latency() -> None:
     x = Experiment(rate=50, rtt_ms=10, read_share=0)
     x.run(0.5)

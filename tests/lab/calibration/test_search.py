@@ -74,6 +74,7 @@ def test_no_run_is_discarded() -> None:
         assert step.figures["max_ms"] == pytest.approx(slowest_ms, abs=0.01)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at_s", [0.5, 1.5, 2.5, 3.5, 4.5])
 @pytest.mark.parametrize("rate", [30, 37, 45])
 def test_a_load_that_ends_in_a_stall_is_no_overload(rate: float, at_s: float) -> None:

@@ -64,6 +64,7 @@ def test_safe_rules_have_no_violation(protocol: Any, options: dict[str, Any], se
     assert (result.violations, result.unrecovered, result.seeds) == ([], [], seeds)
 
 
+@pytest.mark.slow
 def test_rules_that_never_elect_a_leader_do_not_pass() -> None:
     class NeverVotes(Raft):
         def log_is_up_to_date(self, candidate: Any, own: Any) -> bool:
@@ -89,6 +90,7 @@ def test_a_matrix_decides_the_number_of_members() -> None:
 TRIANGLE = {"a": {"b": 21.8, "c": 30, "d": 40}, "b": {"c": 15, "d": 25}, "c": {"d": 35}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "table", [TRIANGLE, pandas.DataFrame(TRIANGLE), [[0], [9, 0], [8, 7, 0], [6, 5, 4, 0]]]
 )

@@ -23,6 +23,7 @@ def writes(x: Experiment) -> bool:
     return bool(len(x.operations().query(f"ok and start_s > {start_s}")))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("proxies", [0, 2])
 @pytest.mark.parametrize(
     ("quorums", "writing", "electing"),

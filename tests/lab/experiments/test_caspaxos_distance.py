@@ -28,6 +28,7 @@ def one_round_trip(rtt_ms: float) -> float:
     return 1.2 * rtt_ms + 25
 
 
+@pytest.mark.slow
 @sizes
 @distances
 @pytest.mark.parametrize("fault", ["kill", "pause"])
@@ -45,6 +46,7 @@ def test_writes_take_one_round_trip_before_and_after_a_fault(
         assert x.check()
 
 
+@pytest.mark.slow
 @sizes
 @distances
 def test_concurrent_reads_take_one_round_trip(replicas: int, rtt_ms: int) -> None:
@@ -64,6 +66,7 @@ def test_the_nearest_quorum_may_be_lost(lost: str, read_share: int) -> None:
         assert latencies_ms(x, 500).max() <= one_round_trip(rtt_ms)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rtt_ms", [300, 600])
 @pytest.mark.parametrize("read_share", [0, 1])
 def test_timeouts_follow_a_delay_that_comes_and_goes(rtt_ms: int, read_share: int) -> None:
@@ -90,6 +93,7 @@ def test_an_outage_does_not_delay_the_next_failover() -> None:
         assert latencies_ms(x, 500).max() < 400
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("replicas", "rtt_ms"), [(3, 169), (5, 300)])
 def test_clients_that_contend_for_a_key_all_make_progress(replicas: int, rtt_ms: int) -> None:
     with Experiment(

@@ -130,6 +130,7 @@ def test_a_stale_read_stays_in_its_location() -> None:
     assert measure(x).latency_ms.max() < 2
 
 
+@pytest.mark.slow
 def test_an_open_loop_counts_the_wait_of_every_operation() -> None:
     x = Experiment(rtt_ms=10, rate=500, keys=1)
     x.run(0.2)
@@ -188,6 +189,7 @@ def test_a_write_waits_for_the_disks_of_a_quorum() -> None:
     assert measure(x).latency_ms.median() == pytest.approx(16, abs=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @pytest.mark.parametrize("lost", [0, 3, 1000])
 def test_consensus_needs_its_syncs(protocol: str, lost: int) -> None:
@@ -199,6 +201,7 @@ def test_consensus_needs_its_syncs(protocol: str, lost: int) -> None:
     assert bool(x.check()) == (lost == 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_all_members_can_be_replaced(protocol: str) -> None:
     x = Experiment(protocol, rtt_ms=20)

@@ -10,6 +10,7 @@ from raycons.lab import Experiment
 TIMEOUT_S = 0.2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("proxies", [0, 2])
 @pytest.mark.parametrize("direction", ["to", "from", "both"])
 @pytest.mark.parametrize("loses_standby", [False, True])

@@ -11,6 +11,7 @@ from raycons.lab import Experiment
 FAR = [[0, 20, 200], [20, 0, 200], [200, 200, 0]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("warm_s", [1e-6, 0.5])
 @pytest.mark.parametrize(
     "load",
@@ -46,6 +47,7 @@ def test_a_lost_majority_is_one_outage(load: dict[str, Any], warm_s: float) -> N
     assert x.check() or "read_level" in load
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "caspaxos"])
 @pytest.mark.parametrize(
     "options",
@@ -120,6 +122,7 @@ def test_a_stuck_minority_has_failed_operations_but_is_no_outage() -> None:
     assert x.operations().query("not ok").location.tolist() == [old]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "caspaxos"])
 @pytest.mark.parametrize(
     "load", [{}, {"clients": 3, "read_share": 0.5}, {"rate": 100}, {"clients": [1, 2]}], ids=str

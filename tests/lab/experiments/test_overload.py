@@ -46,6 +46,7 @@ def test_operations_in_flight_are_counted_but_are_no_backlog() -> None:
     assert x.summary()["unanswered"] >= 10 and x.operations().ok.all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "caspaxos", Raft])
 def test_a_full_backlog_drops_operations(protocol: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(workload, "MAX_IN_FLIGHT", 50)

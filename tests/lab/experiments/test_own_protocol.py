@@ -208,6 +208,7 @@ def test_a_reply_waits_for_the_sync_and_comes_from_any_member(lost: int) -> None
     assert bool(x.check()) == (not lost)
 
 
+@pytest.mark.slow
 def test_a_write_is_never_sent_twice() -> None:
     values = []
 

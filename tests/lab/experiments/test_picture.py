@@ -106,6 +106,7 @@ def test_roles_can_have_any_name_or_be_absent() -> None:
     assert len({bar.get("fill") for bar in picture.findall("*[@class='other']")}) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 def test_a_trace_has_each_log_as_it_was_at_any_time(protocol: str) -> None:
     x = Experiment(protocol, rtt_ms=20, clients=2)

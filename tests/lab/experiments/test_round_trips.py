@@ -73,6 +73,7 @@ def missed(cluster: dict[str, Any], rtt_ms: int, timeout: int, slack_ms: int) ->
     }
 
 
+@pytest.mark.slow
 @each_cluster
 def test_the_targets_hold_without_slack_at_50_ms(cluster: dict[str, Any]) -> None:
     assert not missed(cluster, rtt_ms=50, timeout=10, slack_ms=0)
@@ -115,6 +116,7 @@ def test_a_new_leader_needs_one_round_trip_although_its_voter_lacks_entries() ->
     assert x.elections().first_commit_ms.iloc[-1] < 1.1 * 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 def test_a_paused_leader_is_replaced_soon_after_one_election_timeout(protocol: str) -> None:
     for seed in range(6):
@@ -125,6 +127,7 @@ def test_a_paused_leader_is_replaced_soon_after_one_election_timeout(protocol: s
         assert 190 < x.elections().failover_ms.max() < 250
 
 
+@pytest.mark.slow
 @each_cluster
 def test_nothing_is_sent_twice_between_frequent_heartbeats(cluster: dict[str, Any]) -> None:
     with Experiment(**cluster, rtt_ms=300, raft=RaftSettings(election_timeout_s=1.5)) as x:

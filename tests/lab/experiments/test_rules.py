@@ -27,6 +27,7 @@ def first_campaign_s(x: Experiment) -> float:
     return float(x.elections().start_s.min() - start)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("base", [Raft, MultiPaxos])
 @pytest.mark.parametrize(
     "options", [{"clients": 2}, {"clients": 0}, {"clients": 2, "pre_vote": False}]

@@ -35,6 +35,7 @@ def assert_same(copy: Experiment, x: Experiment) -> None:
     assert copy._repr_html_() == x._repr_html_()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["multipaxos", "caspaxos", CommitsAlone])
 def test_a_file_and_a_copy_have_all_results(protocol: str, tmp_path: Path) -> None:
     x = Experiment(protocol, rtt_ms=REGIONS, clients=["tokyo", 1], rate=np.int64(30))

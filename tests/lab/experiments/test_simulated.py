@@ -50,6 +50,7 @@ def test_a_variant_chooses_each_members_timeout(rules: Any) -> None:
     assert row.detection_ms == pytest.approx(500, abs=25)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("variant", [FlexibleRaft, FlexiblePaxos])
 def test_both_quorums_of_a_variant_take_effect(variant: Any) -> None:
     x = Experiment(variant, replicas=5, rtt_ms=20, read_share=0.3)
@@ -97,6 +98,7 @@ def test_the_cause_of_an_election_is_the_step_that_stopped_the_writes() -> None:
     assert x.elections().cause.dropna().tolist() == [f"pause {leader}"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("protocol", "recovers"), [("raft", False), ("multipaxos", True)])
 def test_if_only_a_stale_member_reaches_a_majority(protocol: str, recovers: bool) -> None:
     x = Experiment(protocol, replicas=5, rtt_ms=40, client_timeout=1)

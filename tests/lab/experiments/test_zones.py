@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections import Counter
 from random import Random
 
+import pytest
+
 from raycons.lab import Experiment
 from raycons.lab.experiments.zones import find_conflict
 from raycons.verify import Operation, check
 
 
+@pytest.mark.slow
 def test_it_agrees_with_the_search() -> None:
     random, answers = Random(0), Counter[str]()
     for _ in range(600):

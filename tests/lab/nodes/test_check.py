@@ -43,6 +43,7 @@ def assert_program_fails(found, protocol):
     assert names["x"].check().explanation == found.explanation
 
 
+@pytest.mark.slow
 def test_a_counterexample_shows_each_step_with_its_changes():
     found = shortest(Forgetful)
     assert found.invariant == "linearizability"
@@ -51,6 +52,7 @@ def test_a_counterexample_shows_each_step_with_its_changes():
     assert "image/svg" in found._repr_html_()
 
 
+@pytest.mark.slow
 def test_a_pasted_counterexample_fails_until_the_bug_is_fixed():
     protocol = buggy("term not persistent")
     found = shortest(protocol, seeds=10)
@@ -59,6 +61,7 @@ def test_a_pasted_counterexample_fails_until_the_bug_is_fixed():
     exec(found.program, {"Raft": example("Raft")})
 
 
+@pytest.mark.slow
 def test_a_forwarded_request_can_arrive_twice():
     class Forwards(Server):
         replicas = 2
@@ -82,6 +85,7 @@ def test_a_refused_request_must_have_no_effect():
     assert shortest(Lies, liveness=False).invariant == "linearizability"
 
 
+@pytest.mark.slow
 def test_more_keys_reveal_a_server_that_ignores_them():
     class OneKey(Server):
         def on_request(self, request):
@@ -260,6 +264,7 @@ def test_a_scenario_rejects_unknown_names():
             x.deliver(*arguments)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BUGS)
 @pytest.mark.parametrize(
     "seeds", [12, pytest.param(10_000, marks=[pytest.mark.long, pytest.mark.timeout(3600)])]
@@ -359,6 +364,7 @@ def test_the_shortcut_accepts_only_linearizable_histories():
     assert outcomes == {(True, None), (False, False)}
 
 
+@pytest.mark.slow
 def test_a_step_takes_few_calls():
     runs = map(NodeSearch(example("Raft"), {}).run, range(13))
     next(runs)  # with the trial runs

@@ -61,6 +61,7 @@ def test_skipped_steps_get_a_remark():
     assert x.check() and "skipped 1 of 2 steps, first step 2: m2 has not" in str(x.check())
 
 
+@pytest.mark.slow
 def test_a_changed_class_takes_effect():
     class Mine(Forgetful):
         limits = [1]  # noqa: RUF012
@@ -78,6 +79,7 @@ def test_a_changed_class_takes_effect():
         check(Mine)
 
 
+@pytest.mark.slow
 def test_a_print_appears_only_at_its_step(capsys):
     class Chatty(Forgetful):
         def on_request(self, request):
@@ -104,6 +106,7 @@ def test_the_debugger_can_print_and_quitting_it_ends_the_check(capsys, monkeypat
     assert "m1m1" in output and output.count("(Pdb)") == 2
 
 
+@pytest.mark.slow
 def test_a_counterexample_can_be_saved(tmp_path):
     found = shortest(Forgetful)
     found.save(tmp_path / "new" / "found.svg")

@@ -37,6 +37,7 @@ def first_violation(protocol, first_seed, **options):
     return next((run.violation for run in runs if run.violation), None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file", CORRECT)
 @pytest.mark.parametrize("seeds", [12, pytest.param(10_000, marks=LONG)])
 def test_an_example_keeps_its_promises(file, seeds):
@@ -47,6 +48,7 @@ def test_an_example_keeps_its_promises(file, seeds):
     assert [remark for remark in result.remarks if not remark.startswith(lesson)] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file", PUBLISHED)
 def test_a_published_bug_fails_where_its_fix_passes(file):
     names, (bug, invariant, seed) = load(file), PUBLISHED[file]

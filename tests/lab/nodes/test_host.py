@@ -90,6 +90,7 @@ KEYS = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(
     st.lists(KEYS | st.sets(KEYS, max_size=2) | st.dictionaries(KEYS, KEYS, max_size=2), max_size=3)
 )
@@ -154,6 +155,7 @@ EDITS = [
 ]
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from(EDITS), st.booleans()), max_size=10))
 def test_nested_fields_behave_like_plain_ones_across_crashes(edits):
     host, disk = started(), b""
@@ -178,6 +180,7 @@ def test_each_delivery_has_its_own_mutable_values():
         assert receiver.node.received[1].items.round.pop() == 1
 
 
+@pytest.mark.slow
 def test_records_keep_their_classes():
     value = {Ballot(Vote.NO): Entry([Access.READ | Access.WRITE, Ballot(1)])}
     assert repr(ValueCodec().decode(codec.encode(copy_value(value)))) == repr(value)

@@ -91,6 +91,7 @@ def test_the_field_of_a_record_is_no_role():
     assert not mentions(starting(lambda self: getattr(View(Ballot("m1")), self.name)), "leader")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "on_start", [lambda self: Learner().learn(self), lambda self: Learner.learn(None, self)]
 )

@@ -57,6 +57,7 @@ def test_consensus_that_waits_for_everybody_tolerates_nothing():
     assert shortest(WaitsForAll, faults=PARTIAL, seeds=60).invariant == "progress"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tolerates", [1, None])
 def test_without_the_option_a_remark_names_it(tolerates):
     faults = replace(PARTIAL, partial_sends=None, tolerates=tolerates)

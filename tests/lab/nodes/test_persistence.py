@@ -63,6 +63,7 @@ def crashed(x):
 
 @pytest.mark.parametrize("start", [scenario, experiment])
 class TestIdioms:
+    @pytest.mark.slow
     def test_most_are_exact_and_have_no_remark(self, start):
         for idiom in idioms.EXACT:
             x, plain = crashed(start(idiom)), in_python(idiom)
@@ -73,6 +74,7 @@ class TestIdioms:
         for idiom in idioms.COPIES:
             assert crashed(start(idiom)).nodes["m1"].f == in_python(idiom).f, idiom
 
+    @pytest.mark.slow
     def test_a_stale_copy_is_only_a_remark(self, start):
         for idiom in idioms.STALE:
             for x in start(idiom), crashed(start(idiom)):
@@ -142,6 +144,7 @@ def test_a_refusal_says_what_to_write(value, advice):
         persistent(eval(value, idioms.NAMES))
 
 
+@pytest.mark.slow
 def test_the_result_and_the_counterexample_explain_a_stale_copy():
     class Store(Node):
         replicas = 1
@@ -215,6 +218,7 @@ def fields(node):
     return node.log, node.term, node.table
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("programs", [300, pytest.param(30_000, marks=pytest.mark.long)])
 def test_generated_programs_have_a_remark_if_and_only_if_they_differ_from_python(programs):
     outcomes = []

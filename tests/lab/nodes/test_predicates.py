@@ -84,6 +84,7 @@ def test_no_later_write_hides_that_replicas_diverged():
     assert check(Copies, faults=Faults(loss=False), **options)
 
 
+@pytest.mark.slow
 def test_linearizability_can_be_switched_off():
     assert check(Forgetful, seeds=12, linearizable=False) and not check(Forgetful, seeds=12)
 

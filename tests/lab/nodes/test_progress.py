@@ -16,6 +16,7 @@ FIXED_TIMEOUT = "self.random.uniform(0.2, 0.4)", "0.3"
 NO_RESET = "self.wait_for_leader()\n        if after", "if after"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("style", [None, *STYLES])
 @pytest.mark.parametrize(
     ("edit", "remark"),
@@ -187,6 +188,7 @@ class Hidden(Node):
         getattr(self, method.lower())(0, 0)
 
 
+@pytest.mark.slow
 def test_an_observed_decision_counts_for_all_runs():
     result = check(Hidden, always=bool)
     assert [it.seed for it in result.violations] == [it.seed for it in check(Hidden).violations]

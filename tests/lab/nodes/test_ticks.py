@@ -53,6 +53,7 @@ def test_a_counterexample_has_one_step_per_timeout(seed):
     assert_program_fails(found, Alarm)
 
 
+@pytest.mark.slow
 def test_a_schedule_can_stop_between_two_ticks():
     class Window(Alarm, Server):
         def decide(self, slot, value):

@@ -161,6 +161,7 @@ def test_another_violation_marks_its_step():
     assert fates(x) == [[], []]
 
 
+@pytest.mark.slow
 def test_a_lost_write_marks_both_replies():
     write, read = marks(shortest(Forgetful, seeds=3))
     assert write[0] == 1 and "replies ok" in write[1]

@@ -37,6 +37,7 @@ def claims(
     return lambda sign: found.count(sign) / TRIALS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rounds", "noise", "stalls", "limit"),
     [
@@ -53,6 +54,7 @@ def test_equal_cases_seldom_differ(rounds: int, noise: float, stalls: float, lim
     assert share(1) + share(-1) < limit
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("ratio", "rounds"), [(3, 3), (1.8, 5), (1.35, 15)])
 def test_a_real_difference_is_found_in_its_direction(ratio: float, rounds: int) -> None:
     faster, slower = claims(ratio, rounds), claims(1 / ratio, rounds)

@@ -73,6 +73,7 @@ def written(directory: Path, before: Path | None = None) -> tuple[str, str]:
     return report.page.read_text(), report.summary.read_text()
 
 
+@pytest.mark.slow
 def test_a_page_has_a_section_for_each_family_and_nothing_from_elsewhere(full: Path) -> None:
     page, summary = written(full)
     outline = Outline(page)
@@ -156,6 +157,7 @@ def test_a_cluster_of_several_machines_is_not_described_as_one_machine(
         assert "The hosts differ, which may explain changes: machines." in text
 
 
+@pytest.mark.slow
 def test_the_raw_data_can_be_taken_from_the_page_and_reported_again(
     full: Path, tmp_path: Path
 ) -> None:

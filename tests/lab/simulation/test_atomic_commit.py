@@ -59,6 +59,7 @@ def test_two_phase_commit_blocks_if_its_coordinator_crashes() -> None:
     assert (both.blocked, both.broken) == (["p1", "p2"], None)
 
 
+@pytest.mark.slow
 def test_three_phase_commit_does_not_block_but_a_partition_breaks_it() -> None:
     found, charts = analyze_protocol("3pc")
     crash, partition, both = found.verdicts
@@ -114,6 +115,7 @@ def test_the_verdicts_hold_in_other_scopes(
     assert (bool(found.blocked), found.broken is not None) == (blocked, broken)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "cut_off", [("p2", "a3"), ("c", "a1", "a2"), ("p1", "p2", "a1")], ids=" and ".join
 )

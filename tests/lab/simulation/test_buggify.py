@@ -62,6 +62,7 @@ def test_multipaxos_has_points_of_its_own() -> None:
     assert reached == {f"bend {point}" for point in [*found - {*MULTIPAXOS_BENDS}, "late-sync"]}
 
 
+@pytest.mark.slow
 def test_only_the_points_that_a_seed_drew_are_bent() -> None:
     plain, bent = a_member(bent_run(1, {})).engine, a_member(bent_run(1, POINTS)).engine
     assert plain is not None and bent is not None
@@ -82,6 +83,7 @@ def test_every_point_is_reached_and_breaks_nothing() -> None:
     assert reached == {f"bend {point}" for point in POINTS}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 def test_leaders_linger_in_the_seeds_with_a_load(protocol: str) -> None:
     assert {draw_seed(seed, protocol).linger_share > 0 for seed in range(20)} == {False, True}

@@ -81,6 +81,7 @@ def check(campaign: CampaignResult) -> None:
         )
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(240)
 def test_a_short_campaign_finds_nothing_in_a_world_full_of_faults() -> None:
     campaign = simulate("raft", FIRST_SEEDS, jobs=1)
@@ -141,6 +142,7 @@ def broken_voting() -> Iterator[None]:
         yield
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("broken_voting")
 def test_a_violation_exits_with_one_and_prints_the_command_that_replays_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -48,6 +48,7 @@ def test_a_little_randomness_ends_it_and_more_bounds_the_worst() -> None:
     assert more.max() < min(0.8, little.max())
 
 
+@pytest.mark.slow
 def test_shorter_timeouts_elect_sooner() -> None:
     means = [times(least, 2 * least).mean() for least in (25, 50, 100, 150)]
     assert means == sorted(means)

@@ -51,6 +51,7 @@ def check(seeds: int, protocol: str = "multipaxos", first: int = 0, jobs: int = 
     } == {}, replay(found)
 
 
+@pytest.mark.slow
 def test_a_short_campaign_finds_nothing_and_proves_something() -> None:
     check(SEEDS)
 

@@ -59,6 +59,7 @@ def check(campaign: CampaignResult) -> None:
         )
 
 
+@pytest.mark.slow
 def test_a_short_campaign_finds_nothing_in_a_world_full_of_faults() -> None:
     campaign = simulate("caspaxos", FIRST_SEEDS, seconds=SECONDS, jobs=1)
     check(campaign)

@@ -66,6 +66,7 @@ def test_the_command_shows_what_is_left(seed: int) -> None:
     assert "planted: a pause is too much for it" in result.output
 
 
+@pytest.mark.slow
 def test_json_holds_the_scenario_that_is_left(seed: int) -> None:
     arguments = ["--seed", str(seed), "--seconds", str(SECONDS), "--shrink", "--format", "json"]
     result = CliRunner().invoke(command, arguments)
@@ -79,6 +80,7 @@ def test_json_holds_the_scenario_that_is_left(seed: int) -> None:
     assert msgspec.to_builtins(again) == shrunk["outcome"]
 
 
+@pytest.mark.slow
 def test_the_trace_shows_the_shrunk_scenario(seed: int, tmp_path: Path) -> None:
     file = tmp_path / "seed.html"
     arguments = ["--seed", str(seed), "--seconds", str(SECONDS), "--shrink", "--trace", str(file)]

@@ -432,6 +432,7 @@ def test_a_closed_client_gives_back_what_it_held(world: World) -> None:
     assert first.losses == ["the client was closed"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_everybody_gets_its_turn_though_messages_are_lost(seed: int) -> None:
     world = World(seed)

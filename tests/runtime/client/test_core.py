@@ -834,6 +834,7 @@ def test_finished_operations_are_freed_without_the_garbage_collector(driver: Dri
         gc.enable()
 
 
+@pytest.mark.slow
 def test_a_finished_operation_frees_its_bytes_before_others_of_its_turn(driver: Driver) -> None:
     driver.get("slow", driver.now + 10, ReadLevel.STALE)  # its member keeps silent
     driver.put("answered", driver.now + 10, b"<answered>")

@@ -92,6 +92,7 @@ def calls_of_the_loop(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Any]]:
         yield started
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("over_tcp", [False, True])
 def test_a_busy_thread_needs_no_loop(
     stage: Stage, monkeypatch: pytest.MonkeyPatch, over_tcp: bool
@@ -119,6 +120,7 @@ def test_a_busy_thread_needs_no_loop(
     assert queue.take().id == ticket.id
 
 
+@pytest.mark.slow
 def test_a_call_costs_its_thread_few_functions(stage: Stage) -> None:
     def functions(call: Callable[[], object]) -> int:
         with counted_calls() as calls:
@@ -159,6 +161,7 @@ def test_threads_and_the_loop_share_one_session(stage: Stage) -> None:
     assert stage.shell._core.session.open == {}
 
 
+@pytest.mark.slow
 def test_a_lost_answer_is_asked_for_again_under_the_same_number(stage: Stage) -> None:
     stage.warm_up()
     [(connection, _)] = stage.shell.direct._idle

@@ -210,6 +210,7 @@ def test_a_name_that_is_too_long_is_refused(stage: ClaimStage) -> None:
             call()
 
 
+@pytest.mark.slow
 def test_a_time_limit_is_still_reported(stage: ClaimStage) -> None:
     lock = stage.lock(at_most=0.05)
     with pytest.raises(errors.LockLost), lock:

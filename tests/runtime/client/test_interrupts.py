@@ -171,6 +171,7 @@ def work_off(local_cluster: LocalCluster) -> None:
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:coroutine")  # one that was made, and then interrupted
+@pytest.mark.filterwarnings("ignore:Exception ignored in.*generator")  # interrupted as it closes
 @pytest.mark.parametrize(
     "work",
     [enter_lock, acquire_lock, begin_lease, take_item, take_items, take_next_items, work_off],

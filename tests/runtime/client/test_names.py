@@ -69,6 +69,7 @@ USES: list[Use] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("use", USES)
 def test_an_argument_that_is_too_long_is_refused_before_it_is_sent(use: Use) -> None:
     async def refuse(client: AsyncClient, cluster: Cluster) -> None:

@@ -123,6 +123,7 @@ def results(n: Number) -> dict[str, str]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [np.int64, np.uint32, np.float32, float, Decimal, Fraction])
 def test_a_number_of_any_type_has_the_effect_of_an_int(kind: Number) -> None:
     assert results(kind) == results(int)

@@ -162,6 +162,7 @@ ELSEWHERE = {
 }
 
 
+@pytest.mark.slow
 def test_no_call_is_missing() -> None:
     missing = {
         method.__qualname__

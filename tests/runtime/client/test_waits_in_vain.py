@@ -66,6 +66,7 @@ class LocalCluster:
         }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [errors.Unreachable, errors.ClusterLost])
 def test_every_wait_ends_when_the_cluster_is_gone_for_good(
     error: type[errors.RayconsError],

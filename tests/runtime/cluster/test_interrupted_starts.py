@@ -132,6 +132,7 @@ def test_founders_whose_number_is_lost_are_looked_for_where_the_marker_says(
     assert no_member_started("u", hosts, unbegun) is expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others_away", [True, False])
 def test_a_start_without_any_settings_clears_no_cluster_that_may_have_served(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, others_away: bool

@@ -20,7 +20,6 @@ WRITERS = 4
 KEYS = 3
 
 
-@pytest.mark.quick
 def test_registers_are_linearizable_while_a_member_is_killed(
     cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:

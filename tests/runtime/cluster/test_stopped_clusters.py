@@ -49,11 +49,13 @@ def test_stopped_clusters_are_listed_with_their_places(home: Path) -> None:
     assert str(home.parent / "other" / "far") in far.places[0]
 
 
+@pytest.mark.slow
 def test_what_a_synod_keeps_is_no_cluster(home: Path) -> None:
     directory.create(home, cluster_name="synod-1", cluster_id="1", replica=1)
     assert [each.name for each in raycons.clusters()] == ["far", "prod"]
 
 
+@pytest.mark.slow
 def test_a_stopped_cluster_is_destroyed_without_a_ray(home: Path) -> None:
     raycons.stop("far")  # it is stopped
     for name in ("far", "prod"):
@@ -105,6 +107,7 @@ def test_what_another_ray_runs_is_listed_so_and_not_destroyed(
     assert len(list((home / "prod").glob("replica-*"))) == 3
 
 
+@pytest.mark.slow
 def test_a_cluster_on_several_hosts_is_counted_once(home: Path) -> None:
     prod = next(each for each in local_clusters() if each.name == "prod")
     twin = StoredCluster(

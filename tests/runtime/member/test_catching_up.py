@@ -132,6 +132,7 @@ def test_a_follower_yields_the_processor_between_the_batches_of_a_snapshot() -> 
     assert max(len(store.batches[at].operations) for at in staged) <= STAGED_PER_BATCH
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("delay_s", "pieces"), [(0.0005, 10), (0.02, 6)])
 def test_a_distant_follower_gets_a_snapshot_in_larger_pieces(delay_s: float, pieces: int) -> None:
     world, leader, follower = led(log_limit_bytes=20_000, write_behind_s=0.05)
@@ -175,6 +176,7 @@ def test_a_snapshot_moves_30_mib_per_second_over_a_round_trip_of_40_ms() -> None
     assert has_all(world, follower)
 
 
+@pytest.mark.slow
 def test_a_long_log_is_read_in_many_turns_and_still_fills_the_window() -> None:
     world, follower, store = far_behind(40, log_limit_bytes=64 * MIB)
     replica, read_bytes = world.nodes[world.leader()].engine.replica, []
@@ -195,6 +197,7 @@ def test_a_long_log_is_read_in_many_turns_and_still_fills_the_window() -> None:
     assert MIB < max(read_bytes) <= 2 * MIB
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rtt_s", [0.001, 0.04])
 def test_heartbeats_do_not_queue_behind_a_snapshot_on_a_slow_link(rtt_s: float) -> None:
     world, follower, store = far_behind(16)

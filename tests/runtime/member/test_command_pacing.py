@@ -130,6 +130,7 @@ def test_a_command_is_cut_only_if_its_values_are_large(name: str) -> None:
     assert len(group.do(*operations)) == len(KEYS)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("shipped_limits")
 @pytest.mark.parametrize("value_bytes", [20_000, 64 * KIB, 100_000])
 def test_full_frames_of_appends_keep_their_order(value_bytes: int) -> None:

@@ -57,6 +57,7 @@ class Group:
         return len(MemberCodec().encode(message)[1]) <= self.settings.max_frame_bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "settings",
     [MemberSettings(), MemberSettings(max_value_bytes=12 * MIB - 72 * 1024)],

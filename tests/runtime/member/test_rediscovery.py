@@ -31,6 +31,7 @@ def found(id: int) -> FoundMember:
     return FoundMember(None, introduction)
 
 
+@pytest.mark.slow
 def test_one_answer_does_not_wait_long_for_members_that_are_paused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

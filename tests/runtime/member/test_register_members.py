@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.paxos.caspaxos.messages import Accept, Bundle, Inform, Inherited, Prepare
 from raycons.consensus.shapes import Sizes
@@ -23,6 +25,7 @@ from raycons.runtime.state_machines.kv import commands
 from tests.runtime.member.register_group import CLIENT, Group, Member
 
 
+@pytest.mark.slow
 def test_all_members_can_be_replaced_one_by_one_and_keep_every_register() -> None:
     group = Group()
     keys = [b"key-%03d" % number for number in range(700)]

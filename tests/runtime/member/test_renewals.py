@@ -69,12 +69,14 @@ def is_renewed_and_ends(world: World) -> None:
     assert renewals(world) is None
 
 
+@pytest.mark.slow
 def test_a_lease_is_renewed_by_the_next_leader_and_then_ends(world: World) -> None:
     assert renewals(world) == 0
     world.crash(world.leader())
     is_renewed_and_ends(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("world", ["separate roles"], indirect=True)
 def test_replicas_do_not_wait_for_commands_that_were_lost_with_the_leader(world: World) -> None:
     world.loses = lambda message: isinstance(message, Accept)

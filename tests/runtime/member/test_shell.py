@@ -203,6 +203,7 @@ def test_a_new_group_of_one_elects_at_its_start() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("disturbed_after_s", [None, 0.0, RAFT.heartbeat_interval_s / 10])
 def test_a_follower_that_was_stopped_listens_before_it_campaigns(
     disturbed_after_s: float | None,

@@ -149,6 +149,7 @@ def member_of_a_newer_group(root: Path) -> MemberSpec:
     )
 
 
+@pytest.mark.slow
 def test_a_member_older_than_its_group_says_so_once_and_waits(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -167,6 +168,7 @@ def test_a_member_older_than_its_group_says_so_once_and_waits(
     asyncio.run(story())
 
 
+@pytest.mark.slow
 def test_a_member_that_learns_of_a_newer_group_while_it_serves_says_so(tmp_path: Path) -> None:
     spec = member_of_a_newer_group(tmp_path)
 

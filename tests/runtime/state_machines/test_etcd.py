@@ -290,6 +290,7 @@ operations = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(operations, max_size=6))
 def test_any_operation_is_answered_and_a_refused_one_changes_nothing(drawn: list[Any]) -> None:

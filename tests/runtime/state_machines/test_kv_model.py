@@ -6,6 +6,7 @@ from typing import Any
 from unittest.mock import patch
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -252,10 +253,12 @@ AgainstReference.TestCase.settings = settings(
 )
 
 
+@pytest.mark.slow
 class TestAgainstReference(AgainstReference.TestCase):  # type: ignore[misc,valid-type]
     """With pages as they are."""
 
 
+@pytest.mark.slow
 class TestWithErasures(AgainstReference.TestCase):  # type: ignore[misc,valid-type]
     """With deletions that are carried out later, while others read and write."""
 
@@ -270,6 +273,7 @@ class TestWithErasures(AgainstReference.TestCase):  # type: ignore[misc,valid-ty
         super().setUp()
 
 
+@pytest.mark.slow
 class TestWithSmallPages(AgainstReference.TestCase):  # type: ignore[misc,valid-type]
     """With pages of two items, so that a command, and a revision, has several; more landmarks."""
 
@@ -287,6 +291,7 @@ class TestWithSmallPages(AgainstReference.TestCase):  # type: ignore[misc,valid-
         super().setUp()
 
 
+@pytest.mark.slow
 @given(
     st.lists(operations.filter(lambda op: not isinstance(op, Sweep)), max_size=30),
     st.lists(st.integers(0, 3), min_size=30, max_size=30),

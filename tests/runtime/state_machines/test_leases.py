@@ -487,10 +487,12 @@ AgainstOneList.TestCase.settings = settings(
 )
 
 
+@pytest.mark.slow
 class TestAgainstOneList(AgainstOneList.TestCase):  # type: ignore[misc,valid-type]
     """With claims that end with their lease."""
 
 
+@pytest.mark.slow
 class TestWithAbandonedClaims(AgainstOneList.TestCase):  # type: ignore[misc,valid-type]
     """With claims that end some time after their lease."""
 

@@ -94,6 +94,7 @@ def test_entries_of_the_second_format_delete_all_keys_themselves(group: Group) -
     assert not group.machine.has_urgent_work
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("takes", [False, True])
 def test_nobody_holds_what_belonged_to_an_ended_lease(group: Group, takes: bool) -> None:
     ended, other = group.lease(), group.lease()

@@ -287,6 +287,7 @@ def test_format_4_keeps_the_key_of_a_discarded_item_and_frees_items_that_fail_to
     assert work.length() == (2, 0, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("version", "fields"), [(2, 3), (3, 3), (4, 4), (5, 6)])
 def test_an_answer_has_the_fields_of_its_format_and_ends_at_its_size(
     work: Work, version: int, fields: int

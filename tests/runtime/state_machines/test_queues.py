@@ -253,5 +253,5 @@ class AgainstAList(RuleBasedStateMachine):
             assert standing.item.item_id == item_id
 
 
-TestAgainstAList = AgainstAList.TestCase
+TestAgainstAList = pytest.mark.slow(AgainstAList.TestCase)
 TestAgainstAList.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)

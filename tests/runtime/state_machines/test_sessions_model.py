@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 import msgspec
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -164,4 +165,4 @@ def mirror(table: SessionTable) -> list[tuple[int, int, int, int, bytes, int]]:
 
 
 AnySchedule.TestCase.settings = settings(max_examples=80, stateful_step_count=40, derandomize=True)
-TestAnySchedule = AnySchedule.TestCase
+TestAnySchedule = pytest.mark.slow(AnySchedule.TestCase)

@@ -143,6 +143,7 @@ def test_a_queue_is_idle_from_the_end_of_its_last_claim(group: Asked) -> None:
     assert group.ask(ListQueues(b"", 0)).done == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_the_index_agrees_with_the_lengths_and_changes_no_state(seed: int) -> None:
     random, group, unasked = Random(seed), Asked(), Asked()

@@ -213,4 +213,4 @@ class AgainstAskingEverybody(RuleBasedStateMachine):
 AgainstAskingEverybody.TestCase.settings = settings(
     max_examples=60, stateful_step_count=30, derandomize=True
 )
-TestAgainstAskingEverybody = AgainstAskingEverybody.TestCase
+TestAgainstAskingEverybody = pytest.mark.slow(AgainstAskingEverybody.TestCase)

@@ -263,6 +263,7 @@ def test_memory_behaves_like_a_dict(steps: list[tuple[str, bytes, bytes]]) -> No
     check_against_a_dict(MemoryStore(), steps)
 
 
+@pytest.mark.slow
 @given(STEPS)
 @settings(
     max_examples=150,

@@ -59,6 +59,7 @@ def test_a_store_is_made_once_and_opened_as_what_it_is(tmp_path: Path) -> None:
     again.close()
 
 
+@pytest.mark.slow
 def test_a_store_is_never_made_over_another(tmp_path: Path) -> None:
     create(tmp_path)
     with pytest.raises(StoreError, match="already exists"):
@@ -173,6 +174,7 @@ def test_another_format_is_refused_with_a_remedy(tmp_path: Path) -> None:
         directory.open(tmp_path, "prod", 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("content", ["", "{", '{"format": 3}', "[]", '{"format": "1"}', "\xff"])
 def test_an_unreadable_identity_is_corrupt_and_the_file_named(tmp_path: Path, content: str) -> None:
     create(tmp_path)

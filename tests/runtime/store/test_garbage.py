@@ -61,6 +61,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     return made
 
 
+@pytest.mark.slow
 def test_a_few_large_values_among_many_small_ones_are_freed_later(
     tmp_path: Path, clock: SimpleNamespace
 ) -> None:

@@ -72,6 +72,7 @@ def test_waiting_entries_are_visible_to_reads(
     store.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_a_crash_while_some_wait_leaves_all_that_was_written(tmp_path: Path, seed: int) -> None:
     """Whatever the order of entries, cuts and other records."""

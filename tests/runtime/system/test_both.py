@@ -242,6 +242,7 @@ def test_a_mount_point_may_have_any_letters(tmp_path: Path) -> None:
     assert disks.mount_of(Path("/mnt/größe 1/ml"), tmp_path) == (Path("/mnt/größe 1"), "nfs")
 
 
+@pytest.mark.slow
 def test_no_other_module_uses_what_a_mac_lacks_or_does_otherwise() -> None:
     special = re.compile(
         r"[\"']/proc|sys\.platform|CDLL|\bos\.(f(data)?sync|pidfd|posix_f|sched_[gs]et)"

@@ -61,6 +61,7 @@ class Process(Pair):
             assert received[-1] == (1, (1, b"%d" % number))
 
 
+@pytest.mark.slow
 def test_hundreds_of_clients_return_to_a_member_with_a_few_calls(play: Play) -> None:
     async def scenario(factory: Any) -> None:
         process = Process(factory)

@@ -254,6 +254,7 @@ def dialer_after_hello() -> Handshake:
     return dialer
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "make", [lambda: sides()[0], lambda: sides()[1], acceptor_after_hello, dialer_after_hello]
 )

@@ -15,6 +15,7 @@ from raycons.runtime.transport import resolving
 UNKNOWN = "no such host!"  # no valid name, so the lookup fails without asking a server
 
 
+@pytest.mark.slow
 def test_a_cancelled_lookup_leaves_no_error_behind() -> None:
     unseen: list[dict[str, Any]] = []
 

@@ -43,7 +43,6 @@ def claim_as_another(archive: Path, run: int) -> None:
     (archive / format.claim_name(run)).write_bytes(format.encode_json(claim))
 
 
-@pytest.mark.quick
 def test_a_cluster_continues_from_its_archive_when_all_its_disks_are_gone(
     cluster_factory: ClusterFactory, archive: Path, capsys: Capture
 ) -> None:

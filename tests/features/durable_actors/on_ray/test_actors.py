@@ -110,7 +110,6 @@ def accounts(version: int = 0) -> Any:
     return Accounts
 
 
-@pytest.mark.quick
 def test_fields_outlive_the_process_and_a_method_that_raises_changes_nothing(
     cluster: Cluster,
 ) -> None:

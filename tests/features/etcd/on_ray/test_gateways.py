@@ -75,7 +75,6 @@ def test_the_newest_order_gives_one_url_for_each_host() -> None:
     assert gateway_urls({**statuses, 4: member("c", GatewayConfig(3))}) == ()
 
 
-@pytest.mark.quick
 def test_the_port_answers_from_start_to_stop_also_after_a_kill(
     cluster_factory: ClusterFactory,
 ) -> None:

@@ -86,6 +86,7 @@ def http1_parts(random: Random) -> list[bytes]:
 CONVERSATIONS = {Http2: http2_frames, Http1: http1_parts}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", CONVERSATIONS)
 @settings(max_examples=60)
 @given(seed=st.integers(), cuts=st.sampled_from([1, 3, 30, 1000]))
@@ -118,6 +119,7 @@ def corrupted(parts: list[bytes], random: Random) -> bytes:
     return b"".join(parts)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", CONVERSATIONS)
 @pytest.mark.parametrize(
     "seeds", [range(400), pytest.param(range(400, 15_000), marks=pytest.mark.long)], ids=str

@@ -50,6 +50,7 @@ def refusal(channel: grpc.Channel, path: str, request: bytes, **options: object)
     return raised.value.code().name, raised.value.details()
 
 
+@pytest.mark.slow
 def test_calls_of_all_sizes_run_side_by_side(channel: grpc.Channel) -> None:
     sizes = [0, 1, 16379, 16380, 70_000, 2 << 20, *range(100)]
     requests = [bytes([size % 251]) * size for size in sizes]

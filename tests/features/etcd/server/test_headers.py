@@ -24,6 +24,7 @@ REQUEST = st.tuples(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=120)
 @given(st.lists(REQUEST, max_size=10), st.booleans())
 def test_heads_agree_with_hpack_whatever_the_table_does(requests: list, huffman: bool) -> None:

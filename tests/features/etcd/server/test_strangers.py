@@ -73,6 +73,7 @@ def held_bytes(fake_handlers: RunningServer) -> int:
     return fake_handlers.do(lambda: fake_handlers.server._connections.held_bytes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loop", LOOPS)
 def test_scanners_are_dismissed_and_a_silent_client_stays(loop: str, dial: Dial) -> None:
     with running(loop, limits=ServerLimits(handshake_s=0.4)) as fake_handlers:

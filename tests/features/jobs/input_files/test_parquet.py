@@ -54,6 +54,7 @@ def test_the_cut_needs_only_the_listing() -> None:
     assert cut([1000], 100 << 30) == 1600
 
 
+@pytest.mark.slow
 def test_a_large_row_group_is_not_loaded_at_once(tmp_path: Path) -> None:
     table = pa.table({"blob": [os.urandom(64 << 10) for _ in range(1024)]})
     pq.write_table(table, tmp_path / "a.parquet", write_batch_size=8, compression="none")

@@ -70,6 +70,7 @@ def test_without_a_header_the_first_row_may_be_empty(tmp_path: Path, sep: str) -
     assert read_with(path, names=["a", "b"], sep=sep) == [{"a": None, "b": None}, {"a": 1, "b": 2}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_sampled", [True, False])
 @pytest.mark.parametrize(
     ("name", "content", "options"),
@@ -135,6 +136,7 @@ def test_a_header_is_counted_as_in_pandas(tmp_path: Path) -> None:
     assert read_with(path, header=None) == [{"0": a, "1": b} for a, b in ("ab", "cd", "ef")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_any_dialect_of_the_csv_module_is_read_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

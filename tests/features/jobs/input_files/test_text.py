@@ -51,6 +51,7 @@ SAVED: dict[str, Callable[[str], str | bytes]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", SAVED)
 def test_any_way_to_save_text_gives_the_same_rows(tmp_path: Path, way: str) -> None:
     for name, content in (("A.CSV", CSV), ("a.csv.gz", CSV), ("a.jsonl", JSONL)):
@@ -233,6 +234,7 @@ def test_a_damaged_file_fails_alone(tmp_path: Path, name: str, content: bytes, c
         read(bad, plan=plan)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("suffix", ["csv", "jsonl"])
 @pytest.mark.parametrize("seed", range(4))
 def test_each_row_is_in_one_shard_wherever_the_cuts_fall(

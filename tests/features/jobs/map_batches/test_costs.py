@@ -200,6 +200,7 @@ def test_a_finished_shard_frees_its_results_without_the_collector(job: Job) -> N
         gc.enable()
 
 
+@pytest.mark.slow
 def test_files_are_rewritten_in_parallel(job: Job, monkeypatch: pytest.MonkeyPatch) -> None:
     def late(batch: Batch) -> Batch:
         return {"note": ["late" if id == 10 else None for id in batch["id"]]}
@@ -270,6 +271,7 @@ def test_threads_in_one_model_get_a_warning(job: Job) -> None:
     assert caught[0].filename.endswith("jobs.py")
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("error::RuntimeWarning")
 @pytest.mark.parametrize(
     ("function", "options"),

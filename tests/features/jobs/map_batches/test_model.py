@@ -128,6 +128,7 @@ def test_a_worker_that_wakes_after_a_retry_takes_no_row_away() -> None:
     at_each_step(retried, mend)
 
 
+@pytest.mark.slow
 def test_a_worker_that_wakes_after_redo_brings_no_old_rows_back() -> None:
     def redo(model: Model, process: Process) -> None:
         put_to_sleep(model, process)
@@ -138,6 +139,7 @@ def test_a_worker_that_wakes_after_redo_brings_no_old_rows_back() -> None:
     at_each_step(lambda: model_of(ONE, if_changed="redo"), redo)
 
 
+@pytest.mark.slow
 def test_the_parts_of_two_workers_are_joined_without_their_common_rows() -> None:
     def both(model: Model, process: Process) -> None:
         put_to_sleep(model, process)

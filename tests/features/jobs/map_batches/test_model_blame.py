@@ -75,6 +75,7 @@ def test_a_sick_worker_is_replaced(shard_rows: int) -> None:
     assert finish(model) == 1
 
 
+@pytest.mark.slow
 @SHARD_ROWS
 def test_neighbouring_bad_rows_cost_few_workers(shard_rows: int) -> None:
     model = job(shard_rows, 120, function=Function("a", rows(range(10, 110))))
@@ -99,6 +100,7 @@ def test_give_up_starts_no_streak() -> None:
 # --- outages --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @SHARD_ROWS
 def test_an_outage_of_the_api_fails_no_row_and_gets_few_calls(shard_rows: int) -> None:
     model = job(shard_rows)
@@ -118,6 +120,7 @@ def test_rows_that_look_like_an_outage_end_the_job(shard_rows: int, bad: range) 
     assert model.services.now < LAST_ROWS_S + (MAX_PROBE_S + 5) * len(bad)
 
 
+@pytest.mark.slow
 @SHARD_ROWS
 @pytest.mark.parametrize("attempts", [1, 2, 3])
 @pytest.mark.parametrize("bad", [[27], range(10, 50)], ids=str)
@@ -150,6 +153,7 @@ def test_six_calls_outlast_an_outage_and_batches_resume_after_it(
     assert max(Counter(model.called).values()) <= 6 and len(calls) < 60 + 256 / batch_size
 
 
+@pytest.mark.slow
 @SHARD_ROWS
 @pytest.mark.parametrize("attempts", [1, 3])
 def test_a_new_worker_repeats_a_row_only_within_its_attempts(
@@ -176,6 +180,7 @@ def test_a_last_attempt_waits_for_a_healthy_worker(
     assert max(Counter(model.called).values()) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("attempts", [2, 3, 6])
 @pytest.mark.parametrize("raises", [[], [40, 50], range(35, 55)], ids=str)
 def test_a_row_that_breaks_its_worker_fails_alone_after_its_batch_got_a_500(
@@ -208,6 +213,7 @@ def test_the_attempts_of_large_batches_fit_into_a_checkpoint() -> None:
     assert unit.saved and len(msgspec.msgpack.encode(unit.saved)) < 500
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("service", ["input", "output"])
 def test_an_outage_of_the_storage_at_any_step_repeats_no_call(service: str) -> None:
     def fail(model: Model, process: Process) -> None:

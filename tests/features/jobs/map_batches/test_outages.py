@@ -173,6 +173,7 @@ def test_forbidden_rows_fail_again_after_an_edit_but_new_ones_pause_the_job(job:
         job.run(ask_with_key, batch_size=1, compare="content")
 
 
+@pytest.mark.slow
 def test_an_outage_of_the_input_costs_no_attempt(job: Job, monkeypatch: pytest.MonkeyPatch) -> None:
     def stale(*_: object, **__: object) -> None:
         reads.append(1)
@@ -219,6 +220,7 @@ class DeleteOthers:
         return batch
 
 
+@pytest.mark.slow
 def test_the_rows_of_a_lost_file_count_as_failed(job: Job) -> None:
     write_ids(job.source / "b1.parquet", range(100))
     write_ids(job.source / "b2.parquet", range(900))

@@ -32,6 +32,7 @@ class MeasuredFile(io.FileIO):
         return super().read(size)
 
 
+@pytest.mark.slow
 def test_joining_parts_takes_little_more_memory_than_a_row_group(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -51,6 +51,7 @@ def in_dashboard(job: FileBatch) -> tuple[list[FailureGroup], str]:
     return job._client.run(read)
 
 
+@pytest.mark.slow
 def test_the_command_shows_rows_and_the_output(
     job: FileBatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

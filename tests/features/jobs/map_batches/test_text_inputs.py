@@ -34,6 +34,7 @@ def describe(batch: Any) -> Any:
     return {**batch, "seen": [*map(repr, batch["v"])]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("values", "batch_format"), [(CHATS, "pandas"), (RATINGS, "numpy")])
 def test_irregular_values_arrive_and_are_passed_on(
     job: Job, values: list[Any], batch_format: str
@@ -75,6 +76,7 @@ def test_a_later_number_is_not_rounded_to_fit(tmp_path: Path, first: Any, later:
     assert read(path, plan=with_column_types(plan, {"v": object}))[0]["v"] == json.dumps(later)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("regular", [0, 20])
 def test_free_keys_under_a_stored_struct_are_not_padded(
     job: Job, monkeypatch: pytest.MonkeyPatch, regular: int
@@ -118,6 +120,7 @@ def test_a_preview_takes_the_options(tmp_path: Path) -> None:
     assert found.to_pydict() == {"id": [1, 2]}
 
 
+@pytest.mark.slow
 def test_options_may_change_only_while_no_row_was_read(job: Job) -> None:
     path = write(job.source / "a.csv", "1,a\n2,b\n")
     names = {"names": ["id", "text"]}
@@ -195,6 +198,7 @@ def test_an_append_after_a_change_of_types_warns_once(job: Job) -> None:
     assert (job.run(copy, **options), calls) == ({}, [[6]])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("written", [[32], [0, 32]], ids=["added", "also edited"])
 def test_a_file_that_leaves_the_sample_narrows_no_type(tmp_path: Path, written: list[int]) -> None:
     for n in range(32):

@@ -53,6 +53,7 @@ class Embedder:
         return self.size * len(text)
 
 
+@pytest.mark.slow
 def test_options_of_ray_are_kept_however_they_were_given() -> None:
     for code in (lambda text: text.count("") - 1, Embedder):
         task: Any = ray.remote(memory=1, num_cpus=2)(code)
@@ -64,6 +65,7 @@ def test_options_of_ray_are_kept_however_they_were_given() -> None:
             assert (function() if spec.is_class else function)("abc") == 3
 
 
+@pytest.mark.slow
 def test_only_a_class_whose_instances_can_be_called_stays_loaded() -> None:
     given = (Embedder, partial(Embedder, 3), str, Path, partial(int, base=2), Embedder())
     loaded = [build_batch_spec("a", each, None, 1, 0)[0].is_class for each in given]
@@ -78,12 +80,14 @@ def test_a_function_that_cannot_be_stored_is_refused_with_advice() -> None:
         build_batch_spec("a", lambda _: lock.locked(), None, 1, 0)
 
 
+@pytest.mark.slow
 def test_a_change_is_seen_in_a_function_that_was_typed_at_a_prompt() -> None:
     texts = ("lambda n: [k + 1 for k in n]",) * 2 + ("lambda n: [k + 2 for k in n]",)
     first, same, other = (build_batch_spec("a", eval(text), None, 1, 0)[0].source for text in texts)
     assert first == same != other
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["batch_size", "concurrency", "at_most", "max_failed"])
 def test_the_numbers_of_a_batch_are_checked(name: str) -> None:
     for wrong in (0, -1, "3", True, float("nan")):
@@ -102,6 +106,7 @@ def test_the_resources_of_map_override_those_of_the_task() -> None:
     assert pickle.loads(job._spec.options) == given | {"max_calls": 2}
 
 
+@pytest.mark.slow
 def test_a_function_frees_its_gpu_like_a_ray_task() -> None:
     def max_calls(function: Any, **more: Any) -> Any:
         spec, _ = build_batch_spec("a", function, None, 1, 0, resources={"num_gpus": 1}, **more)
@@ -119,6 +124,7 @@ def test_invalid_resources_are_refused(resources: Any) -> None:
         resource_options(None, None, None, None, resources)
 
 
+@pytest.mark.slow
 def test_concurrency_and_the_options_of_ray_must_agree() -> None:
     actor = ray.remote(max_concurrency=4)(Embedder)
     assert build_batch_spec("a", actor, None, 1, 0)[0].concurrency == 4

@@ -115,6 +115,7 @@ def test_a_program_that_waited_before_the_batch_was_tied_counts(
         client.run(scenario)
 
 
+@pytest.mark.slow
 def test_a_batch_that_is_not_detached_runs_while_any_program_waits() -> None:
     async def scenario(client: AsyncClient) -> None:
         specs, task = dispatching(client, "", list)

@@ -155,6 +155,7 @@ def test_a_late_release_changes_nothing() -> None:
         assert [repr(each) for each in results(client, id)] == ["0", "1", "2", "ValueError(3)", "4"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("released", [0, 1, 2])
 def test_a_retry_that_was_killed_goes_on(released: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its program died after it had released the failures of so many records."""

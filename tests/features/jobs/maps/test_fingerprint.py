@@ -166,6 +166,7 @@ def test_what_decides_the_results_counts(name: str) -> None:
     assert first == again != other
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NO_CHANGES)
 def test_nothing_else_counts(name: str) -> None:
     first, other = (function_of(NO_CHANGES[name], n) for n in (1, 2))

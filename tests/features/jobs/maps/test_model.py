@@ -63,6 +63,7 @@ def assert_no_innocent_has_lost_an_attempt(world: World) -> None:
     assert {unit for unit, attempt in world.attempts.items() if attempt > 1} <= world.batch.bad
 
 
+@pytest.mark.slow
 @each_shape
 def test_each_unit_runs_once(batch: Batch) -> None:
     for world in ended(batch, seeds=30):
@@ -99,12 +100,14 @@ def test_the_coordinator_dies_at_any_step(batch: Batch, orphans: bool) -> None:
         assert_no_innocent_has_lost_an_attempt(world)
 
 
+@pytest.mark.slow
 def test_attempts_outlast_the_coordinator() -> None:
     batch = BATCH._replace(attempts=4, raising={PAGE - 12})
     for world in at_every_step(batch, lambda it: it.replace(it.coordinators[0], orphans=False)):
         assert world.executions[PAGE - 12] in (4, 5)  # the one under way may not count
 
 
+@pytest.mark.slow
 @each_shape
 def test_two_coordinators_at_once(batch: Batch) -> None:
     for seed in range(20):
@@ -140,6 +143,7 @@ def test_a_unit_that_raises_has_all_its_attempts_alone(batch: Batch) -> None:
         assert_no_innocent_has_lost_an_attempt(world)
 
 
+@pytest.mark.slow
 @each_shape
 @pytest.mark.parametrize("attempts", [1, 5])
 def test_a_unit_that_kills_its_workers_is_given_up_alone(batch: Batch, attempts: int) -> None:
@@ -153,6 +157,7 @@ def test_a_unit_that_kills_its_workers_is_given_up_alone(batch: Batch, attempts:
         assert all(0 <= world.executions[unit] - deaths <= in_company for unit in deadly)
 
 
+@pytest.mark.slow
 @each_shape
 def test_a_unit_that_kills_its_host_and_the_coordinator_is_given_up(batch: Batch) -> None:
     for world in ended(batch._replace(fatal={PAGE - 5})):
@@ -160,6 +165,7 @@ def test_a_unit_that_kills_its_host_and_the_coordinator_is_given_up(batch: Batch
         assert set(world.attempts.values()) == {1}
 
 
+@pytest.mark.slow
 @each_shape
 @pytest.mark.parametrize("kind", ["hanging", "blocking"])
 def test_an_overdue_unit_costs_its_neighbours_no_attempt(batch: Batch, kind: str) -> None:
@@ -169,6 +175,7 @@ def test_an_overdue_unit_costs_its_neighbours_no_attempt(batch: Batch, kind: str
         assert [world.attempts[unit] for unit in overdue[kind]] == [2, 2]
 
 
+@pytest.mark.slow
 @each_shape
 def test_a_unit_that_never_returns_holds_back_only_its_call(batch: Batch) -> None:
     for seed in range(10):
@@ -251,6 +258,7 @@ PLANTED_BUGS: dict[str, tuple[Any, str, str, Callable[[], None]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", PLANTED_BUGS)
 def test_the_model_finds_a_planted_bug(bug: str) -> None:
     function, old, new, test = PLANTED_BUGS[bug]

@@ -215,6 +215,7 @@ def test_only_the_present_inputs_count_and_run_again(program: Program) -> None:
     assert program.start("b", range(5), key=int) == (3, 0, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("if_changed", ["keep", "redo"])
 def test_a_change_survives_the_death_of_its_program_at_each_write(
     if_changed: IfChanged, monkeypatch: pytest.MonkeyPatch

@@ -110,6 +110,7 @@ def play(story: Callable[[Scene], Awaitable[None]]) -> None:
         blocking.run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", [None, abs])
 @pytest.mark.parametrize("kind", [OrderedReader, AsCompletedReader])
 def test_units_run_and_are_read_before_the_inputs_end(key: Any, kind: Any) -> None:
@@ -167,6 +168,7 @@ def test_the_results_of_a_prefix_outlast_their_program() -> None:
     assert sorted(ran) == [*range(8)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(25))
 def test_of_programs_that_read_at_once_only_those_with_one_list_succeed(seed: int) -> None:
     rng = random.Random(seed)

@@ -413,6 +413,7 @@ def test_what_decides_the_results_counts_and_reaches_the_workers(
     assert programs.in_worker(other) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NO_CHANGES)
 def test_nothing_else_counts(programs: Programs, name: str) -> None:
     first, other = (programs.run(NO_CHANGES[name], n)[0] for n in (1, 2))
@@ -440,6 +441,7 @@ EDITS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", ["", "store(a.g)"], ids=["before any map", "between two"])
 @pytest.mark.parametrize("name", EDITS)
 def test_a_module_that_was_edited_after_its_import_is_other_code(
@@ -522,6 +524,7 @@ def test_the_version_of_an_earlier_release_stays_the_same_code(programs: Program
     assert stored.matches(earlier) and earlier.matches(stored)
 
 
+@pytest.mark.slow
 def test_a_wrapper_is_no_part_of_the_version() -> None:
     wrapped = [store(partial(wrapper, abs), subject=abs) for wrapper in (map, filter)]
     assert [each.matches(store(abs)) for each in wrapped] == [True, True]

@@ -56,6 +56,7 @@ def with_pages(count: int, story: Callable[[AsyncClient, BatchRecords], Awaitabl
         return client.run(run)
 
 
+@pytest.mark.slow
 def test_the_work_of_reading_the_progress_does_not_grow_with_the_units() -> None:
     def calls_for(pages: int) -> int:
         async def story(client: AsyncClient, records: BatchRecords) -> int:

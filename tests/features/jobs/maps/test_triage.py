@@ -210,6 +210,7 @@ def test_a_unit_that_breaks_its_worker_fails_alone(shape: Any, poison: set[int])
     assert (job.run(), job.failed) == ("", poison)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "shape", [{}, {"slots": 4}, {"call_s": 5.0}, {"delays_s": (60.0,)}, {"max_deaths": 1}], ids=str
 )
@@ -278,6 +279,7 @@ def test_a_bad_host_stays_avoided_with_one_attempt() -> None:
     assert not job.run() and job.now > 3 * AVOID_S
 
 
+@pytest.mark.slow
 @SHAPES
 @pytest.mark.parametrize("error", [RuntimeError, ConnectionRefusedError])
 def test_a_host_on_which_all_calls_fail_costs_no_unit(shape: Any, error: Any) -> None:
@@ -290,6 +292,7 @@ def test_a_host_on_which_all_calls_fail_costs_no_unit(shape: Any, error: Any) ->
     assert (job.run(), job.failed) == ("", set())
 
 
+@pytest.mark.slow
 @SHAPES
 @pytest.mark.parametrize("after_units", [0, 70])
 def test_an_outage_fails_no_unit_and_gets_few_calls(shape: Any, after_units: int) -> None:
@@ -313,6 +316,7 @@ def test_a_long_outage_pauses_the_job_and_the_next_planner_waits_too() -> None:
     assert (job.run(), job.failed) == ("", set())
 
 
+@pytest.mark.slow
 @SHAPES
 @pytest.mark.parametrize("left", [1, 2, 5])
 def test_a_short_outage_during_the_last_calls_fails_none(shape: Any, left: int) -> None:
@@ -324,6 +328,7 @@ def status(code: int) -> type[Exception]:
     return type("HTTPError", (OSError,), {"status": code})
 
 
+@pytest.mark.slow
 @SHAPES
 def test_a_rate_limit_fails_no_unit(shape: Any) -> None:
     def function(job: Job, process: Process, units: list[int]) -> None:
@@ -372,6 +377,7 @@ def test_by_default_six_calls_may_have_had_an_effect(bad: Any, shape: Any) -> No
     assert (job.run(), job.failed) == ("", {*bad}) and max(job.calls.values()) <= 6
 
 
+@pytest.mark.slow
 @DEFAULTS
 @pytest.mark.parametrize(("seconds", "after_units"), [(600.0, 0), (600.0, 30), (60.0, 90)])
 def test_six_calls_outlast_an_outage(seconds: float, after_units: int, shape: Any) -> None:
@@ -417,6 +423,7 @@ def test_a_revoked_key_pauses_the_job_but_a_forbidden_unit_does_not(shape: Any) 
     assert (job.run(), job.failed) == ("", bad)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", [{}, {"slots": 4}, {"batch_size": 8}, {"attempts": 1}], ids=str)
 @pytest.mark.parametrize("new", [0, 20])
 @pytest.mark.parametrize("code", [403, 500, 503])
@@ -425,6 +432,7 @@ def test_the_failures_of_an_earlier_run_do_not_pause_a_job(code: int, new: int, 
     assert (job.run(), job.failed) == ("", bad) and job.now < LAST_ROWS_S + 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", [{}, {"slots": 4}, {"batch_size": 8}, {"attempts": 1}], ids=str)
 @pytest.mark.parametrize("new", [0, 20])
 def test_throttled_failures_of_an_earlier_run_fail_again(new: int, shape: Any) -> None:

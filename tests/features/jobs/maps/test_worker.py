@@ -181,6 +181,7 @@ async def hangs(number: int) -> int:
     return number
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", [hangs, lambda number: hangs(number)])  # noqa: PLW0108
 def test_an_overdue_coroutine_is_cancelled(client: BlockingClient, function: Any) -> None:
     first, error, last = mapped(client, function, 3, at_most_s=0.3, attempts=2)
@@ -296,6 +297,7 @@ async def blocks_for_a_while(number: int) -> int:
     return number
 
 
+@pytest.mark.slow
 def test_coroutines_that_another_one_has_held_up_lose_no_attempt(client: BlockingClient) -> None:
     id = create_batch(client, "a", blocks_for_a_while, range(3), concurrency=3, at_most_s=0.8)
     with mock.patch(

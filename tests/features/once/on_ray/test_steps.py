@@ -38,7 +38,6 @@ def note(path: Path, answer: object = None) -> object:
     return answer
 
 
-@pytest.mark.quick
 def test_a_step_runs_once_and_its_first_answer_stays(cluster: Cluster, tmp_path: Path) -> None:
     trace = tmp_path / "trace"
     for answer in ({"loss": 0.5}, "another"):

@@ -90,7 +90,6 @@ def test_many_items_are_taken_together_and_each_is_finished_once(cluster: Cluste
         jobs.take_many(0)
 
 
-@pytest.mark.quick
 def test_the_item_of_a_killed_worker_goes_to_the_next_at_once(cluster: Cluster) -> None:
     @ray.remote(num_cpus=0, max_retries=0)
     def die_at_work(name: str) -> None:

@@ -97,7 +97,6 @@ ray.get(ray.remote(num_cpus=0)(work).remote("task"))
 """
 
 
-@pytest.mark.quick
 def test_processes_that_end_normally_lose_no_permit(cluster_factory: ClusterFactory) -> None:
     cluster = cluster_factory.start(storage="memory", replicas=1)
     address = {"RAY_ADDRESS": ray.get_runtime_context().gcs_address}

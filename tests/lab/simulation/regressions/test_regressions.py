@@ -205,6 +205,7 @@ def broken(by: str | Callable[[Patch], None]) -> Iterator[None]:
             yield
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("regression", REGRESSIONS, ids=lambda one: one.script.__name__)
 def test_what_once_failed_elsewhere_holds_and_goes_red_when_broken(regression: Regression) -> None:
     regression.script()

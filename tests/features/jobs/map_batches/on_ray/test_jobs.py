@@ -140,7 +140,6 @@ def test_a_coroutine_that_blocks_its_loop_fails_alone(cluster: Cluster, tmp_path
     assert number == 3 and "at_most=2 s, in __call__ at" in error
 
 
-@pytest.mark.quick
 def test_a_second_run_does_only_what_is_new(
     cluster: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

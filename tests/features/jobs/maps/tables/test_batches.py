@@ -152,6 +152,7 @@ class Witness:
         self.threads.add(threading.current_thread())
 
 
+@pytest.mark.filterwarnings("ignore:the column .* contains only")
 def test_pickles_are_loaded_in_the_calling_thread(maps: Maps, tmp_path: Path) -> None:
     batch = maps(same, [Witness()])
     Witness.threads.clear()
