@@ -37,6 +37,7 @@ The other names, by feature:
     rate limits:     Reservation, LimitPage, LimitStats
     keys:            Entry, Entries, Txn, Condition, KeyOf, Step, Steps, Outcome, Watch, Change,
                      ValueCodec, Unreadable
+    your own class:  StateMachine, query, current_call, CurrentCall, ObjectStatus
     durable actors:  DurableActor, DurableClass, Map, restart_actor
     databases:       transaction, transact, Transaction, Participant, Prepared, Away, WithPassword
     clusters:        clusters, ClusterSummary, restore, Backup
@@ -172,14 +173,17 @@ if TYPE_CHECKING:
     from raycons.features.queues.steps import QueueSteps
     from raycons.features.rate_limits.handles import Limiter, Reservation
     from raycons.features.rate_limits.stats import LimitPage, LimitStats
+    from raycons.features.state_machine.handles import StateMachine
     from raycons.features.transactions.interface import transact, transaction
     from raycons.features.transactions.participants import Away, Participant
     from raycons.features.transactions.passwords import WithPassword
     from raycons.features.transactions.transaction import Transaction as Transaction
     from raycons.runtime.client.settings import ClientSettings
     from raycons.runtime.cluster.listing import ClusterSummary
+    from raycons.runtime.cluster.objects import ObjectStatus
     from raycons.runtime.cluster.status import ArchiveStatus, ClusterStatus, ReplicaStatus
     from raycons.runtime.member.monitoring.report import ElectionWon, RoleChange
+    from raycons.runtime.objects.calls import CurrentCall, current_call, query
     from raycons.runtime.serialization.codecs import ValueCodec
     from raycons.runtime.serialization.unreadable import Unreadable
     from raycons.runtime.single_paxos.blocking import Acceptor, Learner, Proposer, Synod, synod
@@ -222,6 +226,7 @@ __all__ = [
     "Condition",
     "ConfigurationChanged",
     "Conflict",
+    "CurrentCall",
     "Deadlock",
     "DurableActor",
     "DurableClass",
@@ -275,6 +280,7 @@ __all__ = [
     "NoSuchMember",
     "NotApplied",
     "NotHeld",
+    "ObjectStatus",
     "Once",
     "Outcome",
     "OutcomeUnknown",
@@ -309,6 +315,7 @@ __all__ = [
     "RwLock",
     "Schedule",
     "SessionExpired",
+    "StateMachine",
     "Step",
     "Steps",
     "StoreCorrupt",
@@ -337,11 +344,13 @@ __all__ = [
     "__version__",
     "clusters",
     "connect",
+    "current_call",
     "current_unit",
     "durable",
     "errors",
     "files",
     "preview",
+    "query",
     "restart_actor",
     "restore",
     "start",
@@ -364,6 +373,9 @@ _LATE = {
     "raycons.features.locks.claimants": ("Claimant",),
     "raycons.runtime.serialization.codecs": ("ValueCodec",),
     "raycons.features.kv.entries": ("Entries", "Entry", "Outcome"),
+    "raycons.features.state_machine.handles": ("StateMachine",),
+    "raycons.runtime.cluster.objects": ("ObjectStatus",),
+    "raycons.runtime.objects.calls": ("CurrentCall", "current_call", "query"),
     "raycons.runtime.serialization.unreadable": ("Unreadable",),
     "raycons.features.queues": ("FailedItem", "Length", "Queued", "Schedule"),
     "raycons.features.queues.steps": ("QueueSteps",),

@@ -25,6 +25,7 @@ from raycons.errors import Conflict
 from raycons.features.api.arguments import (
     check_start,
     parse_etcd_argument,
+    parse_state_machine,
     restore_overrides,
     settings_of_start,
 )
@@ -45,6 +46,7 @@ from raycons.features.locks.lease import AsyncLease
 from raycons.features.once.handle import AsyncOnce
 from raycons.features.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
 from raycons.features.rate_limits.handles import AsyncLimiter, AsyncReservation
+from raycons.features.state_machine.handles import AsyncStateMachine
 from raycons.features.transactions.interface import TIMEOUT_S, backoff_delays, check_psycopg
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.cluster.eligibility import Hosts
@@ -100,6 +102,7 @@ __all__ = [
     "AsyncQueue",
     "AsyncReservation",
     "AsyncRwLock",
+    "AsyncStateMachine",
     "AsyncSynod",
     "AsyncTicket",
     "AsyncTxn",
@@ -138,6 +141,8 @@ def __getattr__(name: str) -> Any:
 async def start(
     name: str,
     *,
+    state_machine: object = None,
+    version: int | None = None,
     replicas: int | None = None,
     storage: Storage | None = None,
     protocol: Protocol | None = None,
@@ -176,12 +181,14 @@ async def start(
         raft=raft,
         member=member,
         hosts=hosts,
+        state_machine=state_machine is not None,
     )
     wish = parse_etcd_argument(etcd, settings)
     kept_in = check_archive(archive, settings.protocol)
     timeout, client = check_start(timeout, client)
     machines = check_machines(machines)
     check_name(name)
+    install = parse_state_machine(state_machine, version)
     loop = asyncio.get_running_loop()
     with StartNotice(name):
         await loop.run_in_executor(None, join_or_start_ray, name, settings.path)
@@ -194,6 +201,7 @@ async def start(
             machines=machines,
             etcd=wish,
             archive=kept_in,
+            install=install,
         )
 
 

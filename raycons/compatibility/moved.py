@@ -10,6 +10,7 @@ are not promised (docs/reference/api-stability.md); those below stay.
 # The layout of 0.8.0. Stored code versions have these names for our modules.
 REGROUPED = {
     "actors": "features.durable_actors",
+    "actors.defaults": "runtime.serialization.defaults",
     "api": "features.api",
     "archive": "features.archive",
     "autostart": "features.autostart",

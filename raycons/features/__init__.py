@@ -2,6 +2,7 @@
 
 api/              `raycons.start` and `Cluster`, whose methods lead to the features
 kv/               the key-value store: `cluster.kv()`
+state_machine/    a user's class, replicated by the members: `cluster.state_machine()`
 locks/            locks, semaphores, elections and leases
 queues/           work queues and schedules
 rate_limits/      rate limits that all programs share

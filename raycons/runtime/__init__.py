@@ -13,10 +13,11 @@ The supervisor's class is in `raycons.features.api.supervisor`, which adds the f
 The folders, each of which imports only from those below it:
 
 single_paxos/     `raycons.synod`: Paxos for one value, with an actor for each role
-serialization/    converts users' values, functions and classes to bytes and back
 cluster/          starts, stops, repairs and inspects a group of members
 client/           sessions, routing, retries and leases
 member/           the engine that connects a protocol to a store, a state machine and a transport
+objects/          runs a user's object in a member: `raycons.start(state_machine=...)`
+serialization/    converts users' values, functions and classes to bytes and back
 state_machines/   apply the committed entries
 store/            a member's disk: a write-ahead log and RocksDB
 transport/        moves messages, over TCP or Ray actor calls

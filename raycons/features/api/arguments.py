@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import secrets
 from typing import Any
 
 import msgspec
@@ -27,6 +28,7 @@ from raycons.runtime.cluster.settings import (
     check_seconds,
     check_settings,
 )
+from raycons.runtime.state_machines.kv.objects import Install
 from raycons.runtime.store.host import absolute_root
 from raycons.util.numeric import whole_number
 
@@ -52,6 +54,7 @@ def settings_of_start(
     raft: RaftSettings | None = None,
     member: MemberSettings | None = None,
     hosts: Hosts | None = None,
+    state_machine: bool = False,
 ) -> tuple[ClusterSettings, frozenset[str]]:
     """The settings for the arguments of `start`, and the names of the arguments that were passed.
 
@@ -72,6 +75,7 @@ def settings_of_start(
         "repair_grace_s": repair_grace,
         "raft": raft,
         "member": member,
+        "state_machine": state_machine or None,
     }
     if quorums is not None:
         arguments["replicas"], arguments["roles"] = fit_members(quorums, replicas, roles)
@@ -110,6 +114,17 @@ def parse_etcd_argument(etcd: object, settings: ClusterSettings) -> GatewayReque
         raise BadArgument("port 0 for etcd's protocol: all hosts need the same one, such as 2379")
     # As members return it, so that equal settings compare equal: with a tuple in place of a list.
     return msgspec.convert(msgspec.to_builtins(checked), EtcdSettings)
+
+
+def parse_state_machine(state_machine: object, version: object) -> Install | None:
+    """The operation that installs the argument `state_machine` of `start`. Raises BadArgument."""
+    if state_machine is None:
+        if version is not None:
+            raise BadArgument("version is that of a class: pass it together with state_machine=")
+        return None
+    from raycons.runtime.objects.definition import installation
+
+    return installation(state_machine, 0 if version is None else version, secrets.randbits(63))
 
 
 def with_absolute_paths(etcd: EtcdSettings) -> EtcdSettings:

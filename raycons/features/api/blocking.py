@@ -19,6 +19,7 @@ from raycons.errors import Closed
 from raycons.features.api.arguments import (
     check_start,
     parse_etcd_argument,
+    parse_state_machine,
     restore_overrides,
     settings_of_start,
 )
@@ -36,9 +37,11 @@ from raycons.features.archive.settings import ArchiveSettings, archive_to_destro
 from raycons.features.backups.saving import Backup, Progress  # noqa: F401 - see `forward`
 from raycons.features.etcd.settings import EtcdSettings
 from raycons.features.kv.blocking import Kv
+from raycons.features.kv.handle import Level
 from raycons.features.queues.stats import QueuePage, Which  # noqa: F401 - see `forward`
 from raycons.features.rate_limits.handles import Limiters
 from raycons.features.rate_limits.stats import LimitPage  # noqa: F401 - see `forward`
+from raycons.features.state_machine.handles import StateMachine, handle_options
 from raycons.runtime.client.background import background
 from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.client.forwarding import forward
@@ -111,6 +114,29 @@ class Cluster(Coordination, FileBatches, Limiters):
         """
         self._cluster.check_open()
         return Kv(self._client, codec if strict else TolerantCodec(codec))
+
+    def state_machine(
+        self,
+        *,
+        level: Level = "linearizable",
+        max_lag: float | None = None,
+        timeout: float | None = None,
+    ) -> StateMachine:
+        """Return a handle to the object of a cluster that was started with `state_machine=`.
+
+        The handle has the object's public methods, and does not need its class.
+
+        Args:
+            level: the consistency of queries, as for `Kv.get`.
+            max_lag: for queries, as for `Kv.get`.
+            timeout: how many seconds each call waits.
+
+        Raises:
+            Unsupported: the cluster has no state machine.
+        """
+        self._cluster.check_open()
+        options = handle_options(self._cluster.cluster_spec, level, max_lag, timeout)
+        return StateMachine(self, self._client, options)
 
     status = forward(AsyncCluster.status)
     queue_stats = forward(AsyncCluster.queue_stats)
@@ -202,6 +228,8 @@ async def _client_of_this_process(cluster: AsyncCluster, process: int) -> AsyncC
 def start(
     name: str,
     *,
+    state_machine: object = None,
+    version: int | None = None,
     replicas: int | None = None,
     storage: Storage | None = None,
     protocol: Protocol | None = None,
@@ -233,6 +261,12 @@ def start(
 
     Args:
         name: up to 64 letters, digits, '.', '_' or '-'.
+        state_machine: a plain class, or an instance of one, of which every member holds a copy; see
+            `Cluster.state_machine`. The cluster stores its code. An existing cluster keeps its
+            object, and must have been created with this argument.
+        version: the version of that class; default: 0. Increase it whenever the code changes. All
+            members then switch at the same call, and first run the optional method
+            `__upgrade__(self, version)` with the old version. If it raises, nothing changes.
         replicas: the number of members that hold the data. The default of 3 tolerates one failure,
             and 5 tolerates two.
         storage: with "disk", a write is acknowledged once a majority has it on disk. With "memory",
@@ -304,12 +338,14 @@ def start(
         raft=raft,
         member=member,
         hosts=hosts,
+        state_machine=state_machine is not None,
     )
     wish = parse_etcd_argument(etcd, settings)
     kept_in = check_archive(archive, settings.protocol)
     timeout, client = check_start(timeout, client)
     machines = check_machines(machines)
     check_name(name)
+    install = parse_state_machine(state_machine, version)
     with StartNotice(name):
         join_or_start_ray(name, settings.path)
         opening = start_cluster(
@@ -321,6 +357,7 @@ def start(
             machines=machines,
             etcd=wish,
             archive=kept_in,
+            install=install,
         )
         return Cluster(background().run(opening))
 

@@ -18,8 +18,9 @@ from raycons.features.api.file_batches import AsyncFileBatches
 from raycons.features.api.members import AsyncMembership
 from raycons.features.api.monitoring import AsyncMonitoring
 from raycons.features.api.references import ClusterReference, HandleUnpickler, unpickler_for
-from raycons.features.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv, Level
 from raycons.features.rate_limits.handles import AsyncLimiters
+from raycons.features.state_machine.handles import AsyncStateMachine, handle_options
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.client.syncing import sync
@@ -161,6 +162,17 @@ class AsyncCluster(
         kv: AsyncKv[Any] = AsyncKv(self.client, codec if strict else TolerantCodec(codec))
         kv.holder = self
         return kv
+
+    def state_machine(
+        self,
+        *,
+        level: Level = "linearizable",
+        max_lag: float | None = None,
+        timeout: float | None = None,
+    ) -> AsyncStateMachine:
+        """Return a handle to the cluster's object; see `raycons.Cluster.state_machine`."""
+        self.check_open()
+        return AsyncStateMachine(self, handle_options(self.cluster_spec, level, max_lag, timeout))
 
     async def sync(self, *, timeout: float | None = 60.0) -> None:
         """Wait until the archive contains every write acknowledged before this call.

@@ -23,6 +23,7 @@ from raycons.features.backups.restoring import restore_file
 from raycons.features.backups.saving import Progress
 from raycons.features.etcd.hosting.actor import stop_gateways
 from raycons.features.etcd.hosting.service import GatewayRequest, old_release_error
+from raycons.features.state_machine.attaching import attach
 from raycons.runtime.client.background import background
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.cluster import lifecycle
@@ -33,6 +34,7 @@ from raycons.runtime.cluster.settings import COMPARED, ClusterSettings
 from raycons.runtime.cluster.start_notice import is_watched, waits_for
 from raycons.runtime.member.ray_support.lookup import actor_named, call_in_thread
 from raycons.runtime.member.ray_support.naming import supervisor_name
+from raycons.runtime.state_machines.kv.objects import Install
 
 LOOK_S = 0.3  # between two questions to the supervisor, for a terminal
 
@@ -47,6 +49,7 @@ async def start_cluster(
     machines: int = 1,
     etcd: GatewayRequest = None,
     archive: ArchiveSettings | None = None,
+    install: Install | None = None,
 ) -> AsyncCluster:
     """Create the cluster `name`, resume it from its stores or its archive, or find it running."""
 
@@ -75,6 +78,8 @@ async def start_cluster(
                 await own(ArchiveSettings(link.url), found, timeout_s)
                 await connection.client.close()  # the archive may have replaced these members
                 connection = await open_connection(name, client, timeout_s=timeout_s)
+            if install is not None:
+                await attach(connection.client, connection.cluster_spec, install, timeout_s)
         except BaseException:
             connection.client.drop()
             raise

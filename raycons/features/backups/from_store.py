@@ -128,7 +128,7 @@ def _write(
     tail = _read_tail(store, origin.protocol)
     if not (tail.applied.index or tail.entries):
         raise _empty_error(folder)
-    replay = Replay(store, settings.member, tail.applied, tail.generation)
+    replay = Replay(store, settings.member, tail.applied, tail.generation, settings.state_machine)
     for entry in tail.entries:
         replay.apply(entry)
     header = BackupHeader(

@@ -14,11 +14,9 @@ order               keeps the order of each caller's calls
 results             the latest results, which deduplicate repeated calls
 outcomes            deduplicates the calls that changed nothing
 codec               pickles the state, with links to the actor
-unloadable          stands in for a stored field that does not load
 fields              finds the fields that a call changed
 attributes          reads and writes an object's attributes
 class_attributes    finds the class attributes that a call changed
-defaults            values for fields that a stored actor lacks
 maps                `Map`, which is stored key by key
 storage             the state in the key-value store
 waits               tracks the calls that a method is waiting for

@@ -29,12 +29,12 @@ from raycons.errors import BadArgument, Refused
 from raycons.features.durable_actors import maps
 from raycons.features.durable_actors.class_attributes import is_class_attribute
 from raycons.features.durable_actors.codec import FIXED, StateCodec
-from raycons.features.durable_actors.defaults import missing_fields
 from raycons.features.durable_actors.fields import Changes, FieldTracker
 from raycons.features.durable_actors.outcomes import RAISED, RETURNED, UNKNOWN, Outcomes
 from raycons.features.durable_actors.results import CALLER_BYTES, CallId, ResultCache, ResultPage
 from raycons.features.durable_actors.storage import ANSWERS, OUTCOMES, ActorMetadata, WriteBatch
 from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.serialization.defaults import missing_fields
 from raycons.runtime.serialization.pickles import dumps_local, loads
 
 RESULT_OVERHEAD_BYTES = 64  # of each stored answer

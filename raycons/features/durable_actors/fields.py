@@ -12,7 +12,7 @@ from raycons.errors import BadArgument, NotApplied, OutcomeUnknown
 from raycons.features.durable_actors.attributes import ObjectAttributes
 from raycons.features.durable_actors.class_attributes import ClassAttributes, is_class_attribute
 from raycons.features.durable_actors.codec import FIXED, StateCodec
-from raycons.features.durable_actors.unloadable import UnloadableField
+from raycons.runtime.serialization.unloadable import UnloadableField
 
 _ABSENT = object()
 

@@ -19,7 +19,6 @@ from raycons.features.api.handle import AsyncCluster, connect_cluster
 from raycons.features.autostart import kill_program, program_key, running_programs
 from raycons.features.durable_actors import maps
 from raycons.features.durable_actors.core import ActorCore
-from raycons.features.durable_actors.defaults import default_parameters
 from raycons.features.durable_actors.storage import (
     ANSWERS,
     OUTCOMES,
@@ -31,6 +30,7 @@ from raycons.features.durable_actors.storage import (
     class_origin,
 )
 from raycons.runtime.cluster.ray_connection.connecting import join_ray
+from raycons.runtime.serialization.defaults import default_parameters
 from raycons.runtime.serialization.origins import file_of
 
 RETRY_S = 0.2

@@ -25,6 +25,7 @@ import uvloop
 from raycons.errors import Closed
 from raycons.runtime.client import long_waits
 from raycons.runtime.green_threads import Executor, new_mailbox, refuse_eventlet, start_thread
+from raycons.runtime.objects.calls import refuse_inside_method
 
 T = TypeVar("T")
 
@@ -179,6 +180,7 @@ class BackgroundLoop:
         if sys.is_finalizing():
             raise _exiting_error()
         refuse_eventlet()
+        refuse_inside_method()
         if asyncio._get_running_loop() is self.loop:
             raise RuntimeError("a blocking call on raycons' own event loop would never return")
 

@@ -13,6 +13,7 @@ naming           the names of a cluster and its actors
 status           computes a cluster's status from its members' reports
 member_statuses  collects these reports
 troubles         finds members that serve, but could not take over from another
+objects          the status of a user's object
 integrity        what `status --verify` found, and what to do about it
 integrity_check  has the members read their stores and compare their states
 lost_quorum      recognizes that too many stores are lost

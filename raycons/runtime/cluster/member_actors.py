@@ -74,6 +74,7 @@ class ClusterSpec(msgspec.Struct, frozen=True, kw_only=True):
             member=settings.member,
             settings=encode_settings(settings),
             runner=settings.runner if settings.fault_injection else b"",
+            state_machine=settings.state_machine,
         )
 
 

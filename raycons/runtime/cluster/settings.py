@@ -52,9 +52,10 @@ class ClusterSettings(msgspec.Struct, frozen=True, kw_only=True):
     # A pickled replacement for `EngineRunner`, with delayed links or changed rules. Only the
     # laboratory sets it, for temporary clusters with fault injection.
     runner: bytes = b""
+    state_machine: bool = False  # whether the members run a user's object, whose code is in the log
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return with_new_fields(self, "hosts", "runner")
+        return with_new_fields(self, "hosts", "runner", "state_machine")
 
     @property
     def size(self) -> int:
@@ -78,7 +79,16 @@ class ClusterSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 # Changing one of these requires another cluster; the others may change after a full stop.
-BOUND_TO_DATA = ("replicas", "storage", "protocol", "quorums", "roles", "reads", "member")
+BOUND_TO_DATA = (
+    "replicas",
+    "storage",
+    "protocol",
+    "quorums",
+    "roles",
+    "reads",
+    "member",
+    "state_machine",
+)
 COMPARED = (
     *BOUND_TO_DATA,
     "transport",
@@ -157,6 +167,11 @@ def check_settings(settings: ClusterSettings) -> ClusterSettings:
     if settings.protocol == "caspaxos" and settings.reads == "lease":
         raise BadArgument(
             'reads="lease" is for a protocol with a leader; leave it out with protocol="caspaxos"'
+        )
+    if settings.protocol == "caspaxos" and settings.state_machine:
+        raise BadArgument(
+            'state_machine needs a log, and protocol="caspaxos" has none: use "raft" or '
+            '"multipaxos"'
         )
     if not isinstance(settings.fault_injection, bool):
         raise BadArgument(f"fault_injection={settings.fault_injection!r}: expected True or False")

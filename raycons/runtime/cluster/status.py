@@ -12,6 +12,7 @@ import msgspec
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.paxos.multipaxos.ballots import ballot_text
+from raycons.runtime.cluster.objects import ObjectStatus, object_notes
 from raycons.runtime.cluster.troubles import (
     CATCHING_UP,
     find_troubles,
@@ -73,6 +74,7 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     isolated: bool = False  # by `cluster.fault`
     # Why it serves, but does not count toward `tolerates`: cut off | catching up | no room
     trouble: str = ""
+    state_machine: ObjectStatus | None = None  # its copy of the user's object, if it has one
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Plain values, of which earlier releases ignore the fields that they lack.
@@ -198,6 +200,7 @@ def summarize(
             *trouble_notes(serving, troubles),
             *void_configuration_notes(serving),
             *_slow_disk_notes(replicas),
+            *object_notes(cluster_spec, {each.id: each.state_machine for each in replicas}),
         ),
         asked=asked,
         etcd=gateway_urls({id: answers[id] for id in configuration.ids if id in answers}),

@@ -110,6 +110,12 @@ class Member:
         """Let the next sync fail, for tests; the next process has a working disk."""
         self._member_process.faults.break_disk()
 
+    async def skip_call(self, id: int) -> None:
+        """Propose to drop a call at which all members have stopped."""
+        process = self._member_process
+        if process.user_object is not None and process.shell is not None:
+            process.user_object.propose_skip(process.shell, id)
+
     async def close(self) -> None:
         """Write everything to disk and close the store."""
         await self._member_process.close()

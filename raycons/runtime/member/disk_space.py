@@ -39,6 +39,7 @@ from raycons.runtime.state_machines.kv.deletion_size import deleted_bytes
 from raycons.runtime.state_machines.kv.etcd.messages import EtcdPut, EtcdTxn
 from raycons.runtime.state_machines.kv.format3 import PushDeduplicated
 from raycons.runtime.state_machines.kv.formats import AnyOperations
+from raycons.runtime.state_machines.kv.objects import Call, Install
 from raycons.runtime.state_machines.kv.queues.messages import (
     Enqueue,
     FinishItems,
@@ -167,7 +168,7 @@ def adds_data(operation: Any, freeing: bool = False) -> bool:
         return any(map(adds_data, parts))
     if isinstance(operation, FinishItems):  # workers must be able to empty a queue
         return any(len(result or b"") > RECORD_BYTES for result in operation.results)
-    if isinstance(operation, Enqueue | SetSchedule | Tick):
+    if isinstance(operation, Enqueue | SetSchedule | Tick | Call | Install):
         return True
     return type(operation) in (
         Put,

@@ -27,7 +27,7 @@ not in the durable state, so a restart replays only the latest ones.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from random import Random
 from typing import Any
@@ -39,6 +39,7 @@ from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.contract import (
     NEVER,
     Apply,
+    Entry,
     EntryId,
     InstallSnapshot,
     Outdated,
@@ -64,7 +65,7 @@ from raycons.runtime.member.monitoring.report import (
     timeout_warning,
 )
 from raycons.runtime.member.ports import EnginePorts
-from raycons.runtime.member.protocol import StatusReply, Submit
+from raycons.runtime.member.protocol import Propose, StatusReply, Submit
 from raycons.runtime.member.protocols import ANSWERS, PROTOCOLS, MakeReplica
 from raycons.runtime.member.serving.announced_digests import AnnouncedDigests
 from raycons.runtime.member.serving.applier import BACKLOG_BYTES, MACHINE, Applier, OutdatedRelease
@@ -215,6 +216,9 @@ class Engine:
         """
         if type(message) in self._peer_messages:
             self.replica.receive(sender, message, now)
+        elif type(message) is Propose:
+            if self.is_leader:
+                self._propose_own(message.command, now)
         elif not self._service.handle_peer(sender, message, now):
             self.messages_ignored += 1
         return type(message) not in ANSWERS or self._has_work()
@@ -438,6 +442,8 @@ class Engine:
         if effect.role != "leader":
             while (self._requests.commands or self._requests.changes) and self._applier.waiting:
                 self._applier.apply(now)  # answer committed requests before failing the rest
+                if self._applier.is_blocked:
+                    break
         if self._roles.is_leader:
             self._service.led_until = now
         fields = msgspec.structs.asdict(effect)
@@ -505,6 +511,20 @@ class Engine:
             self._ports.respond(task.client, StatusReply(task.request, _encode(status)))
 
     # --- commands of the state machine ------------------------------------------------------------
+
+    def propose(self, command: bytes, now: float) -> None:
+        """Try once to put a command of the state machine into the log, from any member."""
+        if isinstance(self._service, ReplicaService):
+            self._service.submit_due(command, now)
+        elif self.is_leader:
+            self._propose_own(command, now)
+        elif self.replica.leader:
+            self._ports.send(self.replica.leader, Propose(command))
+
+    @property
+    def unapplied(self) -> Sequence[Entry]:
+        """The committed entries that wait for the state machine."""
+        return self._applier.waiting
 
     def _propose_gathered(self, now: float) -> None:
         self._linger.release(self._service.gathered)

@@ -11,6 +11,8 @@ from raycons.consensus.configuration import Configuration
 from raycons.runtime.member.caspaxos.register_storage import RegisterStorage
 from raycons.runtime.member.protocol import GROUP
 from raycons.runtime.member.storage.layout import GroupKeys, read_identity, read_state_header
+from raycons.runtime.member.storage.regions import state_prefix
+from raycons.runtime.state_machines.journal import END_KEY, FIRST_KEY
 from raycons.runtime.store.contract import Space, Store
 
 
@@ -20,6 +22,7 @@ class StoreOrigin(msgspec.Struct, frozen=True):
     protocol: str
     age: int  # increases with each configuration
     configuration: Configuration  # without peers if the replica has not learned it yet
+    state_machine: bool = False  # whether the store has a user's object
 
 
 def read_origin(store: Store) -> StoreOrigin | None:
@@ -31,4 +34,6 @@ def read_origin(store: Store) -> StoreOrigin | None:
         known = RegisterStorage(store, GROUP).known
         return StoreOrigin(protocol, known.epoch, known.configuration)
     header = read_state_header(store, GROUP)
-    return StoreOrigin(protocol, header.configuration_index, header.configuration)
+    prefix = state_prefix(GROUP, header.generation)
+    has_object = any(store.scan(Space.CURRENT, prefix + FIRST_KEY, prefix + END_KEY))
+    return StoreOrigin(protocol, header.configuration_index, header.configuration, has_object)

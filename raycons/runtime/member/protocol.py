@@ -137,6 +137,12 @@ class DiskFull(_Message, frozen=True):
     freeing: bool = False  # and soon for more, because it is freeing the space of earlier deletions
 
 
+class Propose(_Message, frozen=True):
+    """Sent to the leader: a command of the sender's state machine. It may be lost."""
+
+    command: bytes
+
+
 class LeaderHint(_Message, frozen=True):
     """The leader, as far as this member knows, and the addresses of all members.
 
@@ -368,6 +374,7 @@ CODES: dict[type[msgspec.Struct], int] = {
     DiskFull: 74,
     HeldLeases: 75,
     ArchiveNews: 76,
+    Propose: 77,
 }
 
 

@@ -19,6 +19,7 @@ from raycons.runtime.member.storage.layout import FIRST_GENERATION, GroupKeys, L
 from raycons.runtime.member.storage.state import WriteBehindState
 from raycons.runtime.member.storage.state_view import Record, SnapshotEncoder, SnapshotInstaller
 from raycons.runtime.state_machines.contract import VERSION, Table
+from raycons.runtime.state_machines.journal import JournalingMachine
 from raycons.runtime.state_machines.kv import KeyValueMachine
 from raycons.runtime.state_machines.restored import (
     SKIPPED_INDEXES,
@@ -35,6 +36,7 @@ class Replay:
     """A state that includes all entries up to `last`: in `store` already, or given to `add`.
 
     `member` has the limits of the cluster that wrote the entries; they affect their results.
+    With `state_machine`, it has a user's object, whose calls are stored here, but not run.
     """
 
     def __init__(
@@ -43,6 +45,7 @@ class Replay:
         member: MemberSettings,
         last: LogBase,
         generation: int = FIRST_GENERATION,
+        state_machine: bool = False,
     ) -> None:
         self.last = last
         # Configurations do not affect the state, and Raft's entries pass through unchanged.
@@ -50,9 +53,11 @@ class Replay:
         self._store = store
         self._staging: SnapshotInstaller | None = None
         self._state = WriteBehindState(store, GROUP, generation, header_key=GroupKeys(GROUP).state)
-        self._machine = SessionTable(
-            KeyValueMachine(self._state, key_value_limits(member)), self._state
-        )
+        limits = key_value_limits(member)
+        if state_machine:
+            self._machine = JournalingMachine(self._state, limits).with_sessions()
+        else:
+            self._machine = SessionTable(KeyValueMachine(self._state, limits), self._state)
         self._is_loaded = False
 
     def add(self, pieces: Sequence[bytes]) -> None:

@@ -456,6 +456,12 @@ class EngineRunner:
             self._call_engine(self.engine.tick, now)
             self._end_turn_at(now)
 
+    def run(self, event: Callable[[float], object]) -> None:
+        """Call a function that uses the engine with the time, in a turn of its own."""
+        if not self._stopped:
+            self._call_engine(event, boottime())
+            self._end_turn()
+
     def _call_engine(self, event: Callable[..., T], *arguments: Any) -> T | None:
         """Call the engine; returns None after an error, which ends the replica."""
         try:

@@ -49,9 +49,10 @@ class MemberSpec(msgspec.Struct, frozen=True, kw_only=True):
     member: MemberSettings
     settings: bytes  # the cluster's settings, encoded; members only store them
     runner: bytes = b""  # see `ClusterSettings`
+    state_machine: bool = False  # likewise
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return with_new_fields(self, "runner")
+        return with_new_fields(self, "runner", "state_machine")
 
 
 class MemberInfo(msgspec.Struct, frozen=True, kw_only=True):

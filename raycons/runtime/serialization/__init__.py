@@ -10,6 +10,8 @@ arrays           pickles all rows of an array in one pass
 bytecode         tags pickled bytecode with its Python version
 classes          classes that other processes cannot import by name
 class_code       detects that a class was edited
+defaults         the values of fields that a newer version of a class has added
+unloadable       stands in for a field that cannot be loaded, until an upgrade replaces it
 origins          recognizes a function, whether its file is run or imported
 copies           maps received values to the receiving program's classes
 legacy_handles   loads the durable actor handles that early versions stored

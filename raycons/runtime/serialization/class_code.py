@@ -10,7 +10,7 @@ from __future__ import annotations
 import dis
 import sys
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cached_property
 from hashlib import blake2b
 from inspect import isfunction, unwrap
@@ -23,6 +23,7 @@ from raycons.runtime.serialization.origins import is_user_file
 # These depend on the lines, or on whether a module was imported in the same file or cell.
 _INCIDENTAL = ("NOP", "EXTENDED_ARG", "PUSH_NULL")
 _BOOKKEEPING = ("__doc__", "__firstlineno__", "__static_attributes__")  # of a class
+_LITERALS = (int, float, str, bytes, bool)
 _MAX_FRAMES = 5  # between a class statement and `note_statement`
 
 _statements: WeakKeyDictionary[type, CodeType] = WeakKeyDictionary()
@@ -64,6 +65,24 @@ def class_code(kind: type) -> ClassCode:
     body = _statements.get(kind)
     statement = "" if body is None else _digest(_instructions(body))
     return ClassCode(_digest(sorted(methods)), statement)
+
+
+def code_digest(code: Iterable[Any]) -> str:
+    """One digest of classes and functions, with their default arguments and named constants."""
+    parts = set()
+    for each in code:
+        if isinstance(each, type):
+            named = dict(vars(each))
+        else:
+            named = {name: each.__globals__.get(name) for name in each.__code__.co_names}
+            if each.__code__.co_filename.startswith("<attrs"):  # it has a random salt
+                continue
+            defaults = [*(each.__defaults__ or ()), *(each.__kwdefaults__ or {}).values()]
+            defaults = [value for value in defaults if type(value) in _LITERALS]
+            parts.add(repr((each.__name__, _instructions(each.__code__), defaults)))
+        constants = (name for name in named if name.isupper() and type(named[name]) in _LITERALS)
+        parts |= {repr((name, named[name])) for name in constants}
+    return _digest(sorted(parts))
 
 
 def _methods(kind: type) -> Iterator[CodeType]:

@@ -142,7 +142,8 @@ def _may_contain_reference(data: bytes) -> bool:
     return b"ObjectRef" in data or b"ActorHandle" in data
 
 
-def _reject_reference(part: Any) -> None:
+def reject_reference(part: Any) -> None:
+    """Raise PicklingError for a reference of Ray."""
     ray: Any = sys.modules.get("ray")
     if ray is not None and isinstance(part, ray.ObjectRef | ray.actor.ActorHandle):
         raise pickle.PicklingError(
@@ -162,7 +163,7 @@ def _cloudpickle() -> Any:
 def _with_definitions(
     value: Any, definitions: Definitions | None = None, reduce: Reducer | None = None
 ) -> bytes:
-    kind = _pickler(_cloudpickle().CloudPickler, _reject_reference)
+    kind = _pickler(_cloudpickle().CloudPickler, reject_reference)
     data: bytes = kind(io.BytesIO(), {} if definitions is None else definitions, reduce).dumps(
         value
     )

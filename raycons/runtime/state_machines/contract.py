@@ -20,7 +20,7 @@ import msgspec
 
 # The newest format of commands that this release can decode. A group writes the newest format that
 # all members can decode. `kv.formats` lists what each one added.
-VERSION = 7
+VERSION = 8
 
 
 class Table(enum.IntEnum):
@@ -92,6 +92,9 @@ class Machine(Protocol):
 
     def load(self) -> None:
         """Rebuild the fields from the state, after a start or an installed snapshot."""
+
+    def is_ready(self, index: int) -> bool:
+        """Whether it can apply the entry `index` now. If not, ask again in a later turn."""
 
     def prepare(self, command: Command) -> bool:
         """Do a part of the work for the next command that does not depend on the state.

@@ -18,6 +18,10 @@ class NullMachine:
     def load(self) -> None:
         """See Machine: there is nothing to load."""
 
+    def is_ready(self, index: int) -> bool:
+        """See Machine."""
+        return True
+
     def prepare(self, command: Command) -> bool:
         """See Machine: there is no work."""
         return False

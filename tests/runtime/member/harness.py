@@ -102,6 +102,9 @@ class RecordingMachine:
 
     has_urgent_work = False
 
+    def is_ready(self, index: int) -> bool:
+        return True
+
     def next_due_us(self, time_us: int) -> int | None:
         return None
 

@@ -86,7 +86,8 @@ class Scratch:
         except OSError as error:
             raise store_error(error, self._parent) from error
         self._store = _UnloggedStore(self._directory, max_buffer_bytes=BUFFER_BYTES)
-        self.replay = Replay(self._store, self.settings.member, last)
+        member, state_machine = self.settings.member, self.settings.state_machine
+        self.replay = Replay(self._store, member, last, state_machine=state_machine)
 
     def _apply(self, entries: Sequence[Entry]) -> None:
         for entry in entries:

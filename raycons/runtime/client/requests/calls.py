@@ -28,6 +28,7 @@ from raycons.runtime.member.protocol import (
     Refused,
     Submit,
 )
+from raycons.runtime.state_machines.kv import objects
 from raycons.runtime.state_machines.kv.commands import (
     Append,
     CompareAndSwap,
@@ -160,6 +161,9 @@ def operation_bytes(operation: Any) -> int:
         return len(operation.key) + len(operation.value) + _OVERHEAD_BYTES
     if type(operation) in (Range, EtcdRange) and operation.end is None:
         return len(operation.key) + 2 * _OVERHEAD_BYTES
+    if type(operation) is objects.Call or type(operation) is objects.Query:
+        pickled_bytes = len(operation.arguments) + len(operation.keywords)
+        return len(operation.method) + pickled_bytes + _OVERHEAD_BYTES
     match operation:  # the frequent ones first
         case Release():
             return 2 * _OVERHEAD_BYTES
@@ -226,6 +230,8 @@ def operation_bytes(operation: Any) -> int:
             | RetryOrDiscardAll(key)
         ):
             return len(key) + 3 * _OVERHEAD_BYTES
+        case objects.Install():
+            return len(_encode(operation))
         case _:
             return 2 * _OVERHEAD_BYTES
 

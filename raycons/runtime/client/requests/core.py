@@ -97,6 +97,7 @@ from raycons.runtime.member.protocol import (
 )
 from raycons.runtime.state_machines.kv import commands
 from raycons.runtime.state_machines.kv.formats import AnyOperation, Question
+from raycons.runtime.state_machines.kv.objects import ObjectQuery
 from raycons.runtime.transport.contract import Address, PeerId
 
 __all__ = ["ClientCore", "DiscoverMembers", "KeepConnected", "Output", "StaleResult", "Transmit"]
@@ -425,6 +426,6 @@ def _reject(
 
 def _is_read_only(pending: PendingOperation) -> bool:
     """Whether the operation only reads, so that its outcome is never unknown."""
-    return isinstance(pending.operation, commands.Range) or isinstance(
+    return isinstance(pending.operation, commands.Range | ObjectQuery) or isinstance(
         pending.call, StatusCall | LongPoll
     )

@@ -27,6 +27,7 @@ from raycons.runtime.member.disk_space import SpaceFreeingTxn
 from raycons.runtime.member.protocol import ReadLevel
 from raycons.runtime.state_machines.kv.commands import Operation
 from raycons.runtime.state_machines.kv.formats import Coordination, first_format
+from raycons.runtime.state_machines.kv.objects import ObjectOperation
 
 Callback = Callable[[Done, Any], None]
 
@@ -57,10 +58,11 @@ class PendingOperations:
         self.operations = 0  # admitted and not yet ended
         self.size_bytes = 0
         room = settings.max_frame_operations
-        self.writes = OperationQueue(room)  # operations of format 1, which every member decodes
+        self.writes = OperationQueue(room)  # operations that every member decodes
         self.coordination = OperationQueue(room)
         self.queue_of: dict[type, OperationQueue] = {
             **dict.fromkeys((*get_args(Operation), SpaceFreeingTxn), self.writes),
+            **dict.fromkeys(get_args(ObjectOperation), self.writes),
             **dict.fromkeys(COORDINATION_TYPES, self.coordination),
         }
         self.questions = OperationQueue(room)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 from raycons import errors
 from raycons.runtime.client.requests import outcome
 from raycons.runtime.client.requests.core import StaleResult
 from raycons.runtime.state_machines.kv import commands
+from raycons.runtime.state_machines.kv.objects import CallOutcome
 
 
 class ResultReceiver(Protocol):
@@ -37,6 +38,6 @@ def range_result(answer: Any) -> tuple[commands.RangeDone, float]:
     result, lag_s = answer if isinstance(answer, StaleResult) else (answer, 0.0)
     if type(result) is commands.Failed:
         raise outcome.failure_to_exception(result)
-    if not isinstance(result, commands.RangeDone):
+    if not isinstance(result, commands.RangeDone | CallOutcome):
         raise errors.ProtocolMismatch(f"the response to a range is {type(result).__name__}")
-    return result, lag_s
+    return cast(commands.RangeDone, result), lag_s

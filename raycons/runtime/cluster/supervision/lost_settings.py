@@ -48,6 +48,9 @@ async def rebuild_settings(
     found = [each for here in answers.values() for each in here or ()]
     origins = [each for each in found if isinstance(each, StoreOrigin)]
     if origins:
+        # Only replicas have the object, and the newest origin may be an acceptor's.
+        if any(each.state_machine for each in origins):
+            asked = msgspec.structs.replace(asked, state_machine=True)
         settings = settings_from_origin(max(origins, key=lambda each: each.age), asked)
         log.warning("event=settings-rebuilt cluster=%s settings=%s", name, settings)
         return settings
@@ -134,6 +137,7 @@ def settings_from_origin(origin: StoreOrigin, asked: ClusterSettings) -> Cluster
     """The settings of the cluster of `origin`, completed by the current arguments."""
     configuration = origin.configuration
     known: dict[str, Any] = {"storage": "disk", "protocol": origin.protocol}
+    known["state_machine"] = origin.state_machine or asked.state_machine
     if configuration.peers:
         known["reads"] = "lease" if configuration.lease_s else "read-index"
         known["roles"] = _roles(configuration) if configuration.has_separate_roles else None

@@ -23,7 +23,7 @@ import os
 import pickle
 from collections.abc import Coroutine
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import CommittedEntryConflict
@@ -60,6 +60,9 @@ from raycons.runtime.store.contract import Space, Store
 from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, Address, Greeting, PeerId
 from raycons.runtime.transport.tasks import report_death
 
+if TYPE_CHECKING:
+    from raycons.runtime.member.process.user_object import UserObject
+
 log = logging.getLogger(__name__)
 
 REOPEN_AFTER_S = 1.0  # the pause before a failed member restarts
@@ -79,6 +82,7 @@ class MemberProcess:
         self.reason = ""
         self.local = LocalStore(spec)
         self.shell: EngineRunner | None = None
+        self.user_object: UserObject | None = None
         self.duty = spec.duty
         self.opened_in_s = 0.0
         # The state of a backup, before the member serves.
@@ -256,6 +260,8 @@ class MemberProcess:
         gc.freeze()
         gc.set_threshold(50_000, 20, 50)
         self._spawn(self._maintain(shell, search_after_s))
+        if self.user_object is not None:
+            self._spawn(self.user_object.maintain(shell))
         database = self.local.database
         if database is not None:
             self._spawn(monitor_disk_space(shell, self.local.root, database))
@@ -263,6 +269,12 @@ class MemberProcess:
 
     def _make_machine(self, state: State) -> Machine:
         bounds = key_value_limits(self.spec.member)
+        if self.spec.state_machine:
+            from raycons.runtime.member.process.user_object import UserObject
+
+            if self.user_object is None:
+                self.user_object = UserObject(self.local.path if self.local.directory else None)
+            return self.user_object.make_machine(state, bounds, self._may_delete)
         return SessionTable(KeyValueMachine(state, bounds, self._may_delete), state)
 
     def _may_delete(self, size_bytes: int) -> bool:
@@ -360,6 +372,8 @@ class MemberProcess:
                     task.cancel()
             if self.shell is not None:
                 await self.shell.stop()
+            if self.user_object is not None:
+                self.user_object.host.forgive()
             if self.local.store is not None:
                 await self._loop.run_in_executor(None, self.local.store.sync)
             self.local.close()

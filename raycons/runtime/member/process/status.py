@@ -59,6 +59,7 @@ def status(member_process: MemberProcess) -> dict[str, Any]:
 
 def process_status(member_process: MemberProcess) -> dict[str, Any]:
     """The fields that do not need a replica."""
+    user_object = member_process.user_object
     local, address = member_process.local, member_process.address
     return {
         "id": member_process.spec.id,
@@ -84,4 +85,5 @@ def process_status(member_process: MemberProcess) -> dict[str, Any]:
         "dead_tasks": [*member_process.dead_tasks],
         "gateways": local.gateways,
         "store_bytes": local.store.size_bytes() if local.store is not None else 0,
+        **({} if user_object is None else {"state_machine": user_object.machine.status()}),
     }

@@ -27,6 +27,7 @@ from raycons.runtime.state_machines.sessions.commands import SHARED_FORMAT
 from raycons.util.buggify import buggify
 
 DEFER_S = 0.02  # a follower defers applying until its disk is idle, but not longer than this
+BLOCKED_S = 0.003  # between two attempts while the state machine is not ready
 SLICE_ENTRIES = 500  # the most entries to apply in one turn; there is also a limit in bytes
 SLICE_BYTES = 64 * 1024
 BACKLOG_BYTES = 16 * 1024 * 1024  # of waiting entries; a follower with more applies several slices
@@ -77,6 +78,7 @@ class Applier:
         """
         self.write_out_at = NEVER  # when to call `flush_chunk`
         self.apply_at = NEVER  # when to call `apply` at the latest
+        self.is_blocked = False  # the state machine was not ready at the last `apply`
         self._storage = storage
         self._state = storage.state
         self._machine = machine
@@ -107,12 +109,16 @@ class Applier:
 
     @buggify("late-apply")
     def apply(self, now: float) -> None:
-        """Apply a slice of the committed entries, and answer their clients.
+        """Apply a slice of the committed entries, and answer their clients; see `is_blocked`.
 
         Raises:
             UnreadableEntry: a newer version wrote the entry, so this replica cannot continue.
         """
-        committed = self.waiting
+        committed, is_ready = self.waiting, self._machine.is_ready
+        self.is_blocked = not is_ready(committed[0].index)
+        if self.is_blocked:
+            self.apply_at = now + BLOCKED_S
+            return
         if self._requests.commands:
             self._ports.flush()
         else:
@@ -123,6 +129,8 @@ class Applier:
         entries = size_bytes = 0
         while committed and entries < SLICE_ENTRIES and size_bytes < SLICE_BYTES:
             if entries and (self._state.full_chunks or len(committed[0].data) >= PREPARED_BYTES):
+                break
+            if entries and not is_ready(committed[0].index):
                 break
             entry = committed.popleft()
             self._apply_entry(entry)
@@ -149,6 +157,8 @@ class Applier:
         target_bytes = max(BACKLOG_BYTES, self.waiting_bytes - max_bytes)
         while self.waiting_bytes > target_bytes:
             self.apply(now)
+            if self.is_blocked:
+                return
             while self._state.full_chunks:
                 self.flush_chunk(now)
 

@@ -39,6 +39,7 @@ from raycons.runtime.state_machines.kv.coordination import RenewLeases
 from raycons.runtime.state_machines.kv.decoding import MALFORMED
 from raycons.runtime.state_machines.kv.etcd.messages import EtcdLeaseRenew
 from raycons.runtime.state_machines.kv.formats import AnyOperation, AnyOperations
+from raycons.runtime.state_machines.kv.objects import Call
 from raycons.runtime.state_machines.kv.touched_size import ComparedKeys, touched_bytes
 from raycons.runtime.state_machines.sessions.commands import EXECUTE_TAG, SharedExecute
 from raycons.runtime.transport.contract import ClientId
@@ -65,6 +66,7 @@ class _Execute(msgspec.Struct, tag=EXECUTE_TAG, array_like=True, gc=False):
 
 _decode = msgspec.msgpack.Decoder(_Execute).decode
 _ONLY_PUTS = {Put}
+_ONLY_CALLS = {Call}
 _RENEWALS = {RenewLeases, EtcdLeaseRenew}
 
 
@@ -130,7 +132,10 @@ class CommandPacer:
 
     def _is_heavy(self, message: Submit, now: float) -> bool:
         operations = _operations(message.payload)
-        if {*map(type, operations)} == _ONLY_PUTS:
+        kinds = {*map(type, operations)}
+        if kinds == _ONLY_CALLS:
+            return False
+        if kinds == _ONLY_PUTS:
             first = self._next_sample
             self._next_sample = (first - len(operations)) % PUTS_PER_SAMPLE
             for put in operations[first::PUTS_PER_SAMPLE]:

@@ -23,6 +23,7 @@ from raycons.runtime.member.protocol import Submit
 from raycons.runtime.state_machines.kv.commands import CompareAndSwap, Put
 from raycons.runtime.state_machines.kv.coordination import Claim, Increment, Release
 from raycons.runtime.state_machines.kv.decoding import MALFORMED, MAX_PER_STEP
+from raycons.runtime.state_machines.kv.objects import Call
 from raycons.runtime.state_machines.kv.queues.messages import Enqueue, FinishItems, ids_needed
 from raycons.runtime.state_machines.sessions.commands import EXECUTE_TAG, encode_shared
 from raycons.runtime.transport.contract import ClientId
@@ -33,7 +34,7 @@ MAX_SHARED_BYTES = (MAX_COMMANDS + 1) * SMALL_BYTES
 _MAX_IDS = MAX_PER_STEP // MAX_COMMANDS  # that one command may use of those of its entry
 
 Arrival = tuple[ClientId, Submit]
-_Shareable = Put | CompareAndSwap | Increment | Claim | Release | Enqueue | FinishItems
+_Shareable = Put | CompareAndSwap | Increment | Claim | Release | Enqueue | FinishItems | Call
 
 
 class _SmallExecute(msgspec.Struct, tag=EXECUTE_TAG, array_like=True, gc=False):

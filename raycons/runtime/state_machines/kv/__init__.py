@@ -4,6 +4,7 @@ machine           applies commands
 commands          the operations on keys, and their results
 coordination      the operations on leases, claims and queues
 format3           the operations that format 3 added
+objects           the operations on a user's object
 formats           lists the operations of each format
 settings          the store's limits
 decoding          decodes a long command in steps

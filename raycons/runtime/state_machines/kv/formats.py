@@ -18,6 +18,7 @@ its own.
                 the claims on items: `queues.messages`; entries that several sessions share:
                 `sessions.commands`
     format 7    no new operation; MultiPaxos voids entries that a later leader has overtaken
+    format 8    a user's object: `objects`
 
 The released formats list their operations by name. An operation or question that joins the union
 of its subject, such as `QueueOperation`, therefore belongs to the newest format.
@@ -86,6 +87,7 @@ from raycons.runtime.state_machines.kv.etcd.messages import (
     RequestProgress,
 )
 from raycons.runtime.state_machines.kv.format3 import PushDeduplicated, ResumeClaim, TakeAnother
+from raycons.runtime.state_machines.kv.objects import CallOutcome, ObjectOperation
 from raycons.runtime.state_machines.kv.queues.messages import (
     Enqueue,
     ExtendClaims,
@@ -129,7 +131,9 @@ from raycons.runtime.state_machines.kv.stats.messages import (
 )
 
 COORDINATION = 2  # the first format with more than `commands`
-ALL_OPERATIONS = 6  # the first format with every operation of this release
+# The first format with every operation of this release, apart from those of an object. A cluster
+# that has one began with their format.
+ALL_OPERATIONS = 6
 
 _Format2 = (
     GrantLease
@@ -188,11 +192,11 @@ _Format5 = (
 )
 
 Coordination = _Format2 | _Format3 | EtcdOperation | RateLimitOperation | QueueOperation
-AnyOperation = Operation | Coordination
+AnyOperation = Operation | Coordination | ObjectOperation
 _Format2Result = (
     LeaseGranted | LeasesRenewed | Revoked | ClaimState | Incremented | Pushed | RetriedOrDiscarded
 )
-AnyResult = Result | _Format2Result | EtcdResult | RateLimitResult | QueueResult
+AnyResult = Result | _Format2Result | EtcdResult | RateLimitResult | QueueResult | CallOutcome
 Question = (
     GetChanges
     | GetClaimState
@@ -238,7 +242,8 @@ OPERATIONS: dict[int, Any] = {
     4: tuple[Operation | _Format2 | _Format3 | _Format4, ...],
     5: tuple[Operation | _Format2 | _Format3 | _Format4 | _Format5, ...],
     6: tuple[Operation | _Format2 | _Format3 | _Format4 | _Format5 | ExtendClaims, ...],
-    7: AnyOperations,
+    7: tuple[Operation | _Format2 | _Format3 | _Format4 | _Format5 | ExtendClaims, ...],
+    8: AnyOperations,
 }
 
 # of the operations and questions of released formats

@@ -74,6 +74,7 @@ from raycons.runtime.state_machines.kv.long_polls import LongPolls
 from raycons.runtime.state_machines.kv.mvcc.compaction import Compaction
 from raycons.runtime.state_machines.kv.mvcc.ranges import pairs_bytes, read_range, validate_range
 from raycons.runtime.state_machines.kv.mvcc.versions import MvccStore
+from raycons.runtime.state_machines.kv.objects import ObjectOperation
 from raycons.runtime.state_machines.kv.owners import LeaseIds
 from raycons.runtime.state_machines.kv.queues.messages import FireTimers, QueueOperation, ids_needed
 from raycons.runtime.state_machines.kv.queues.operations import QueueOperations, items_bytes
@@ -96,6 +97,7 @@ _MAX_APPLIED = 4096
 _MAX_APPLIED_BYTES = 1024 * 1024
 
 _QUEUE_OPERATIONS = frozenset(get_args(QueueOperation))
+OBJECT_OPERATIONS = frozenset(get_args(ObjectOperation))
 _SOON_US = 1_100_000  # more than the time between two calls of `due_command`
 
 
@@ -174,6 +176,10 @@ class KeyValueMachine:
         self._schedule_table.load()
         self._rate_limits.load()
         self._questions.load()
+
+    def is_ready(self, index: int) -> bool:
+        """See Machine."""
+        return True
 
     def prepare(self, command: Command) -> bool:
         """See Machine."""
@@ -426,6 +432,8 @@ class KeyValueMachine:
                 )
             case _ if isinstance(operation, RateLimitOperation):
                 return self._rate_limits.apply(operation, time_us)
+            case _ if type(operation) in OBJECT_OPERATIONS:
+                return invalid_failure("this cluster was not started with a state machine")
             case _:
                 return self._etcd.apply(cast(EtcdOperation, operation), id, time_us)
 

@@ -129,6 +129,11 @@ def is_session_key(key: bytes) -> bool:
     return _SESSION <= key < _AFTER_ANSWERS
 
 
+def is_answer_key(key: bytes) -> bool:
+    """Whether a key of CURRENT belongs to a stored answer."""
+    return _ANSWER <= key < _AFTER_ANSWERS
+
+
 def load_sessions(state: State) -> dict[int, Session]:
     """All stored sessions, in the order of their ids."""
     sessions: dict[int, Session] = {}

@@ -97,6 +97,10 @@ class SessionTable:
         self._by_nonce = {session.nonce: session for session in self._sessions.values()}
         self._first_end_us = self._earliest_end_us()
 
+    def is_ready(self, index: int) -> bool:
+        """See Machine."""
+        return self._inner.is_ready(index)
+
     def prepare(self, command: Command) -> bool:
         """See Machine."""
         try:

@@ -1,4 +1,4 @@
-"""The values of fields that a stored actor lacks, because its class had no such field yet.
+"""The values of fields that a stored object lacks, because its class had no such field yet.
 
 A new parameter of `__init__` with a default adds a field of its name. `__upgrade__` adds others.
 """

@@ -1,0 +1,7 @@
+"""A user's class, replicated by the members: the callers' side of `runtime.objects`.
+
+handles     `cluster.state_machine()`, for threads and for asyncio
+remote      what a process knows about a cluster's class, and the steps of a call
+attaching   `start(state_machine=...)`: installs the class, upgrades it, or finds it
+skipping    `raycons skip-call`
+"""

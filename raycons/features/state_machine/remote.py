@@ -1,0 +1,149 @@
+"""What a process knows about the class that a cluster runs, and the steps of one call.
+
+A call is a generator without I/O, so that threads and asyncio share it. It yields an operation or a
+query, and gets the outcome. The handles use it only when the first request is not enough.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+import warnings
+from collections.abc import Generator, Mapping
+from typing import Any
+
+import msgspec
+
+from raycons.errors import BadArgument, NotApplied, ResultGone, Unavailable
+from raycons.runtime.objects.classes import MissingClass
+from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
+from raycons.runtime.state_machines.kv.objects import (
+    Call,
+    CallOutcome,
+    ClassInfo,
+    Describe,
+    Description,
+    FetchResult,
+    Query,
+    Status,
+)
+
+PAUSE_S = 0.05  # before asking a member again that is restoring its copy
+
+Request = Call | Query | Describe | FetchResult | float  # a float: sleep for so many seconds
+Steps = Generator[Request, CallOutcome, Any]
+
+_decode_description = msgspec.msgpack.Decoder(Description).decode
+_classes: dict[str, RemoteClass] = {}
+
+
+def remote_class(uuid: str) -> RemoteClass:
+    """What all handles of this process know about the class of the cluster `uuid`."""
+    return _classes.get(uuid) or _classes.setdefault(uuid, RemoteClass())
+
+
+class RemoteClass:
+    """The latest `Description` of a cluster's class. Threads may replace its fields at any time."""
+
+    def __init__(self) -> None:
+        self.info: ClassInfo | None = None
+        self.kinds: Mapping[str, type[Call | Query]] = {}  # by method
+        self.notices = 0  # as in the outcomes, when there is nothing new to warn about
+        self._known: frozenset[str] = frozenset()
+        self.table = CallerClasses()
+        self._warned: set[tuple[int, str]] = set()
+
+    def request(
+        self, method: str, arguments: tuple[Any, ...], keywords: dict[str, Any], max_bytes: int
+    ) -> Call | Query:
+        """The first request of a call of a known method. Raises BadArgument."""
+        data = encode_arguments(method, arguments, self._known)
+        named = encode_arguments(method, keywords, self._known) if keywords else b""
+        if len(data) + len(named) > max_bytes:
+            raise BadArgument(
+                f"the arguments of {method} have {len(data) + len(named):,} bytes, but the limit "
+                f"is {max_bytes:,}; nothing was sent: split them over several calls"
+            )
+        return self.kinds.get(method, Call)(method, data, named)
+
+    def look_up(self, method: str, timeout_s: float) -> Steps:
+        """Raise AttributeError unless the class has this method."""
+        yield from self.describe(timeout_s)
+        if self.info is None:
+            raise Unavailable(
+                "the cluster has no object yet; nothing was done: call raycons.start with "
+                "state_machine= again"
+            )
+        if method not in self.kinds:
+            raise AttributeError(
+                f"{self.info.name} has no method {method!r}; its methods are "
+                f"{', '.join(sorted(self.kinds))}"
+            )
+
+    def finish(self, request: Call | Query, outcome: CallOutcome, timeout_s: float) -> Steps:
+        """The result of a call whose first request has had this outcome."""
+        method = request.method
+        deadline = time.monotonic() + timeout_s
+        while outcome.status in (Status.BUSY, Status.NO_METHOD):
+            if time.monotonic() > deadline:  # a stale query keeps reaching a member that is behind
+                raise Unavailable.timed_out(f"no member could run {method}; nothing was done")
+            yield PAUSE_S
+            yield from self.look_up(method, timeout_s)
+            request = self.kinds[method](method, request.arguments, request.keywords)
+            outcome = yield request
+        if outcome.status is Status.DEFERRED:
+            outcome = yield from _afterwards(method, _ask(FetchResult(outcome.id), timeout_s))
+        if outcome.notices != self.notices:
+            self.notices = outcome.notices
+            with contextlib.suppress(NotApplied):
+                yield from self._warn(timeout_s)
+        with contextlib.suppress(MissingClass):
+            return result_of(method, outcome, self.table)
+        yield from _afterwards(method, self.describe(timeout_s, with_code=True))
+        try:
+            return result_of(method, outcome, self.table)
+        except MissingClass as error:
+            raise ResultGone(f"{method} has run, but its result is missing: {error}") from None
+
+    def describe(self, timeout_s: float, *, with_code: bool = False) -> Steps:
+        """Ask for the class, and return its `Description`."""
+        outcome = yield from _ask(Describe(with_code), timeout_s)
+        description = _decode_description(outcome.value)
+        info = description.info
+        if info is not None and (with_code or info != self.info):
+            table = CallerClasses()
+            table.file = info.file
+            for bundle in description.code:
+                table.add(bundle)
+            self.table = table
+            self.kinds = {**dict.fromkeys(info.methods, Call), **dict.fromkeys(info.queries, Query)}
+        self.info, self._known = info, frozenset(description.classes)
+        return description
+
+    def _warn(self, timeout_s: float) -> Steps:
+        """Warn once about each topic and version."""
+        description = yield from self.describe(timeout_s)
+        for topic, text in description.notices.items():
+            if (description.info.version, topic) not in self._warned:
+                self._warned.add((description.info.version, topic))
+                warnings.warn(text, RuntimeWarning, stacklevel=5)
+
+
+def _afterwards(method: str, steps: Steps) -> Steps:
+    """Steps after a call has taken effect, whose errors must not invite the caller to repeat it."""
+    try:
+        return (yield from steps)
+    except Exception as error:
+        raise ResultGone(f"{method} has run, but its result is missing: {error}") from error
+
+
+def _ask(query: Describe | FetchResult, timeout_s: float) -> Steps:
+    deadline = time.monotonic() + timeout_s
+    while (outcome := (yield query)).status is Status.BUSY:
+        if time.monotonic() > deadline:
+            raise Unavailable.timed_out(
+                "the members have not restored their object within the timeout; nothing was done; "
+                "see `raycons status`"
+            )
+        yield PAUSE_S
+    return outcome

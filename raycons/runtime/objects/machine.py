@@ -1,0 +1,415 @@
+"""The state machine of a cluster with a user's object: keys and locks as usual, and the object.
+
+The journal gets each operation before the object does. `load` restores the last snapshot and
+replays the journal, so every call runs with the version of the code that first applied it.
+
+Results and snapshots may differ between members, even in size. So neither has any effect on the
+rest of the state, or on which operations of a command are carried out.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, cast
+from zlib import crc32
+
+import msgspec
+from msgspec.structs import replace
+
+from raycons.config import MIB
+from raycons.runtime.objects.comparison import Comparison, describe
+from raycons.runtime.objects.host import FINISHED, RUNNING, Host
+from raycons.runtime.objects.instance import HOST_FAULTS, Instance
+from raycons.runtime.objects.large_results import LargeResults
+from raycons.runtime.objects.snapshots import INTERVAL_S, Snapshot, SnapshotJob, SnapshotSchedule
+from raycons.runtime.state_machines.contract import Command, Notify, State
+from raycons.runtime.state_machines.journal import JournalingMachine, Record
+from raycons.runtime.state_machines.kv.commands import Range
+from raycons.runtime.state_machines.kv.decoding import MALFORMED, MAX_PER_STEP
+from raycons.runtime.state_machines.kv.etcd.messages import EtcdRange
+from raycons.runtime.state_machines.kv.objects import (
+    Call,
+    CallOutcome,
+    Checkpoint,
+    Describe,
+    Description,
+    Digests,
+    Divergence,
+    FetchResult,
+    Install,
+    ObjectOperation,
+    ObjectQuery,
+    Query,
+    Skip,
+    Status,
+)
+from raycons.runtime.state_machines.kv.settings import KeyValueSettings
+
+SLOW_S = 0.1  # calls that take longer end the turn, and the status names them
+SLOW_SHOWN_S = 600.0  # for this long
+ANSWER_BYTES = 2 * MIB  # queries after this many bytes of results are left for the next request
+OVERDUE = 4  # a follower asks for a checkpoint after this many of its own intervals
+
+Observer = Callable[[Record, list[CallOutcome]], None]
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_snapshot = msgspec.msgpack.Decoder(Snapshot).decode
+_decode_queries = msgspec.msgpack.Decoder(tuple[Range | EtcdRange | ObjectQuery, ...]).decode
+_decode_results = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+
+
+class ObjectMachine(JournalingMachine):
+    """Applies the log to this member's copy of the object; a `Machine`.
+
+    Args:
+        state: see `KeyValueMachine`, also for `settings` and `may_delete`.
+        settings: the limits for keys.
+        may_delete: whether the disks have room for a deletion.
+        host: runs long work; by default at once, so that the machine is deterministic.
+        interval_s: the shortest replicated time between two snapshots.
+        observer: gets each record that the log adds, with its outcomes.
+    """
+
+    def __init__(
+        self,
+        state: State,
+        settings: KeyValueSettings | None = None,
+        may_delete: Callable[[int], bool] = lambda _: True,
+        *,
+        host: Host | None = None,
+        interval_s: float = INTERVAL_S,
+        observer: Observer | None = None,
+    ) -> None:
+        super().__init__(state, settings, may_delete)
+        self.comparison = Comparison()
+        self._host = host or Host()
+        self.snapshots = SnapshotSchedule(self._host, interval_s)
+        self._observer = observer
+        self._large = LargeResults()
+        self._skipped: set[int] = set()
+        self._slow = "", 0.0, 0.0  # the last slow methods, how long they took, and when they ended
+        self._ends_turn = False
+        self._notices: dict[str, str] = {}
+        self._notices_sum = 0
+        self._is_replaying = False  # on the host's thread, which alone may use the copy meanwhile
+        self._stored: tuple[bytes, list[Record]] | None = None  # loaded, but not restored yet
+        self._failure: BaseException | None = None
+        self._reset()
+
+    def _reset(self) -> None:
+        self.instance: Instance | None = None
+        self.checkpoint = 0  # the id of the latest one
+        self.changed = 0  # the id of the latest call or installation
+        self._backlog: deque[Record] = deque()  # of the journal, to replay
+        self._queried: set[str] = set()  # that have run since the last snapshot
+        self._job_results: dict[str, int] | None = None  # None: the job only examines queries
+        self._job_queries: set[str] = set()
+        self._unstored: SnapshotJob | None = None
+        self.snapshots.job = None
+
+    # --- restoring --------------------------------------------------------------------------------
+
+    def load(self) -> None:
+        """See Machine. The host may take a while to restore the copy; see `is_ready`."""
+        super().load()
+        self._stored = self._journal.load()
+        self._is_restored()
+
+    def is_ready(self, index: int) -> bool:
+        """See Machine."""
+        job, stopped = self.snapshots.job, self._host.stopped
+        if self._ends_turn or not self._is_restored() or (job is not None and job.is_reading):
+            self._ends_turn = False
+            return False
+        return stopped is None or stopped.id // MAX_PER_STEP != index
+
+    def _is_restored(self) -> bool:
+        """Whether the copy includes the whole journal. If not, have the host work on it."""
+        if not self._is_replaying and self._failure is None:
+            if self._stored is not None:
+                (snapshot, records), self._stored = self._stored, None
+                self._reset()
+                self._backlog += records
+                self._skipped |= {each.id for each in _operations(records) if type(each) is Skip}
+                self._start_replay(snapshot)
+            elif self._backlog and not self._stops_at(self._backlog[0]):
+                self._start_replay(b"")
+        if self._failure is not None:
+            raise self._failure
+        return not (self._is_replaying or self._backlog)
+
+    def _start_replay(self, snapshot: bytes) -> None:
+        self._is_replaying = True
+        self._host.start(partial(self._replay, snapshot))
+
+    def _replay(self, data: bytes) -> None:
+        try:
+            if data:
+                snapshot = _decode_snapshot(data)
+                self.instance = Instance.restore(snapshot.image, self._host)
+                self.checkpoint, self.changed = snapshot.checkpoint, snapshot.image.id
+                self.snapshots.size_bytes = len(data)
+                self.comparison.reset(snapshot.divergence)
+            while self._backlog and not self._stops_at(self._backlog[0]):
+                self._execute(self._backlog.popleft(), 0)
+            self._update_notices()
+        except BaseException as error:  # noqa: BLE001  `_is_restored` raises it
+            self._failure = error
+        self._is_replaying = False
+
+    def _stops_at(self, record: Record) -> bool:
+        stopped = self._host.stopped
+        return (
+            stopped is not None
+            and 0 <= stopped.id - record.id < len(record.operations)
+            and stopped.id not in self._skipped
+        )
+
+    def look_ahead(self, later: Iterable[ObjectOperation]) -> bool:
+        """Search the operations after the one at which this member has stopped.
+
+        If one of them skips it, continue. Returns whether another member has applied it instead.
+        """
+        stopped = self._host.stopped
+        if stopped is None or self._is_replaying:
+            return False
+        operations = [*_operations(self._backlog), *later]
+        if stopped.id in self._skipped or Skip(stopped.id) in operations:
+            self._skipped.add(stopped.id)
+            self._host.stopped = None
+        return any(type(each) is Checkpoint and each.applied >= stopped.id for each in operations)
+
+    # --- the log ----------------------------------------------------------------------------------
+
+    def apply(self, command: Command, tell: Notify | None = None) -> bytes:
+        """See KeyValueMachine. A finished snapshot becomes part of this command's changes."""
+        self._large.begin_answer()
+        answer = super().apply(command, tell)
+        self._collect()
+        if self._unstored is not None:
+            job, self._unstored = self._unstored, None
+            self._journal.compact(job.data, job.checkpoint)
+            self.snapshots.count += 1
+        return answer
+
+    def _run(self, record: Record, revision: int) -> list[CallOutcome]:
+        began = self._host.now()
+        outcomes = self._execute(record, revision)
+        if (took_s := self._host.now() - began) > SLOW_S:
+            self._ends_turn = True
+            if names := sorted({each.method for each in record.operations if type(each) is Call}):
+                self._slow = ", ".join(names), took_s, began + took_s
+        if self._observer is not None:
+            self._observer(record, outcomes)
+        return self._large.fit(outcomes)
+
+    def _execute(self, record: Record, revision: int) -> list[CallOutcome]:
+        operation, id, time_us = record.operations[0], record.id, record.time_us
+        outcome = CallOutcome(revision, id, time_us)
+        try:
+            if type(operation) is Install:
+                return [self._install(operation, replace(outcome, revision=revision + 1))]
+            if self.instance is None:
+                return [replace(outcome, status=Status.NO_METHOD)] * len(record.operations)
+            if type(operation) is Call:
+                calls = cast(list[Call], record.operations)
+                self.changed = id + len(calls) - 1
+                return self.instance.call_all(
+                    calls, id, time_us, revision, self._notices_sum, self._skipped
+                )
+        except HOST_FAULTS as error:
+            self._host.note_fault(error)
+            raise
+        match operation:
+            case Checkpoint(after) if after in (self.checkpoint, -1):
+                self._take_checkpoint(self.instance, id, time_us)
+            case Digests():
+                self.comparison.published(operation)
+            case Divergence():
+                self.comparison.record(operation)
+        self._update_notices()
+        return [outcome]
+
+    def _install(self, install: Install, outcome: CallOutcome) -> CallOutcome:
+        old, progress = self.instance, self._host.progress
+        if outcome.id in self._skipped:
+            return replace(outcome, status=Status.REFUSED, text="the new version was dropped")
+        if old is not None and install.info.version <= old.info.version:
+            return outcome
+        self._host.note_method("__init__" if old is None else "__upgrade__")
+        progress[RUNNING] = outcome.id
+        if old is None:
+            new = Instance.create(install, self._host)
+        else:
+            new, (status, value, text) = old.upgraded(install, outcome.id, outcome.time_us)
+            outcome = replace(outcome, status=status, value=value, text=text)
+        progress[RUNNING], progress[FINISHED] = 0, max(progress[FINISHED], outcome.id)
+        new.context.id, new.context.time_us = outcome.id, outcome.time_us
+        self.instance, self.changed = new, outcome.id
+        if new is not old:
+            self.snapshots.problem = ""
+            self.comparison.reset(Divergence(install.info.version))
+            self._update_notices()
+        return outcome
+
+    # --- snapshots and comparisons ----------------------------------------------------------------
+
+    def _take_checkpoint(self, instance: Instance, id: int, time_us: int) -> None:
+        """A member that is replaying, or still busy with the last snapshot, leaves this one out."""
+        self.checkpoint = id
+        results, instance.results = instance.results, {}
+        if not self._is_replaying:
+            self._collect()
+            if self.snapshots.job is None:
+                self._start_job(instance, time_us, results)
+
+    def _start_job(self, instance: Instance, time_us: int, results: dict[str, int] | None) -> None:
+        self._job_results, self._job_queries, self._queried = results, self._queried, set()
+        job = SnapshotJob(instance, self.checkpoint, self.comparison.recorded, self._host.now)
+        self.snapshots.start(job, time_us)
+
+    def _collect(self) -> None:
+        """Take over the result of a finished job."""
+        job = self.snapshots.take_finished()
+        if job is None:
+            return
+        own, fields = self.comparison.own, job.digests.fields
+        if job.version != self.comparison.found.version:
+            self.snapshots.problem = ""
+        elif self._job_results is not None:
+            self.comparison.computed(Digests(job.checkpoint, fields, self._job_results))
+        elif own is not None and own.checkpoint == job.checkpoint:
+            self.comparison.queried(fields, sorted(self._job_queries))
+        else:  # a restart has lost the digests at the checkpoint
+            self.comparison.computed(Digests(job.checkpoint, fields, {}))
+        if self._job_results is not None and job.data:
+            self._unstored = job
+        self._update_notices()
+
+    def due_command(self, time_us: int) -> bytes | None:
+        """See Machine: also findings, digests and checkpoints."""
+        other = super().due_command(time_us)
+        own = self._due(time_us, 1)
+        if own is None:
+            return other
+        return _encode([*_decode_results(other), own] if other else [own])
+
+    def follower_operation(self, time_us: int) -> ObjectOperation | None:
+        """What any member may send to the leader; ask about once a second.
+
+        A checkpoint from a follower shows a leader that has stopped at a call that it is alone.
+        """
+        return self._due(time_us, OVERDUE)
+
+    def _due(self, time_us: int, lateness: int) -> ObjectOperation | None:
+        if not self._is_restored() or self.instance is None:
+            return None
+        self._collect()
+        if (finding := self.comparison.unreported()) is not None:
+            return finding
+        if lateness == 1 and (digests := self.comparison.due()) is not None:
+            return digests
+        if self.changed > self.checkpoint:
+            is_due = self.snapshots.is_due(time_us, lateness)
+            return Checkpoint(self.checkpoint, self.changed) if is_due else None
+        if self._queried and self.snapshots.is_due(time_us):  # this needs no entry
+            self._start_job(self.instance, time_us, None)
+        return None
+
+    @property
+    def has_urgent_work(self) -> bool:
+        """See Machine: also digests that the other members wait for."""
+        return super().has_urgent_work or self.comparison.due() is not None
+
+    def _update_notices(self) -> None:
+        if self.instance is None:
+            return
+        name, problem = self.instance.info.name, self.snapshots.problem
+        notices = {
+            "divergence": describe(self.comparison.found, name),
+            "snapshot": problem
+            and f"there is no new snapshot of {name}, because {problem}. Every call is kept, so "
+            "restarts take longer and longer: fix the object with a call, or in __upgrade__",
+        }
+        self._notices = {topic: text for topic, text in notices.items() if text}
+        self._notices_sum = crc32(_encode(self._notices)) if self._notices else 0
+
+    # --- queries ----------------------------------------------------------------------------------
+
+    def query(self, data: bytes) -> bytes:
+        """See KeyValueMachine; the queries may also be about the object."""
+        try:
+            queries = _decode_queries(data)[:MAX_PER_STEP]
+        except MALFORMED:
+            queries = ()
+        if {*map(type, queries)} <= {Range, EtcdRange}:
+            return super().query(data)
+        results: list[Any] = []
+        room_bytes, is_restored = ANSWER_BYTES, self._is_restored()
+        for asked in queries:
+            if room_bytes < 0:
+                break
+            if isinstance(asked, Range | EtcdRange):
+                results += _decode_results(super().query(_encode([asked])))
+                room_bytes -= len(results[-1])
+            else:
+                results.append(self._answer(asked) if is_restored else self._blank(Status.BUSY))
+                room_bytes -= len(results[-1].value) + len(results[-1].text)
+        return _encode(results)
+
+    def _answer(self, asked: ObjectQuery) -> CallOutcome:
+        instance = self.instance
+        if type(asked) is Query and instance is not None:
+            outcome = instance.query(asked, self.revision, self._notices_sum)
+            if outcome.status is not Status.NO_METHOD:
+                self._queried.add(asked.method)
+            return outcome
+        if type(asked) is FetchResult:
+            return self._large.find(asked.id) or replace(
+                self._blank(Status.RESULT_LOST),
+                text="the call has run, but its large result was lost when a member restarted",
+            )
+        if type(asked) is not Describe:
+            return self._blank(Status.NO_METHOD)
+        description = Description(None)
+        if instance is not None:
+            code = tuple(instance.table.bundles) if asked.with_code else ()
+            description = Description(instance.info, (*instance.table.by_key,), self._notices, code)
+        return CallOutcome(self.revision, self.changed, 0, _encode(description), self._notices_sum)
+
+    def _blank(self, status: Status) -> CallOutcome:
+        return CallOutcome(self.revision, 0, 0, status=status)
+
+    def status(self) -> dict[str, Any]:
+        """The fields of `runtime.cluster.objects.ObjectStatus`."""
+        instance, snapshots, stopped = self.instance, self.snapshots, self._host.stopped
+        slow, slow_s, slow_at = self._slow
+        status = {
+            "name": "" if instance is None else instance.info.name,
+            "version": 0 if instance is None else instance.info.version,
+            "restoring": self._is_replaying,
+            "last_call": self.changed,
+            "compared_through": self.comparison.compared,
+            "not_compared": snapshots.not_compared,
+            "divergence": self._notices.get("divergence", ""),
+            "snapshots": snapshots.count,
+            "snapshot_bytes": snapshots.size_bytes,
+            "snapshot_s": snapshots.duration_s,
+            "snapshot_pause_s": snapshots.pause_s,
+            "snapshots_total_s": snapshots.total_s,
+            "snapshot_problem": self._notices.get("snapshot", ""),
+        }
+        if slow and self._host.now() < slow_at + SLOW_SHOWN_S:
+            status |= {"slow_methods": slow, "slow_s": slow_s}
+        if stopped is not None:
+            status |= {"stopped_at": stopped.id, "stopped_in": stopped.method}
+            status |= {"stopped_because": stopped.reason}
+            status |= {"finished_call": self._host.progress[FINISHED]}
+        return status
+
+
+def _operations(records: Iterable[Record]) -> list[ObjectOperation]:
+    """The operations of the records, apart from most calls."""
+    return [record.operations[0] for record in records]

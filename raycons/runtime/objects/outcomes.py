@@ -1,0 +1,114 @@
+"""The caller's side of a call: encodes its arguments, and decodes its result or its exception."""
+
+from __future__ import annotations
+
+import contextlib
+import pickle
+import sys
+from collections.abc import Container
+from types import FrameType
+from typing import Any
+
+from raycons.errors import BadArgument, BadValueType, ResultGone
+from raycons.runtime.objects.classes import (
+    GLOBAL,
+    PROTOCOL,
+    ClassTable,
+    MissingClass,
+    dumps_for_members,
+    key_of,
+)
+from raycons.runtime.serialization.classes import find_class
+from raycons.runtime.serialization.round_trip import innermost_failing
+from raycons.runtime.state_machines.kv.objects import CallOutcome, Status
+
+
+class MemberTraceback(Exception):
+    """The cause of an exception that a method has raised: its traceback on the member."""
+
+
+class CallerClasses(ClassTable):
+    """The classes for results: the caller's own, or else those of the bundles that were added."""
+
+    file = ""  # of the main program that installed the class
+
+    def find(self, key: str) -> type | None:
+        """See ClassTable."""
+        module, _, name = key.partition(":")
+        own = find_class(module, name, self.file)
+        return own if isinstance(own, type) else _in_stack(key) or super().find(key)
+
+
+def _in_stack(key: str) -> type | None:
+    """A class that Ray has sent with a task's function, and that no module has."""
+    name = key.rpartition(":")[2].rpartition(".")[2]
+    frame: FrameType | None = sys._getframe()
+    while frame is not None:
+        is_free = name in frame.f_code.co_freevars
+        kind = (frame.f_locals if is_free else frame.f_globals).get(name)
+        if isinstance(kind, type) and key_of(kind).partition(":")[0] == key.partition(":")[0]:
+            return kind
+        frame = frame.f_back
+    return None
+
+
+def encode_arguments(method: str, arguments: Any, known: Container[str] = ()) -> bytes:
+    """A call's tuple or dict of arguments, for members that have the `known` classes."""
+    with contextlib.suppress(Exception):  # cloudpickle can do more
+        data = pickle.dumps(arguments, PROTOCOL)
+        if GLOBAL not in data:
+            return data
+    try:
+        return dumps_for_members(arguments, known)
+    except Exception as error:
+        place = innermost_failing(arguments, _is_unpicklable)[0].removeprefix("value")
+        raise BadValueType(
+            f"argument {place} of {method} cannot be pickled: {error}; nothing was sent"
+        ) from error
+
+
+def _is_unpicklable(part: Any) -> bool:
+    try:
+        dumps_for_members(part, (), [])
+    except Exception:  # noqa: BLE001  a user's class may raise anything
+        return True
+    return False
+
+
+def result_of(method: str, outcome: CallOutcome, table: ClassTable) -> Any:
+    """Return what the method has returned, or raise what it has raised.
+
+    Raises MissingClass if `table` needs the members' code.
+    """
+    if outcome.status is Status.RAISED:
+        raise _exception(method, outcome, table) from MemberTraceback(f"\n{outcome.text.rstrip()}")
+    if outcome.status is Status.RESULT_LOST:
+        raise ResultGone(outcome.text)
+    if outcome.status is not Status.RETURNED:
+        raise BadArgument(f"{outcome.text or f'there is no method {method}'}; nothing was done")
+    try:
+        return table.loads(outcome.value)
+    except MissingClass:
+        raise
+    except Exception as error:
+        raise ResultGone(f"{method} has run, but its result cannot be loaded: {error!r}") from error
+
+
+def _exception(method: str, outcome: CallOutcome, table: ClassTable) -> Exception:
+    error = None
+    try:
+        kind, arguments, fields, whole = table.loads(outcome.value)
+        with contextlib.suppress(Exception):
+            error = table.loads(whole)
+        # Pickle passes `args` to `__init__`, which may have other parameters.
+        if error is None or repr(error.args) != repr(arguments):
+            error = kind.__new__(kind)
+            error.args = arguments
+            vars(error).update(fields)
+    except MissingClass:
+        raise
+    except Exception:  # noqa: BLE001  the traceback still says what it was
+        error = None
+    if isinstance(error, Exception):  # but not SystemExit, which would end the caller
+        return error
+    return RuntimeError(f"{method} has raised {outcome.text.splitlines()[-1]}")

@@ -1,0 +1,148 @@
+"""The operations, queries and results of a user's object, in the format of the network and the log.
+
+Each operation has an id: its entry's index times `MAX_PER_STEP`, plus its position in the entry.
+Only `runtime.objects` loads the pickles in these messages.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import ClassVar
+
+import msgspec
+
+
+class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defaults=True):
+    pass
+
+
+class ClassInfo(_Wire, frozen=True):
+    """What callers must know about one version of the class."""
+
+    name: str
+    version: int
+    methods: tuple[str, ...]  # which go through the log
+    queries: tuple[str, ...]
+    digest: str  # of its code, to detect an edit
+    file: str  # the main program that defined it, if there was one
+
+
+# --- operations -----------------------------------------------------------------------------------
+
+
+class Call(_Wire, tag=120, frozen=True):
+    """Call a method."""
+
+    method: str
+    arguments: bytes
+    keywords: bytes = b""
+
+
+class Install(_Wire, tag=121, frozen=True):
+    """Create the object, or upgrade it if it has a lower version. Otherwise, do nothing."""
+
+    info: ClassInfo
+    code: bytes
+    initial: bytes  # the object, if there is none yet
+    seed: int  # of the calls' random numbers, likewise
+
+
+class Checkpoint(_Wire, tag=122, frozen=True):
+    """Take a snapshot and compute its `Digests`, unless `after` is not the latest checkpoint."""
+
+    after: int  # -1: take one in any case
+    applied: int = 0  # the id of the last operation that the proposer had applied
+
+
+class Digests(_Wire, tag=123, frozen=True):
+    """One member's digests at a checkpoint. The others compare them with their own."""
+
+    checkpoint: int
+    fields: dict[str, int]  # 0: it has no digest; empty if the snapshot has failed
+    methods: dict[str, int]  # of their results since the checkpoint before
+
+
+class Divergence(_Wire, tag=124, frozen=True):
+    """Remember that the members' copies differ, until the next version."""
+
+    version: int
+    fields: tuple[str, ...] = ()
+    methods: tuple[str, ...] = ()
+    queries: tuple[str, ...] = ()  # one of them has changed a field
+
+
+class Skip(_Wire, tag=125, frozen=True):
+    """Drop an earlier operation, at which all members have stopped. They look ahead for this."""
+
+    id: int
+
+
+ObjectOperation = Call | Install | Checkpoint | Digests | Divergence | Skip
+
+
+# --- queries --------------------------------------------------------------------------------------
+
+
+class _Query(_Wire, frozen=True):
+    # A client treats it like a read of one key at the current revision.
+    end: ClassVar[None] = None
+    revision: ClassVar[int] = 0
+
+
+class Query(_Query, tag=120, frozen=True):
+    """Call a method that only reads."""
+
+    method: str
+    arguments: bytes
+    keywords: bytes = b""
+
+
+class Describe(_Query, tag=121, frozen=True):
+    """Return the encoded `Description`."""
+
+    with_code: bool = False
+
+
+class FetchResult(_Query, tag=122, frozen=True):
+    """Return the outcome of a call whose status was `DEFERRED`."""
+
+    id: int
+
+
+ObjectQuery = Query | Describe | FetchResult
+
+
+# --- results --------------------------------------------------------------------------------------
+
+
+class Status(enum.IntEnum):
+    """How an operation or a query has ended."""
+
+    RETURNED = 0  # `value` is the result
+    RAISED = 1  # `value` is the exception, if it can be pickled; `text` is its traceback
+    RESULT_LOST = 2  # the method has run; `text` says why there is no result
+    DEFERRED = 3  # the answer had no room for the outcome: send `FetchResult`
+    REFUSED = 4  # nothing was done; `text` says why
+    NO_METHOD = 5  # nothing was done, because the caller's `ClassInfo` is out of date
+    BUSY = 6  # this member is still restoring its copy: ask again
+
+
+class CallOutcome(_Wire, tag=120, frozen=True):
+    """The result of any of these operations and queries."""
+
+    revision: int  # each call takes one, so they give the order of the calls
+    id: int  # for a query, that of the last call before it
+    time_us: int  # the replicated time of that call
+    value: bytes = b""
+    notices: int = 0  # a checksum of `Description.notices`
+    status: Status = Status.RETURNED
+    text: str = ""
+
+
+class Description(_Wire, frozen=True):
+    """The class that the members run, and what callers should be warned about."""
+
+    info: ClassInfo | None  # None: there is no object yet
+    classes: tuple[str, ...] = ()  # whose definitions the members have
+    notices: dict[str, str] = {}  # by topic
+    code: tuple[bytes, ...] = ()
