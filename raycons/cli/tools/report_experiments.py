@@ -42,10 +42,10 @@ def read_experiments(files: Sequence[Path]) -> ExperimentReport:
         title = file.name
         try:
             verdict = x.check()
-            words = repr(verdict).splitlines()
+            words = [verdict.explanation, *(f"Remark: {remark}" for remark in verdict.remarks)]
             if verdict.invariant is not None:
                 title += f" ({Violation(verdict.invariant, verdict.explanation).label})"
-                report.violations.append(f"{title}: {words[0]}")
+                report.violations.append(f"{title}: {verdict.explanation.splitlines()[0]}")
         except TimeoutError:
             words = ["The history is too long to check here. Load the file and call check()."]
         picture = Picture("Timeline", x._picture().svg)

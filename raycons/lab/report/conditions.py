@@ -27,8 +27,8 @@ SETTINGS = {
 }
 NODE_THROUGHPUT = (
     "Throughput compares implementations more than algorithms. The built-in protocols batch their"
-    " operations and have their own client. A Node uses the same kind of sockets, but handles one"
-    " request at a time unless its code batches them."
+    " operations and have their own client. A Node uses the same kind of sockets, but handles each"
+    " request separately unless its code batches them."
 )
 
 
@@ -64,7 +64,8 @@ def round_settings(results: Sequence[Result]) -> list[str]:
             if name == "seconds" and any(map(is_search, results)):
                 part += " per rate"
             parts.append(part.removesuffix("s") if part in ("1 faults", "1 keys") else part)
-    return [f"Each round: {', '.join(parts)}."] if parts else []
+    separator = "; " if any(", " in part for part in parts) else ", "
+    return [f"Each round: {separator.join(parts)}."] if parts else []
 
 
 def disks(reading: LoadedSuite) -> list[str]:

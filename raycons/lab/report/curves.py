@@ -94,15 +94,15 @@ def panels(cases: Sequence[Case], without: str = "", limit: int = MAX_SERIES) ->
 def line_panels(
     cases: Sequence[Case], without: str = "", max_mixed: int = MAX_MIXED_LINES
 ) -> list[list[int]]:
-    """As `panels`, but with a picture for each protocol where their lines would hide each other."""
-    subjects: dict[str, list[int]] = {}
+    """As `panels`, but a protocol with several lines gets its own picture in a crowded plot."""
+    counts = Counter(case.subject for case in cases)
+    parts: dict[str | None, list[int]] = {}
     for number, case in enumerate(cases):
-        subjects.setdefault(case.subject, []).append(number)
-    if len(cases) <= max(len(subjects), max_mixed):
-        return panels(cases, without) if cases else []
+        is_apart = len(cases) > max_mixed and counts[case.subject] > 1
+        parts.setdefault(case.subject if is_apart else None, []).append(number)
     return [
         [part[number] for number in panel]
-        for part in subjects.values()
+        for part in parts.values()
         for panel in panels([cases[number] for number in part], without)
     ]
 

@@ -40,7 +40,7 @@ def labeled(reading: LoadedSuite) -> LoadedSuite:
             subject = subject.removeprefix(f"{OWN_PREFIX}, ")
             for name in names:
                 if name in OMITTED_DEFAULTS and name not in inapplicable:
-                    parameters.setdefault(name, OMITTED_DEFAULTS[name])
+                    parameters[name] = parameters.pop(name, OMITTED_DEFAULTS[name])  # in one order
         cases.append(
             replace(case, subject=subject, parameters=parameters, inapplicable=inapplicable)
         )

@@ -138,7 +138,7 @@ def excerpt(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
     lines += filter(None, [*caveats(reading), shared_text(reading)])
     if before is not None:
         lines.append(summarize_changes(changes(before.results, reading.results)))
-    shown = [f"<p>{_escape(line)}</p>" for line in lines]
+    shown = [*map(_paragraph, lines)]
     for picture in pictures[:1]:
         address = _data_uri(standalone_svg(picture))
         shown.append(f'<img src="{address}" alt="{_escape(picture.title)}">')
@@ -159,7 +159,7 @@ def _opening(
     reading: LoadedSuite, before: LoadedSuite | None, pictures: Sequence[Picture]
 ) -> Iterator[str]:
     for warning in (*distortions(reading), *(method_warnings(before, reading) if before else ())):
-        yield f'<p class="problems"><strong>Warning.</strong> {_escape(warning)}</p>'
+        yield f'<div class="problems"><strong>Warning.</strong> {_with_details(warning)}</div>'
     yield from _problems(BROKEN, violation_notes(reading.results))
     yield from _problems("Some cases failed:", _failures(reading))
     yield from _problems("Some results could not be read:", reading.problems)
@@ -180,7 +180,7 @@ def _opening(
 def _problems(title: str, problems: Sequence[str]) -> Iterator[str]:
     if problems:
         yield f'<div class="problems"><strong>{title}</strong><ul>'
-        yield from (f"<li>{_escape(problem)}</li>" for problem in problems)
+        yield from (f"<li>{_with_details(problem)}</li>" for problem in problems)
         yield "</ul></div>"
 
 
@@ -216,8 +216,8 @@ def _highlights(
 
 def _card(card: Card) -> str:
     lines = (f"<p><b>{_marked(one.figure)}</b> {_escape(one.words)}</p>" for one in card.figures)
-    text = re.sub(r"(?<=\d) (?=m?s\b)", "&nbsp;", "".join(lines))  # a number stays with its unit
-    return f"<div><h3>{_marked(card.name)}</h3>{text}</div>"
+    text = f"<div><h3>{_marked(card.name)}</h3>{''.join(lines)}</div>"
+    return re.sub(r"(?<=\d) (?=m?s\b)", "&nbsp;", text)  # a number stays with its unit
 
 
 def _differences(reading: LoadedSuite) -> Iterator[str]:
@@ -236,7 +236,7 @@ def _section(section: Section, shared: str = "", images: Sequence[Picture] = ())
     yield f'<section id="{anchor}" aria-labelledby="{anchor}-title">'
     yield f'<h2 id="{anchor}-title">{_marked(section.title)}</h2>'
     yield from (_table(table, has_gap=False) for table in section.tables if table.leads)
-    yield from (f"<p>{_escape(words)}</p>" for words in section.words)
+    yield from map(_paragraph, section.words)
     yield from map(_image, images)
     if section.pictures or section.tables:
         yield '<div class="parts">'
@@ -335,6 +335,21 @@ def _data(reading: LoadedSuite, archive: Archive) -> Iterator[str]:
             "that ran the benchmark.</p>"
         )
     yield "</section>"
+
+
+def _paragraph(words: str) -> str:
+    first, _, details = words.partition("\n")
+    return f"<p>{_escape(first)}</p>{_preformatted(details)}"
+
+
+def _with_details(words: str) -> str:
+    first, _, details = words.partition("\n")
+    return _escape(first) + _preformatted(details)
+
+
+def _preformatted(text: str) -> str:
+    lines = "\n".join(map(_escape, text.splitlines()))
+    return f'<pre tabindex="0">{lines}</pre>' if text else ""
 
 
 def _marked(words: str) -> str:

@@ -22,6 +22,8 @@ a { color: var(--accent) }
 .skip:focus { left: 12px; top: 8px; background: var(--card); padding: 6px 12px }
 .soft, .note { color: var(--soft) }
 .note { font-size: .85rem; margin: 2px 0 0 }
+pre { margin: 6px 0; overflow-x: auto;
+  font: .8rem/1.35 ui-monospace, Menlo, Consolas, "DejaVu Sans Mono", monospace }
 .caveat { max-width: none }
 .bad { color: var(--bad) }
 nav ul { display: flex; flex-wrap: wrap; gap: 4px 18px; list-style: none; padding: 0;

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Iterator
 
 from raycons.lab.report.conditions import caveats, distortions
@@ -34,7 +35,7 @@ def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
         "# raycons benchmark report",
         "",
         _escape_markdown(subtitle(reading)),
-        *(f"\n> **Warning.** {_escape_markdown(one)}" for one in warnings),
+        *(f"\n> **Warning.** {_paragraph(one)}" for one in warnings),
         *(f"\n{_escape_markdown(note)}" for note in caveats(reading)),
         *_highlights(reading),
         *_sections(setup(reading)),
@@ -90,7 +91,7 @@ def _sections(parts: list[Section]) -> Iterator[str]:
     for part in parts:
         yield from ("", f"## {_escape_markdown(part.title)}")
         for words in part.words:
-            yield from ("", _escape_markdown(words))
+            yield from ("", _paragraph(words))
         for table in part.tables:
             yield from ("", *_table(table))
 
@@ -102,6 +103,13 @@ def _table(table: Table) -> Iterator[str]:
     yield f"|{'---|' * len(table.heads)}"
     for row in table.rows:
         yield f"| {' | '.join(map(_escape_markdown, row))} |"
+
+
+def _paragraph(words: str) -> str:
+    """The first line as text, and further ones as a block of code."""
+    first, _, details = words.partition("\n")
+    code = textwrap.indent(details, "    ")
+    return _escape_markdown(first) + (f"\n\n{code}" if details else "")
 
 
 def _escape_markdown(words: str) -> str:

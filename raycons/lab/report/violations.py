@@ -38,8 +38,8 @@ def marked_subject(case: Case, broken: Mapping[str, Violation]) -> str:
 
 
 def violation_notes(results: Sequence[Result]) -> list[str]:
-    """A paragraph for each broken protocol."""
+    """The explanation for each broken protocol. The lines after the first can be a diagram."""
     return [
-        f"{protocol} ({violation.label}): {' '.join(violation.explanation.split())}"
+        f"{protocol} ({violation.label}): {violation.explanation}"
         for protocol, violation in violations(results).items()
     ]

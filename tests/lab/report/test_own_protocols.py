@@ -11,7 +11,7 @@ from rich.console import Console
 
 from raycons.cli import main
 from raycons.cli.bench.suite_output import render_summary
-from raycons.lab import Figure, load
+from raycons.lab import Figure, load, sweep
 from raycons.lab.bench.suite.records import NEVER_RECOVERED, ResultStore, Violation
 from raycons.lab.bench.suite.summary import summarize_suite
 from raycons.lab.grids.planning import plan_grid
@@ -20,10 +20,13 @@ from raycons.lab.report.differences import differences
 from raycons.lab.report.labeling import labeled
 from raycons.lab.report.loading import read
 from raycons.lab.report.overview import overview, swept
+from tests.lab.grids.protocols import StaleReads, WriteOnly
 from tests.lab.report.suites import fill_plan
-from tests.lab.report.test_wording import BOTH, readable
+from tests.lab.report.test_wording import BOTH, REGIONS, readable
 
-STALE = Violation("linearizability", "A read returned an old value.")
+STALE = Violation(
+    "linearizability", "A read returned an old value.\n  put 1  |--|\n  get 0       |--|"
+)
 LACKING = ("election_timeout_ms", "transport", "storage")
 
 
@@ -72,7 +75,9 @@ def test_one_wrong_round_marks_all_numbers_of_its_protocol(
     folder = change_last(with_chain(tmp_path / "run", **grid), "election", violation=STALE)
     for text in readable(folder):
         text = re.sub("</?span[^>]*>", "", text)
-        assert text.index(STALE.explanation) < text.index("Highlights")
+        assert (
+            text.index("an old value") < text.index("  get 0       |--|") < text.index("Highlights")
+        )
         assert re.findall(r"\w+ Chain(?! \(not linearizable\))|\WChain,", text) == []
         assert "Raft (not" not in text
     changes = [change for change, _ in differences(labeled(read(folder)))]
@@ -137,3 +142,16 @@ def test_the_settings_of_built_in_protocols_are_not_claimed_for_a_node(tmp_path:
 def test_only_a_throughput_on_ray_has_the_note_on_batching(backend: str, tmp_path: Path) -> None:
     for text in readable(with_chain(tmp_path / "run", backend=backend)):
         assert (NODE_THROUGHPUT in text) == (backend == "ray")
+
+
+@pytest.mark.usefixtures("processes")
+def test_the_report_of_a_real_sweep_has_regions_marks_and_outcomes(tmp_path: Path) -> None:
+    with pytest.warns(UserWarning, match="StaleReads is not safe"):
+        sweep(
+            ["raft", StaleReads, WriteOnly], rtt_ms=REGIONS, leader="tokyo", read_share=0.5,
+            clients=6, connections=None, rounds=1, backend="simulated", out=tmp_path / "run",
+        )  # fmt: skip
+    summary = readable(tmp_path / "run")[1]
+    assert "leader tokyo" in summary and "| from | to ohio | to paris | to tokyo |" in summary
+    assert "| StaleReads (not linearizable) |" in summary
+    assert "| WriteOnly | no such operation |" in summary

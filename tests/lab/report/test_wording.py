@@ -103,6 +103,13 @@ def test_a_large_grid_has_a_panel_per_protocol_and_an_axis_across(tmp_path: Path
     ]
 
 
+def test_defaults_are_named_beside_other_values_in_one_order(tmp_path: Path) -> None:
+    folder = measured(tmp_path, protocol="raft", pre_vote=[True, False], jitter_ms=[0, 2], rtt_ms=9)
+    assert {row[0] for row in overview(labeled(read(folder)))[0].tables[0].rows} == {
+        f"pre-vote {vote}, jitter {ms} ms" for vote in ("on", "off") for ms in (0, 2)
+    }
+
+
 def test_panels_share_their_scale(tmp_path: Path) -> None:
     records = ResultStore(measured(tmp_path, replicas=[3, 5], clients=[1, 2]))
     first = next(records.results())
