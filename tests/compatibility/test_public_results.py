@@ -27,7 +27,7 @@ NO_RESULTS = {
 }
 # Handles that share their name with a result.
 NAMESAKES = {
-    "raycons.batches.results:Results",
+    "raycons.features.jobs.maps.results:Results",
     "raycons.client.blocking_locks:Election",
     "raycons.client.locks:AsyncElection",
 }

@@ -42,7 +42,10 @@ def test_a_job_goes_on_with_the_sample(tmp_path: Path) -> None:
 PROGRAM = """
 import os, sys
 from raycons.shards.core.attempt import ShardAttempt
-from tests.features.jobs.map_batches.in_memory import memory_cluster
+try:
+    from tests.shards.in_memory import memory_cluster  # in the release
+except ImportError:
+    from tests.features.jobs.map_batches.in_memory import memory_cluster
 
 def log(batch):
     print(*batch["id"], flush=True)
