@@ -17,7 +17,7 @@ from raycons.lab.bench.availability.faults import FaultKind
 from raycons.lab.bench.runs import failover_report
 
 PHASES = ("detection_ms", "election_ms", "first_commit_ms")
-DURATION_S = 8
+DURATION_S = 6
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause"])

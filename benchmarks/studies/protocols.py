@@ -1,8 +1,9 @@
 """The protocols and etcd between virtual hosts: `python -m benchmarks.studies.protocols [ROUNDS]`.
 
 It needs Linux, root, etcd and grpcio, and prints the samples of each system as JSON. The host's
-speed drifts, so each round measures every system. Each gets a new cluster and the host to itself,
-because the idle members of all the others would take much of two cores.
+speed drifts, so the systems alternate: Raft and etcd run in every round, and the others in every
+third. Each gets a new cluster and the host to itself, because the idle members of all the others
+would take much of two cores.
 """
 
 from __future__ import annotations
@@ -53,7 +54,8 @@ SHAPES = {
 ETCD, GRPCIO, BARE = "etcd", "etcd with grpcio", "bare actor calls"
 CLIENTS = 64
 VALUE = b"x" * 64
-ROUNDS = 7
+ROUNDS = 15
+OTHERS_EVERY = 3  # odd, so that their order alternates too
 SECONDS = 1.5
 WARM_UP_S = 0.5
 SETTLE_S = 2.0  # after an actor has started, Ray starts spare workers
@@ -182,19 +184,20 @@ async def bare_round() -> Rows:
 
 
 async def main(hosts: LocalHosts, rounds: int = ROUNDS) -> None:
-    """Measure all systems in each round, in reverse order in every other one."""
+    """Measure the systems, in reverse order in every other round."""
     samples: dict[str, defaultdict[str, list[float]]] = {
         name: defaultdict(list) for name in (*SHAPES, BARE, ETCD, GRPCIO)
     }
     raft, *others = (partial(raycons_round, hosts, name) for name in SHAPES)
-    turns: list[Turn] = [raft, partial(etcd_round, hosts), *others, bare_round]
     for number in range(rounds):
         sys.stderr.write(f"round {number + 1} of {rounds}\n")
-        for turn in turns:
+        turns: list[Turn] = [raft, partial(etcd_round, hosts)]
+        if number % OTHERS_EVERY == 0:
+            turns += [*others, bare_round]
+        for turn in reversed(turns) if number % 2 else turns:
             for name, figures in (await turn()).items():
-                for figure, value in figures.items():
+                for figure, value in (figures | {"round": number}).items():
                     samples[name][figure].append(value)
-        turns.reverse()
     sys.stdout.write(f"{json.dumps(samples)}\n")
 
 

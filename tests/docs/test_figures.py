@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-import json
+import asyncio
+import contextlib
+import io
 import os
 import re
 import subprocess
 import sys
+from collections import Counter
 from pathlib import Path
 from random import Random
 from typing import Any
 
 import pytest
 
+from benchmarks.studies import protocols as study
 from raycons.lab.bench.runs import Spread
 from raycons.lab.bench.suite.profiles import plan_of
 from raycons.lab.bench.work.queues import QueueReport
@@ -38,17 +42,17 @@ SEEDS = 600
 
 def test_the_readme_has_the_figures_of_the_page_on_measuring() -> None:
     text = read("README.md")
-    assert all(has_table(text, table.__name__) for table in readme.TABLES)
+    assert has_table(text, "protocols")
     assert text == readme.with_figures(text, read(MEASURING)), "make figures ONLY=readme"
 
 
 def test_a_figure_is_copied_without_its_range_and_a_missing_one_is_an_error() -> None:
     table = "| n | s | MB |\n|---|---|---|\n| 1 |  | 7 |\n| 16 | 2,120 (1,920 to 2,370) |  |\n"
     page = f"<!-- figures: times -->\n{table}<!-- end -->"
-    assert readme.figure(page, "times", ("1",), "MB") == "7"
-    assert readme.figure(page, "times", ("16",), "s") == "2,120"
+    assert readme.cell(page, "times", "1", "MB") == "7"
+    assert readme.without_range(readme.cell(page, "times", "16", "s")) == "2,120"
     with pytest.raises(LookupError, match="has no 's'"):
-        readme.figure(page, "times", ("64",), "s")
+        readme.cell(page, "times", "64", "s")
 
 
 def test_the_commands_of_the_tables_exist() -> None:
@@ -61,6 +65,19 @@ def test_the_commands_of_the_tables_exist() -> None:
 
 def test_make_figures_has_a_place_for_each_table() -> None:
     assert all(map(page_of, TABLES))
+
+
+def test_make_figures_writes_each_table_of_the_results_and_names_its_commit() -> None:
+    marked = r"(?s)<!-- figures: (\w+) -->(.*?)<!-- end -->"
+    for name, table in re.findall(marked, read(MEASURING)):
+        assert name in TABLES and re.search(r"commit\s\w{7}", table), name
+    assert "|---" not in re.sub(marked, "", read(MEASURING))
+
+
+def test_no_figure_with_a_range_stands_on_two_pages() -> None:
+    figures = (set(re.findall(r"[\d,.]+ \([\d,.]+ to [\d,.]+\)", read(page))) for page in PAGES)
+    pages = Counter(figure for each in figures for figure in each)
+    assert pages and [figure for figure, count in pages.items() if count > 1] == []
 
 
 def test_make_figures_replaces_a_table_and_nothing_else() -> None:
@@ -77,20 +94,43 @@ def test_make_figures_replaces_a_table_and_nothing_else() -> None:
     assert re.sub(r"(?s)\n\| taken.*today\.\n", "", written) == page
 
 
-def test_the_readme_gets_ratios_that_follow_from_its_rates_and_failovers_of_the_same_run() -> None:
-    samples = {  # the median of Raft's ratios is 1.33
-        "Raft": {"independent": [4004, 8000, 3000], "kill": [11], "pause": [222]},
-        "etcd": {"independent": [3000, 4000, 3600], "kill": [333], "pause": [444]},
-    }
+@pytest.mark.parametrize(
+    ("raft_rates", "claim"),
+    [
+        ([800, 3000, 4500, 6000], "0.80 to 1.5 times etcd's throughput, so neither is"),
+        ([1100, 3000, 4500, 6000], "1.1 to 1.5 times etcd's throughput, so it was faster"),
+        ([900, 1000, 1500, 2000], "0.50 to 0.90 times etcd's throughput, so etcd was faster"),
+    ],
+)
+def test_the_claim_about_etcd_follows_from_the_range_of_its_rounds(
+    raft_rates: list[int], claim: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    raft, etcd = iter(raft_rates), iter([1000, 2000, 3000, 4000])
+
+    async def raycons_round(hosts: None, name: str) -> study.Rows:
+        return {name: {"independent": next(raft) if name == "Raft" else 500, "kill": 11}}
+
+    async def etcd_round(hosts: None) -> study.Rows:
+        return {study.ETCD: {"independent": next(etcd)}, study.GRPCIO: {"independent": 1}}
+
+    async def bare_round() -> study.Rows:
+        return {study.BARE: {"independent": 1}}
 
     def bench(kind: Any, arguments: str, turn: int = 1) -> Any:
-        return json.dumps(samples)
+        with contextlib.redirect_stdout(io.StringIO()) as output:
+            asyncio.run(study.main(None, rounds=4))
+        return output.getvalue()
 
+    for fake in raycons_round, etcd_round, bare_round:
+        monkeypatch.setattr(study, fake.__name__, fake)
     manual = with_table(read(MEASURING), "protocols", table_text("protocols", bench, "etcd 3.5.1"))
-    assert read_table(readme.with_figures(read("README.md"), manual), "protocols")[1:] == [
-        ["Raft", "4,000", "1.11", "", "11", "222"],
-        ["etcd", "3,600", "1", "", "333", "444"],
+    # It ran in the first and the last round, and is compared with etcd in those.
+    assert read_table(manual, "protocols")[2][:4] == [
+        *("MultiPaxos", "2", "500", "0.20 (0.12 to 0.50)")
     ]
+    written = readme.with_figures(read("README.md"), manual)
+    assert read_table(written, "protocols")[2] == ["MultiPaxos", "500", "", "11", ""]
+    assert "In 4 alternating rounds" in written and claim in prose(written)
 
 
 @pytest.mark.usefixtures("processes")
@@ -119,8 +159,8 @@ def test_no_table_is_measured_against_an_old_etcd(
 @pytest.mark.parametrize("page", [page for page in PAGES if page != MEASURING])
 def test_no_other_page_gives_a_rate(page: str) -> None:
     text = read(page)
-    for table in readme.TABLES if page == "README.md" else ():
-        text = with_table(text, table.__name__, "")
+    if page == "README.md":
+        text = with_table(text, "protocols", "")
     rates = RATE.findall(prose(re.sub(r"```.*?```", "", text, flags=re.DOTALL)))
     assert not rates, f"move these figures from {page} to {MEASURING}, and link to them"
 

@@ -1,7 +1,4 @@
-"""The work that a start costs: processes, and calls to Ray.
-
-`benchmarks/studies/overhead.py` times it.
-"""
+"""The work that a start costs: processes, and calls to Ray."""
 
 from __future__ import annotations
 

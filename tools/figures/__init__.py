@@ -2,8 +2,8 @@
 
 benches       runs the commands, each once for a state of the code
 tables        the list of all tables, which these two make:
-comparisons   beside other systems and protocols
-features      of single features
+comparisons   those that compare systems and protocols
+features      those of single features
 cells         how a figure is written
 pages         writes the tables between their marks
 readme        copies some of their figures into the README

@@ -6,17 +6,19 @@ import json
 import re
 import statistics
 from collections.abc import Iterable, Sequence
+from typing import Any
 
 from raycons.cli.bench.peers import PeerReport, Row
 from raycons.lab.bench.availability.elections import ElectionsReport
 from raycons.lab.bench.runs import Spread, spread
 from raycons.lab.bench.suite.elections.cases import COMPARED_FAULTS
-from raycons.lab.bench.suite.elections.hosts import HostsReport
 from tools.figures.cells import Bench, Rows, median, number, printed, ranged, rounded
 
 PROCESSES = "compare --peers redis,etcd --processes 1,16,64 --seconds 1 --rounds 3"
 WRITES = "compare --peers etcd --clients 1,256 --seconds 1 --rounds 3"
 READS = "compare --peers etcd --operation read --clients 1,256 --seconds 1 --rounds 3"
+CATCH_UP = "benchmarks.studies.catch_up --mib 1024 --cases steady --systems etcd raft"
+ACCEPTORS = 3, 5, 7
 
 OURS, GATEWAY = "raycons, Raft", "raycons, etcd's protocol"
 
@@ -49,22 +51,19 @@ def processes(bench: Bench) -> Rows:
 def gateway(bench: Bench) -> Rows:
     """A gateway and etcd."""
     yield "operation", "clients", "gateway, per second", "etcd, per second", "times etcd"
-    watches = "compare --peers etcd --operation watch --clients 1,256 --seconds 1 --rounds 3"
-    for arguments in (WRITES, READS, watches):
+    for arguments in WRITES, READS:
         for (operation, clients), rows in loads(bench(PeerReport, arguments)).items():
             rates = (median(rows[each].operations_per_second) for each in (GATEWAY, "etcd"))
-            # Without raycons' own client in a load, etcd's row has the ratio.
-            ratio = rows[GATEWAY if OURS in rows else "etcd"].throughput_ratio
-            yield operation, str(clients), *rates, ranged(ratio)
-    report = bench(PeerReport, "compare --peers etcd --operation page --seconds 4 --rounds 3")
-    [rows] = loads(report).values()
-    times = (f"{median(rows[each].p50_ms)} ms for all" for each in (GATEWAY, "etcd"))
-    yield "50,000 keys in pages of 500", "1", *times, ranged(rows["etcd"].p50_ratio)
+            yield operation, str(clients), *rates, ranged(rows[GATEWAY].throughput_ratio)
+
+
+def _json_lines(output: str) -> list[Any]:
+    return [json.loads(line) for line in re.findall(r"(?m)^\{.*", output)]
 
 
 def _samples(bench: Bench) -> dict[str, Samples]:
-    [line] = re.findall(r"(?m)^\{.*", bench(str, "benchmarks.studies.protocols"))
-    return dict(json.loads(line))
+    [systems] = _json_lines(bench(str, "benchmarks.studies.protocols"))
+    return dict(systems)
 
 
 def _cells(samples: Samples, figures: Iterable[str]) -> list[str]:
@@ -92,12 +91,14 @@ def protocols(bench: Bench) -> Rows:
         "cpu": "CPU per write, µs",
         **{fault: f"{fault}, ms" for fault in COMPARED_FAULTS},
     }
-    yield "protocol", "writes/s, independent", "times etcd", *columns.values()
+    yield "protocol", "rounds", "writes/s, independent", "times etcd", *columns.values()
     systems = _samples(bench)
+    etcd = dict(zip(systems["etcd"]["round"], systems["etcd"]["independent"], strict=True))
     for system, samples in systems.items():
         rates = samples["independent"]
-        ratio = ratio_of_medians(rates, systems["etcd"]["independent"])
-        yield system, ranged(spread(rates)), ranged(ratio), *_cells(samples, columns)
+        ratio = ratio_of_medians(rates, [etcd[each] for each in samples["round"]])
+        throughput = ranged(spread(rates)), ranged(ratio)
+        yield system, str(len(rates)), *throughput, *_cells(samples, columns)
 
 
 def cpu(bench: Bench) -> Rows:
@@ -118,24 +119,37 @@ def experiments(bench: Bench) -> Rows:
         yield label, *("{} ({} to {})".format(*cell) for cell in cells)
 
 
-def agreement(bench: Bench) -> Rows:
-    """A sweep and an experiment with equal arguments."""
-    line = r"(?m)^(.+): (\w+): sweep (\S+), experiment (\S+), ratio (\S+)$"
-    yield "case", "measure", "`sweep`", "`Experiment`", "ratio"
-    for case, name, *values in re.findall(line, bench(str, "benchmarks.studies.agreement")):
-        yield case, f"`{name}`", *(number(float(each)) for each in values)
+def roles(bench: Bench) -> Rows:
+    """The CPU time per commit with separate roles, as ratios to that of an ordinary leader."""
+    outputs = (bench(str, f"benchmarks.studies.roles {count}") for count in ACCEPTORS)
+    runs = [run for output in outputs for run in _json_lines(output)]
+
+    def cpu_us(run: Any, cluster: str, member: str) -> list[float]:
+        return [each[f"{member}_cpu_per_commit_us"] for each in run[cluster]]
+
+    def ratio(run: Any, cluster: str, member: str) -> str:
+        rounds = zip(cpu_us(run, cluster, member), cpu_us(run, "ordinary", "leader"), strict=True)
+        return ranged(spread([own / ordinary for own, ordinary in rounds]))
+
+    yield "cluster", "member", *(f"{count} acceptors" for count in ACCEPTORS)
+    ordinary = (ranged(spread(cpu_us(run, "ordinary", "leader"))) for run in runs)
+    yield "ordinary MultiPaxos, µs", "leader", *ordinary
+    for cluster in "without proxies", "two proxies":
+        for member in "leader", "busiest":
+            yield f"{cluster}, ratio", member, *(ratio(run, cluster, member) for run in runs)
 
 
-def etcd(bench: Bench) -> Rows:
-    """Raft and etcd between virtual hosts, at the same election timeouts."""
-    yield "fault", "system", "failover, ms", "middle half, ms", "times etcd"
-    for fault in COMPARED_FAULTS:
-        report = bench(HostsReport, f"failover --between-hosts --fault {fault} --trials 40")
-        theirs = report.etcd_failover_ms
-        for system, times in (OURS, report.failover_ms), (f"etcd {report.etcd_version}", theirs):
-            low, _, high = map(number, statistics.quantiles(times.samples))
-            ratio = number(times.p50 / theirs.p50)
-            yield fault, system, ranged(spread([*times.samples])), f"{low} to {high}", ratio
+def catch_up(bench: Bench) -> Rows:
+    """A member returns to a large state, in Raft and etcd."""
+    columns = {
+        "seconds": "time, s",
+        "added_mib": "added memory, MiB",
+        "longest_gap_s": "longest gap between writes, s",
+    }
+    yield "system", *columns.values()
+    for result in _json_lines(bench(str, CATCH_UP)):
+        name = {"raft": "Raft"}.get(result["system"], result["system"])
+        yield name, *(number(result[it]) or "timeout" for it in columns)
 
 
 def elections(bench: Bench) -> Rows:

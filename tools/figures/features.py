@@ -21,7 +21,7 @@ def maps(bench: Bench) -> Rows:
     for units, arguments in {
         "10,000 that do nothing": "map --units 10000 --rounds 3",
         "1,000 of 20 ms": "map --units 1000 --unit-ms 20 --rounds 3",
-        "200,000 rows of 1.5 KB": "map --units 200000 --result-bytes 1536 --rounds 3",
+        "50,000 rows of 1.5 KB": "map --units 50000 --result-bytes 1536 --rounds 3",
     }.items():
         it = bench(MapReport, arguments)
         growth = f"{median(it.program_growth_mib)} and {median(it.coordinator_growth_mib)}"
@@ -78,7 +78,7 @@ def files(bench: Bench) -> Rows:
     memory = "largest worker, MB", "program, MB"
     yield "job", "system", "time, s", "times `map_batches`", *memory, "stored per shard, bytes"
     job = "1,000,000 vectors, in a folder"
-    for it in bench(FilesReport, "map --job files --default-reader --rounds 3").contenders:
+    for it in bench(FilesReport, "map --job files --rounds 3").contenders:
         sizes = map(median, (it.worker_mb, it.program_mb, it.bytes_per_shard))
         yield job, it.name, median(it.seconds), ranged(it.ratio), *sizes
 
@@ -92,18 +92,3 @@ def footprint(bench: Bench) -> Rows:
         "three idle members, % of a core": "idle: # % of a core",
     }.items():
         yield what, ranged(spread([float(printed(pattern, each)[0]) for each in outputs]))
-
-
-def overhead(bench: Bench) -> Rows:
-    """The CPU time that users wait for before anything is measured."""
-    output = bench(str, "benchmarks.studies.overhead")
-    yield "step", "CPU seconds", "times as many bare Ray actors"
-    for what, name, has_baseline in (
-        ("start an `Experiment` with five members", "experiment", True),
-        ("between two rounds of a sweep with three members", "sweep round", True),
-        ("of that, open 64 connections", "64 connections", False),
-        ("print the command line's help", "raycons --help", False),
-    ):
-        middle, least, most = printed(rf"{name}: # CPU s \(# to #\)", output)
-        [ratio] = printed(f"{name}: .*, # times bare", output) if has_baseline else [""]
-        yield what, f"{middle} ({least} to {most})", ratio

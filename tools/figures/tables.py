@@ -4,18 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tools.figures import comparisons, features, recovery
+from tools.figures import comparisons, features
 from tools.figures.cells import Bench, Rows
 
 TABLES: dict[str, Callable[[Bench], Rows]] = {
     table.__name__: table
     for table in (
-        *(comparisons.processes, comparisons.gateway),
-        *(comparisons.protocols, comparisons.cpu, comparisons.etcd, comparisons.elections),
-        *(comparisons.experiments, comparisons.agreement),
-        *(recovery.catch_up, recovery.restart, recovery.soak),
-        *(features.partition, features.queues, features.actors, features.transactions),
-        *(features.files, features.maps, features.overhead, features.footprint),
+        *(comparisons.protocols, comparisons.cpu, comparisons.experiments, features.partition),
+        *(comparisons.catch_up, comparisons.processes, features.queues, comparisons.gateway),
+        *(features.actors, features.transactions, features.files, features.maps),
+        *(features.footprint, comparisons.roles, comparisons.elections),
     )
 }
-WITH_ETCD = {"processes", "gateway", "protocols", "cpu", "etcd", "catch_up"}
+WITH_ETCD = {"processes", "gateway", "protocols", "cpu", "catch_up"}

@@ -14,7 +14,6 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.studies.equal_rows import SecondRow
 from raycons.errors import ClusterError
 from raycons.lab.bench.demo import comparison
 from raycons.lab.bench.demo.time_slices import PROBED_WARM_UP_S
@@ -28,6 +27,19 @@ from raycons.lab.report.differences import differences
 from raycons.lab.report.highlights import highlights
 from raycons.lab.report.loading import read
 from tests.lab.report.suites import ENVIRONMENT
+
+
+class SecondRow(Setup, frozen=True):
+    """An equal cluster under another name."""
+
+    @property
+    def subject(self) -> str:
+        return f"{super().subject} again"
+
+    @property
+    def suffix(self) -> str:
+        return f"{super().suffix}-again"
+
 
 SETUPS = Setup(Shape()), SecondRow(Shape()), Setup(Shape(protocol="multipaxos"))
 SLICES = comparison.SLICES
