@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from raycons.charts.events import Kind, ordered
 from raycons.charts.saving import PICTURE_FORMATS, save_picture
 from raycons.errors import BadArgument
-from raycons.lab.bench.harness.job_files import keep_for_download
+from raycons.lab.bench.harness.job_files import keep_for_download, make_parent_folder
 from raycons.lab.bench.measures import latency_measures, load_measures
 from raycons.lab.experiments import picture, saved, workload
 from raycons.lab.experiments.calls import Call
@@ -322,7 +322,7 @@ class ObservedCluster(ScriptedCluster):
         file, suffixes = Path(path), (saved.SUFFIX, *PICTURE_FORMATS, ".html")
         if (suffix := file.suffix.lower()) not in suffixes:
             raise BadArgument(f"{file.name}: expected one of the endings {', '.join(suffixes)}")
-        file.parent.mkdir(parents=True, exist_ok=True)
+        make_parent_folder(file)
         if suffix == saved.SUFFIX:
             saved.write(self._snapshot(), file)
         elif suffix == ".html":

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import gzip
 import pickle
+import warnings
 from pathlib import Path
 
 import msgspec
@@ -14,6 +16,7 @@ import ray
 import raycons
 from raycons.charts.events import Kind
 from raycons.lab import Experiment, load
+from raycons.lab.bench.harness import job_files
 from raycons.lab.experiments import saved
 
 from .variants import CommitsAlone
@@ -97,3 +100,23 @@ def test_a_removed_member_is_drawn_as_such_although_clocks_differ(tmp_path: Path
     record.member_events.sort(key=lambda event: event.kind is Kind.CRASHED)
     saved.write(record, file := tmp_path / "skewed.raycons")
     assert load(file)._repr_html_() == x._repr_html_()
+
+
+@pytest.mark.parametrize("in_job", [True, False])
+def test_saving_in_a_deleted_working_directory_names_the_cause(
+    in_job: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(job_files, "current_job", lambda: "first" if in_job else None)
+    monkeypatch.setattr(job_files, "_log_directory", lambda job: tmp_path / "logs")
+    x = Experiment("raft")
+    (folder := tmp_path / "job").mkdir()
+    with contextlib.chdir(folder):
+        folder.rmdir()
+        for name in "run.raycons", "pictures/run.svg":
+            with pytest.raises(FileNotFoundError, match="working directory has been del") as raised:
+                x.save(name)
+            assert ("--temp-dir" in str(raised.value)) == in_job
+        with warnings.catch_warnings(action="error"):
+            x.save(tmp_path / "run.raycons")  # as the error advises
+    assert load(tmp_path / "run.raycons").members == x.members
+    assert len(list(tmp_path.glob("logs/**/*run.raycons"))) == in_job

@@ -23,6 +23,11 @@ from raycons.lab.bench.suite.bare_hosts import JOB_CONFIG_VARIABLE
 from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
 from raycons.runtime.member.monitoring.logs import ray_log_directory
 
+SHARED_TEMP_DIR = (
+    "Ray nodes that share a temporary folder on one host delete each other's copy of it, so start "
+    "each with its own `ray start --temp-dir FOLDER`."
+)
+
 
 def saved_files_folder(job: str) -> PurePosixPath:
     """The folder for a job's files, within Ray's log directory. A job's id can be any text."""
@@ -39,6 +44,23 @@ def current_job() -> str | None:
     config = json.loads(os.environ.get(JOB_CONFIG_VARIABLE, "{}"))
     job: str | None = config.get("metadata", {}).get("job_submission_id")
     return job
+
+
+def make_parent_folder(file: Path) -> None:
+    """Create the folder of a file that is about to be saved.
+
+    Raises FileNotFoundError with the likely cause if the working directory has been deleted.
+    """
+    try:
+        file.absolute().parent.mkdir(parents=True, exist_ok=True)
+    except FileNotFoundError:
+        if file.is_absolute():
+            raise
+        cause = f" {SHARED_TEMP_DIR}" if current_job() else ""
+        raise FileNotFoundError(
+            f"cannot save {file}: the working directory has been deleted.{cause} To save it "
+            "elsewhere, pass an absolute path"
+        ) from None
 
 
 def keep_for_download(file: Path) -> None:
@@ -61,7 +83,9 @@ def keep_folder_for_download(folder: Path, patterns: Iterable[str]) -> None:
 
 def _flat_name(path: Path) -> str:
     path = path.resolve()
-    base = Path.cwd() if Path.cwd() in path.parents else path.anchor
+    base = Path(path.anchor)
+    with contextlib.suppress(FileNotFoundError):  # the working directory has been deleted
+        base = Path.cwd() if Path.cwd() in path.parents else base
     return "-".join(path.relative_to(base).parts)
 
 

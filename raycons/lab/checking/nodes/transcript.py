@@ -10,7 +10,7 @@ from pathlib import Path
 
 from raycons.charts import Chart, Event, Kind
 from raycons.charts.saving import check_file_name
-from raycons.lab.bench.harness.job_files import keep_for_download
+from raycons.lab.bench.harness.job_files import keep_for_download, make_parent_folder
 from raycons.lab.checking.nodes.cluster import Step
 from raycons.lab.checking.nodes.fields import format_change, short
 from raycons.lab.checking.nodes.prints import captured_prints
@@ -122,7 +122,7 @@ class Transcript:
     def save(self, path: str | os.PathLike[str], html: Callable[[], str]) -> None:
         """Write the diagram to a file, or what `html` returns if the file's name calls for that."""
         check_file_name(file := Path(path), ".html")
-        file.parent.mkdir(parents=True, exist_ok=True)
+        make_parent_folder(file)
         if file.suffix.lower() == ".html":
             title = self.cluster.spec.protocol.__name__
             file.write_text(standalone(title, html()), encoding="utf-8")
