@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
+import signal
 import subprocess
 import sys
+import time
 
 import msgspec
+import psutil
 import pytest
 from rich.console import Console
 
 from raycons.cli import main
 from raycons.cli.tools.demo_compare import comparison_table
 from raycons.lab.bench.demo.comparison import CLIENTS, ComparisonReport, ProtocolResult
-from tests.cli.sandbox import Sandbox
+from tests.cli.sandbox import TIMEOUT_S, Sandbox
 
 SHORT = """
 import sys
@@ -45,6 +50,24 @@ class CommitsAlone(MultiPaxos):
 comparison.SETUPS = [Setup(Shape(protocol="multipaxos"), CommitsAlone)]
 comparison.CLIENTS, comparison.KILLS, comparison.PAUSES = (1,), 3, 0
 """
+UNTIL_STOPPED = """
+import asyncio, sys
+from raycons.cli import main
+from raycons.cli.tools import demo_compare
+from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
+
+async def compare_protocols(records, note):
+    async with throwaway_cluster(Shape(replicas=1), supervised=False):
+        try:
+            note("running")
+            await asyncio.sleep(240)
+        finally:
+            note("cleaning up")
+            await asyncio.sleep(1)
+
+demo_compare.compare_protocols, demo_compare._draw_election = compare_protocols, str
+main.main(["demo", "--compare"])
+"""
 
 
 def short_comparison(
@@ -71,6 +94,40 @@ def test_a_variant_that_loses_writes_fails_the_demo(sandbox: Sandbox) -> None:
     assert "CommitsAlone is linearizable" in page and '<li class="holds">' not in page
     history = row.problems[0].partition("raycons check ")[2]
     assert sandbox.run("check", history).returncode == 1
+
+
+def test_a_sigterm_to_its_process_group_ends_the_demo_like_ctrl_c(sandbox: Sandbox) -> None:
+    """If Ray got that signal too, the cleanup would wait for it, until Ray aborts the program."""
+    data = sandbox.root / "data"
+    with subprocess.Popen(
+        [sys.executable, "-c", UNTIL_STOPPED],
+        cwd=sandbox.root,
+        env=sandbox.environment,
+        stderr=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    ) as demo:
+        try:
+            assert "running\n" in demo.stderr
+            started = psutil.Process(demo.pid).children(recursive=True)
+            assert list(data.glob("raycons-*.tmp"))
+            os.killpg(demo.pid, signal.SIGTERM)
+            assert "cleaning up\n" in demo.stderr
+            demo.terminate()  # as `make` does
+            assert demo.wait(TIMEOUT_S) == 130
+        finally:
+            demo.kill()
+    assert not list(data.glob("raycons-*.tmp"))
+    deadline = time.monotonic() + 45  # an orphaned agent of Ray exits after a minute
+    while running := [each for each in started if is_running(each)]:
+        assert time.monotonic() < deadline, running
+        time.sleep(0.1)
+
+
+def is_running(process: psutil.Process) -> bool:
+    with contextlib.suppress(psutil.NoSuchProcess):
+        return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
+    return False
 
 
 def test_the_table_fits_80_columns_and_says_what_failed() -> None:

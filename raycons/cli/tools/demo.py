@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import signal
 from pathlib import Path
+from types import FrameType
 from typing import TYPE_CHECKING
 
 import click
@@ -65,11 +67,22 @@ def demo(page: Path, compare: bool, dashboard: bool, port: int | None, form: For
     if page.suffix != ".html":
         raise click.UsageError(f"--report {page}: the file name must end in .html")
     configure_ray()
-    if compare:
-        from raycons.cli.tools.demo_compare import run_comparison
+    former = signal.signal(signal.SIGTERM, _interrupt_once)
+    try:
+        if compare:
+            from raycons.cli.tools.demo_compare import run_comparison
 
-        return run_comparison(page, form)
-    return _run_faults(page, form)
+            return run_comparison(page, form)
+        return _run_faults(page, form)
+    finally:
+        signal.signal(signal.SIGTERM, former)
+
+
+def _interrupt_once(number: int, frame: FrameType | None) -> None:
+    """Act like one Ctrl-C. `make` and `timeout` repeat a SIGTERM, which would abort the cleanup."""
+    signal.signal(number, lambda *_: None)  # child processes would inherit SIG_IGN
+    handler = signal.getsignal(signal.SIGINT)  # that of asyncio, while it runs
+    (handler if callable(handler) else signal.default_int_handler)(number, frame)
 
 
 def _run_faults(page: Path, form: Format) -> int:

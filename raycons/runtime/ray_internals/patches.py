@@ -35,6 +35,27 @@ def skip_crash_handler(undo: ExitStack) -> None:
 
 
 @optional()
+def leave_process_group(undo: ExitStack, groups: list[int]) -> None:
+    """Start each process of Ray in a new process group, and add its id to `groups`.
+
+    This has no effect unless the kernel kills them with this process. On macOS, Ray does so
+    itself, through the common group.
+    """
+    from ray._private import services, utils
+
+    popen = services.ConsolePopen
+
+    def start(*arguments: Any, **named: Any) -> Any:
+        process = popen(*arguments, **named, process_group=0)
+        groups.append(process.pid)
+        return process
+
+    if utils.detect_fate_sharing_support():
+        undo.callback(setattr, services, "ConsolePopen", popen)
+        vars(services)["ConsolePopen"] = start
+
+
+@optional()
 def set_command_line(line: str) -> None:
     """Make `ray.init` report this as the program's command line."""
     from ray._private import utils

@@ -36,6 +36,11 @@ class Model:
     predict = __call__
 
 
+def leave_process_group() -> None:
+    with contextlib.ExitStack() as undo:
+        patches.leave_process_group(undo, [])
+
+
 def join_again() -> None:
     """All that surrounds `ray.init`."""
     with mock.patch("ray.init"), mock.patch("sys.orig_argv", ["\udcff"]):
@@ -107,6 +112,7 @@ def callers(name: str) -> dict[Any, Callable[[], object]]:
         objects.unwrap_options: lambda: [without_remote(it.options()) for it in (task, kind)],
         objects.unwrap_task: lambda: without_remote(task),
         patches.filter_notices: join_again,
+        patches.leave_process_group: leave_process_group,
         patches.set_command_line: join_again,
         patches.show_other_jobs: print_from_another_job,
         patches.skip_crash_handler: join_again,

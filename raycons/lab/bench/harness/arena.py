@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import signal
 import sys
 import uuid
 import warnings
@@ -39,6 +40,7 @@ from raycons.runtime.cluster.member_actors import MAKE_S
 from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray, start_local_ray
 from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
 from raycons.runtime.cluster.settings import ClusterSettings, Protocol, Storage, TransportKind
+from raycons.runtime.ray_internals import patches
 
 START_TIMEOUT_S = MAKE_S + 30.0  # leaves the supervisor time to report a member that hangs
 MEMBER_START_TIMEOUT_S = 15.0  # all members may share a few busy cores
@@ -94,11 +96,18 @@ def private_ray() -> Iterator[None]:
 
     os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
     other = os.environ.pop("RAY_ADDRESS", None)
+    groups: list[int] = []
     try:
-        start_local_ray()
+        with contextlib.ExitStack() as undo:
+            # A SIGTERM to the group would kill Ray, for which the cleanup would wait a minute.
+            patches.leave_process_group(undo, groups)
+            start_local_ray()
         yield
     finally:
         ray.shutdown()
+        for group in groups:  # Ray's agents can outlive their raylet by a minute
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(group, signal.SIGKILL)
         if other is not None:
             os.environ["RAY_ADDRESS"] = other
 
