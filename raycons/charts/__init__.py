@@ -1,13 +1,16 @@
-"""Message-sequence charts, as text and as SVG."""
+"""Plots and message sequence charts, as text and as SVG.
 
-# events          what a chart shows
-# chart           a chart, and its forms
-# layout          the rows and arrows of a chart
-# text, svg       draw it
-# combined        several charts in one picture
-# saving          any picture as an SVG, PNG or PDF file
-# plot, style     plots of numbers, for the dashboard and the reports of benches
-# units           the title and the numbers of a plot's axis
+chart      `Chart`, the public class
+events     the events of a chart, and their order
+layout     arranges the events in rows
+text       draws a chart for a terminal
+svg        draws a chart as SVG
+combined   several charts in one file
+plot       line and bar plots as SVG
+units      the title and the numbers of a plot's axis
+style      the colors of light and dark mode
+saving     writes a picture as SVG, PNG or PDF
+"""
 
 from typing import TYPE_CHECKING
 
