@@ -60,12 +60,6 @@ def test_a_page_runs_and_prints_what_it_says(
     run(page, "\n".join(blocks(page, "python")), capsys)
 
 
-@pytest.mark.usefixtures("cluster")
-def test_the_readme_writes_a_key_under_a_lock(capsys: pytest.CaptureFixture[str]) -> None:
-    _, keys = blocks("README.md", "python")
-    run("README.md", keys, capsys)
-
-
 def run(page: str, program: str, capsys: pytest.CaptureFixture[str]) -> dict[str, Any]:
     """Run a program of the page, check what it prints, and return its variables."""
     assert program

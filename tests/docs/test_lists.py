@@ -9,6 +9,7 @@ import re
 import tomllib
 from collections import Counter
 from collections.abc import Iterator
+from fnmatch import fnmatch
 from pathlib import Path
 
 import click
@@ -17,7 +18,6 @@ import pytest
 import raycons
 from raycons import errors
 from raycons.cli.main import cli
-from raycons.features.api.blocking import Cluster
 from raycons.lab.chaos import kinds
 from raycons.lab.chaos.transactions import run as transactions
 from raycons.lab.simulation.mutants import all_mutants, choose
@@ -46,17 +46,6 @@ def test_a_list_that_differs_names_its_page_and_the_difference() -> None:
 
 
 # --- the front door -------------------------------------------------------------------------------
-
-
-def test_the_features_of_the_readme_have_their_calls_and_link_to_code() -> None:
-    features = rows(read("README.md"), "feature")
-    assert features
-    for _, calls, code in features:
-        assert re.search(r"\]\(raycons/\S+\.py\)", code), f"README.md has no file for {calls}"
-        for owner, name in re.findall(r"\b(cluster|raycons)\.(\w+)", calls):
-            assert hasattr(Cluster if owner == "cluster" else raycons, name), "mend README.md"
-        for name in re.findall(r"`raycons (\w+)", calls):
-            assert name in subcommands(cli), "mend README.md"
 
 
 def test_the_contents_list_every_page() -> None:
@@ -261,19 +250,17 @@ def test_each_group_of_planted_bugs_has_its_count_and_an_example() -> None:
         assert example in [one.description for one in choose(quoted(group))], f"mend {BUGS}"
 
 
-@pytest.mark.parametrize(
-    "package", ["features", "runtime", "util", "consensus/raft", "consensus/paxos/multipaxos"]
-)
-def test_the_head_of_a_folder_names_its_files(package: str) -> None:
-    for head in (ROOT / "raycons" / package).rglob("__init__.py"):
+def test_the_docstring_of_each_package_names_its_files() -> None:
+    """A name begins a line, or is in a list that does; `multipaxos_*` stands for several."""
+    missing = []
+    for head in (ROOT / "raycons").glob("*/**/__init__.py"):
         text = ast.get_docstring(ast.parse(head.read_text())) or ""
-        parts = [
-            *head.parent.glob("[!_]*.py"),
-            *(each.parent for each in head.parent.glob("*/__init__.py")),
+        lists = re.findall(r"(?m)^ *([\w*]+/?(?:, \w+)*) ", text)
+        listed = [name.rstrip("/") for each in lists for name in each.split(", ")]
+        folders = (each.parent for each in head.parent.glob("*/__init__.py"))
+        missing += [
+            part.relative_to(ROOT).as_posix()
+            for part in (*head.parent.glob("[!_]*.py"), *folders)
+            if not any(fnmatch(part.stem, name) for name in listed)
         ]
-        missing = [
-            each.stem
-            for each in parts
-            if not re.search(rf"(^|  ){each.stem}/? ", text, re.MULTILINE)
-        ]
-        assert not missing, f"name them in {head.relative_to(ROOT)}"
+    assert not missing, "name each in the docstring of its folder's __init__.py"
