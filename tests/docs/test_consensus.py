@@ -1,4 +1,4 @@
-"""The pitch, the README's first program, and each program of the consensus tutorial by itself."""
+"""The pitch, the README's programs, and each program of the consensus tutorial by itself."""
 
 from __future__ import annotations
 
@@ -40,6 +40,12 @@ def test_the_readme_replaces_a_killed_leader(capsys: pytest.CaptureFixture[str])
     x = run("README.md", patient, capsys)["x"]
     assert len(x.members) == 5 and x.elections().leader.count() >= 1
     assert "kill m" in Path("election.svg").read_text(encoding="utf-8")
+
+
+@pytest.mark.usefixtures("ray_session")
+def test_the_readme_replicates_a_class(capsys: pytest.CaptureFixture[str]) -> None:
+    _, program = blocks("README.md", "python")
+    run("README.md", program, capsys)
 
 
 @pytest.mark.slow
