@@ -25,7 +25,7 @@ import raycons.trace
 MODULES = ("raycons", "raycons.aio", "raycons.verify", "raycons.charts", "raycons.lab")
 
 # The pages follow the order in which the package's docstring lists the names.
-_LISTS = (raycons.__doc__ or "").partition("A job needs")[2].rpartition("\n\n")[0]
+_LISTS = (raycons.__doc__ or "").partition("most programs need")[2].rpartition("\n\n")[0]
 _ORDER = re.findall(r"(?<=[ ,] )\w+(?=,|$)", _LISTS, re.MULTILINE)
 
 # Methods return these, so the reference omits their constructors; likewise for their asyncio twins.

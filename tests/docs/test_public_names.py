@@ -56,6 +56,6 @@ def test_the_reference_begins_with_what_a_job_needs() -> None:
 
 
 def test_help_begins_with_the_same_groups() -> None:
-    lists = pydoc.getdoc(raycons).partition("A job needs")[2].rpartition("\n\n")[0]
+    lists = pydoc.getdoc(raycons).partition("most programs need")[2].rpartition("\n\n")[0]
     listed = re.findall(r"(?<=[ ,] )\w+(?=,|$)", lists, re.MULTILINE)
     assert listed == names_in(read(API)), f"the docstring of raycons must follow {API}"

@@ -3,7 +3,7 @@
 contract       the interface, and what a state machine must not do
 sessions/      deduplicates retries, and passes each command to the state machine once
 kv/            the key-value state machine: keys, leases, claims, queues and rate limits
-journal        the same, with the stored form of a user's object
+journal        adds the stored form of a user's object to that machine
 register       one key with its own deduplication, for CASPaxos
 null_machine   ignores all commands, for members that keep no state
 restored       turns the state in a backup into the first state of a new cluster
