@@ -54,7 +54,7 @@ def test_one_spike_does_not_flatten_the_panels() -> None:
         [bars] = picture.findall(f"*[@class='{kind}']")
         usual, *_, base = map(float, re.findall(r"V([\d.]+)", bars.attrib["d"]))
         assert base - usual > 8
-    assert {"0", "50", "10", "100", "1k"} <= set(picture.itertext())
+    assert {"0", "50", "10", "100", "1 s"} <= set(picture.itertext())
     assert "is cut off" in "".join(picture.itertext())
 
 
