@@ -137,7 +137,7 @@ class ItemFailed(RayconsError):
 
 
 class ResultGone(RayconsError):
-    """An item has left its queue, and its result has expired or was never stored."""
+    """An item has left its queue, or a replicated method has run, but there is no result."""
 
 
 class Deadlock(Refused, RuntimeError):

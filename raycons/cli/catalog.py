@@ -58,6 +58,9 @@ SECTIONS = {
         "queue": Entry(
             "queue:command", "List queues and schedules, or inspect, manage or process QUEUE."
         ),
+        "skip-call": Entry(
+            "state_machine:skip_call", "Drop a call that kills or hangs every member."
+        ),
         "actors": Entry("actors:actors", "List the durable actors, with their sizes and hosts."),
         "transactions": Entry(
             "transactions:transactions",

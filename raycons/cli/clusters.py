@@ -491,7 +491,18 @@ def status_table(status: ClusterStatus) -> Group:
     reasons = [Text(f"replica {one.id}: {one.reason}") for one in status.replicas if one.reason]
     etcd = [Text(f"etcd's protocol: {','.join(status.etcd)}")] if status.etcd else []
     archive = [_archive_line(status.archive)] if status.archive else []
-    return Group(head, table, *archive, *etcd, *reasons, *map(Text, status.notes))
+    return Group(
+        head, table, *_object_lines(status), *archive, *etcd, *reasons, *map(Text, status.notes)
+    )
+
+
+def _object_lines(status: ClusterStatus) -> list[Text]:
+    copies = [one.state_machine for one in status.replicas if one.state_machine]
+    copy = max(copies, key=lambda each: each.last_call, default=None)
+    if copy is None or not copy.name:
+        return []
+    line = f"state machine {copy.name}: version {copy.version}"
+    return [Text(f"{line}, snapshot of {_mebibytes(copy.snapshot_bytes)}")]
 
 
 def _archive_line(archive: ArchiveStatus) -> Text:

@@ -25,10 +25,13 @@ async def attach(
     remote, wanted = remote_class(cluster.cluster_uuid), install.info
 
     async def running() -> ClassInfo | None:
-        await drive(remote.describe(timeout_s), client, ReadLevel.LINEARIZABLE, timeout_s)
-        if remote.info is not None:
-            _check_compatible(cluster.name, remote.info, wanted)
-        return remote.info
+        steps = remote.describe(timeout_s)
+        info: ClassInfo | None = (
+            await drive(steps, client, ReadLevel.LINEARIZABLE, timeout_s)
+        ).info
+        if info is not None:
+            _check_compatible(cluster.name, info, wanted)
+        return info
 
     info = await running()
     if info is None or info.version < wanted.version:

@@ -68,15 +68,17 @@ class RemoteClass:
 
     def look_up(self, method: str, timeout_s: float) -> Steps:
         """Raise AttributeError unless the class has this method."""
-        yield from self.describe(timeout_s)
-        if self.info is None:
-            raise Unavailable(
-                "the cluster has no object yet; nothing was done: call raycons.start with "
-                "state_machine= again"
-            )
+        deadline = time.monotonic() + timeout_s
+        while (info := (yield from self.describe(timeout_s)).info) is None:
+            if time.monotonic() > deadline:
+                raise Unavailable.timed_out(
+                    "the cluster has no object yet; nothing was done: call raycons.start with "
+                    "state_machine= again"
+                )
+            yield PAUSE_S
         if method not in self.kinds:
             raise AttributeError(
-                f"{self.info.name} has no method {method!r}; its methods are "
+                f"{info.name} has no method {method!r}; its methods are "
                 f"{', '.join(sorted(self.kinds))}"
             )
 
@@ -110,7 +112,9 @@ class RemoteClass:
         outcome = yield from _ask(Describe(with_code), timeout_s)
         description = _decode_description(outcome.value)
         info = description.info
-        if info is not None and (with_code or info != self.info):
+        if info is None:
+            return description
+        if with_code or info != self.info:
             table = CallerClasses()
             table.file = info.file
             for bundle in description.code:

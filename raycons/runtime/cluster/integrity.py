@@ -9,6 +9,7 @@ import msgspec
 
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration
+from raycons.runtime.cluster.objects import ObjectStatus
 from raycons.runtime.cluster.status import ClusterStatus, tolerated_in
 
 ALONE = "there is no other state to compare it with"
@@ -40,6 +41,7 @@ class IntegrityReport(msgspec.Struct, frozen=True, kw_only=True):
     index: int | None  # at which the states were compared; None: they were not
     members: tuple[MemberIntegrity, ...]
     advice: tuple[str, ...]
+    divergence: str = ""  # in what the copies of a user's object differ; `ok` is then False, too
 
 
 def conclude(
@@ -105,6 +107,34 @@ def conclude(
         index=index if len(compared) > 1 else None,
         members=tuple(members),
         advice=tuple(advice),
+    )
+
+
+def with_copies(
+    report: IntegrityReport, copies: Mapping[int, ObjectStatus | None]
+) -> IntegrityReport:
+    """The report, with the comparison of a user's object; None: a member has not taken part."""
+    compared = [each for each in copies.values() if each is not None]
+    missing = [id for id, each in copies.items() if each is None]
+    divergence = max((each.divergence for each in compared), key=len, default="")
+    problem = max((each.snapshot_problem for each in compared), key=len, default="")
+    ok = report.ok and not (divergence or missing or problem)
+    advice = [*report.advice]
+    for member in report.members:
+        if divergence and member.id in copies:
+            member.comparison = "disagrees"
+    if divergence:
+        advice.append(f"Found a divergence: {divergence}.")
+    if problem:
+        advice.append(f"The fields of the object were not compared: {problem}.")
+    if missing:
+        advice.append(f"The object was not compared on {_replicas(missing)}; see the status.")
+    if partly := sorted({name for each in compared for name in each.not_compared}):
+        advice += ["Found no damage and no disagreement."] * (not advice)
+        advice.append(f"These fields were not compared, or only in part: {', '.join(partly)}.")
+    unfinished = tuple(sorted({*report.unfinished, *missing}))
+    return msgspec.structs.replace(
+        report, ok=ok, divergence=divergence, unfinished=unfinished, advice=tuple(advice)
     )
 
 

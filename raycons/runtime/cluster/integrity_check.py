@@ -7,12 +7,15 @@
 The check writes nothing to the log, so it works without a quorum and on full disks. But the index
 must then be one that the cluster reaches by itself: the current one if it is idle, and one that is
 a few round trips ahead under writes. It is found by trying.
+
+The copies of a user's object are compared at a checkpoint, which does need an entry.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any
@@ -31,8 +34,10 @@ from raycons.runtime.cluster.integrity import (
     IntegrityReport,
     MemberIntegrity,
     conclude,
+    with_copies,
 )
 from raycons.runtime.cluster.joining import open_connection
+from raycons.runtime.cluster.objects import ObjectStatus
 from raycons.runtime.cluster.status import NO_MEMBER, ClusterStatus, newest_configuration
 from raycons.runtime.cluster.troubles import rejections
 from raycons.runtime.member.protocol import (
@@ -43,6 +48,7 @@ from raycons.runtime.member.protocol import (
     VerifyRequest,
 )
 from raycons.runtime.member.ray_support.rediscovery import addresses
+from raycons.runtime.state_machines.kv.objects import Checkpoint
 from raycons.runtime.transport.contract import PeerId
 
 POLL_S = 0.1
@@ -73,10 +79,40 @@ async def check_integrity(status: ClusterStatus, timeout_s: float) -> IntegrityR
         return await clients[id].inspect(id, **asked)
 
     try:
-        return await IntegrityCheck(status, inspect).run(timeout_s)
+        report = await IntegrityCheck(status, inspect).run(timeout_s)
+        if not cluster_spec.settings.state_machine:
+            return report
+        async with await open_connection(status.name) as connection:
+            copies = await compare_copies(status, inspect, connection.client.submit, timeout_s)
+        return with_copies(report, copies)
     finally:
         for client in clients.values():
             await client.close()  # this also ends the member's work
+
+
+async def compare_copies(
+    status: ClusterStatus, inspect: Inspect, submit: Callable[..., Awaitable[Any]], timeout_s: float
+) -> dict[PeerId, ObjectStatus | None]:
+    """Have the members compare their copies of the object now; None for those that have not."""
+    known = {one.id: one.state_machine for one in status.replicas if one.state_machine}
+    copies: dict[PeerId, ObjectStatus | None] = dict.fromkeys(known)
+    patience_s = REPLY_S + 4 * max((each.snapshot_s for each in known.values()), default=0.0)
+    with contextlib.suppress(TimeoutError, RayconsError):
+        async with asyncio.timeout(min(timeout_s, 3 * patience_s)):
+            first = (await submit(Checkpoint(-1), patience_s)).id
+            for polls in itertools.count(1):
+                for id in [id for id, copy in copies.items() if copy is None]:
+                    with contextlib.suppress(RayconsError):
+                        said = (await inspect(id, timeout_s=REPLY_S))["state_machine"]
+                        copy = msgspec.convert(said, ObjectStatus)
+                        copies[id] = copy if copy.compared_through >= first else None
+                if all(copies.values()):
+                    break
+                await asyncio.sleep(POLL_S)
+                if not polls % round(patience_s / 3 / POLL_S):  # a busy member leaves one out
+                    await submit(Checkpoint(-1), patience_s)
+    # A member remembers an earlier finding even if it cannot compare now.
+    return {id: copies[id] or (known[id] if known[id].divergence else None) for id in known}
 
 
 class IntegrityCheck:

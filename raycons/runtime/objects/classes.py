@@ -49,6 +49,7 @@ class ClassTable:
     def __init__(self, bundles: Iterable[bytes] = ()) -> None:
         self.bundles: list[bytes] = []  # those that have added a class
         self.by_key: dict[str, type] = {}
+        self.aliases: dict[str, str] = {}  # the present key of a class, by an earlier one
         self._keys: dict[type, str] = {}
         self._unfilled: set[type] = set()
         for bundle in bundles:
@@ -67,16 +68,31 @@ class ClassTable:
         """A table with the same classes, to which others can be added."""
         table = ClassTable()
         table.bundles, table.by_key, table._keys = [*self.bundles], {**self.by_key}, {**self._keys}
+        table.aliases = self.aliases
         return table
 
     def find(self, key: str) -> type | None:
         """The class with this key. One program may run a file that another one imports."""
-        if key in self.by_key:
-            return self.by_key[key]
+        if (kind := self.by_key.get(key) or self.by_key.get(self.aliases.get(key, ""))) is not None:
+            return kind
         module, _, name = key.partition(":")
         if module != MAIN:
             return self.by_key.get(f"{MAIN}:{name}")
         return next((kind for at, kind in self.by_key.items() if at.endswith(f":{name}")), None)
+
+    def succeed(self, old: ClassTable) -> None:
+        """Take over from the table of the last version, whose classes the object still has.
+
+        A class continues the one with the same name, even if it has moved. The table keeps the
+        classes that the new code lacks.
+        """
+        for key in (*old.aliases, *old.by_key):
+            name = getattr(old.find(key), "__name__", "")
+            alike = [at for at, kind in self.by_key.items() if kind.__name__ == name]
+            if len(alike := [at for at in alike if "#" not in at]) == 1 and key not in self.by_key:
+                self.aliases[key] = alike[0]
+        for bundle in old.bundles:
+            self.add(bundle)
 
     def define(self, key: str, make: Callable[[], type]) -> type:
         """The class with this key; if there is none, a new one without attributes."""
@@ -225,11 +241,11 @@ class _BundlePickler(_Pickler):
         if not isinstance(part, type):
             return reduced
         make, (*arguments, _tracking_id, extra), state, _, _, set_state = reduced
-        if "__slots__" in vars(part) and isinstance(arguments[3], dict):
+        if vars(part).get("__slots__") and isinstance(arguments[3], dict):
             arguments[3] = {**arguments[3], "__slots__": part.__slots__}  # type: ignore[attr-defined]
         key = key_of(part)
-        if self._by_key.setdefault(key, part) is not part and "<locals>" in key:
-            key += f"#{len(self._found)}"  # one function has made several classes
+        if self._by_key.setdefault(key, part) is not part:
+            key += f"#{len(self._found)}"  # as for the base of `class Bank(Bank)`
         return (
             _skeleton,
             (key, make, *arguments, None, extra),

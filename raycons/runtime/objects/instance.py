@@ -19,7 +19,7 @@ import msgspec
 from raycons.config import MIB
 from raycons.errors import BadArgument, PythonMismatch
 from raycons.runtime.objects.calls import CallContext
-from raycons.runtime.objects.classes import GLOBAL, PROTOCOL, ClassTable, may_define_classes
+from raycons.runtime.objects.classes import GLOBAL, PROTOCOL, ClassTable, key_of, may_define_classes
 from raycons.runtime.objects.digests import ATOMS, digest_of, fields_of
 from raycons.runtime.objects.host import FINISHED, RUNNING, Host
 from raycons.runtime.serialization.defaults import default_parameters, missing_fields
@@ -54,6 +54,7 @@ class Image(msgspec.Struct, frozen=True, array_like=True):
     id: int  # of the last call
     time_us: int
     data: bytes  # the object, and the class attributes that calls have changed
+    aliases: dict[str, str] = {}  # of the `ClassTable`
 
 
 class SnapshotError(Exception):
@@ -64,14 +65,12 @@ class Instance:
     """The object of one version of the class."""
 
     def __init__(
-        self, info: ClassInfo, bundles: Sequence[bytes], context: CallContext, host: Host
+        self, info: ClassInfo, kind: type, table: ClassTable, context: CallContext, host: Host
     ) -> None:
-        """Load the code; `value` is not set yet."""
+        """`value` is not set yet."""
         self.info = info
-        self.table = ClassTable()
-        self.kind: type = self.table.add(bundles[0])[0]
-        for bundle in bundles[1:]:
-            self.table.add(bundle)
+        self.kind = kind
+        self.table = table
         self.context = context
         self.value: Any = None
         self.results: dict[str, int] = {}  # a digest of each method's results
@@ -83,7 +82,10 @@ class Instance:
     @classmethod
     def create(cls, install: Install, host: Host) -> Instance:
         """The first copy."""
-        made = cls(install.info, [install.code], CallContext(seed=install.seed), host)
+        table = ClassTable()
+        made = cls(
+            install.info, table.add(install.code)[0], table, CallContext(seed=install.seed), host
+        )
         made.value = made.table.loads(install.initial)
         return made
 
@@ -91,7 +93,12 @@ class Instance:
     def restore(cls, image: Image, host: Host | None = None) -> Instance:
         """A copy with classes of its own."""
         context = CallContext(image.id, image.time_us, image.seed)
-        made = cls(image.info, image.bundles, context, host or Host())
+        table = ClassTable()
+        kind = table.add(image.bundles[0])[0]
+        table.aliases = image.aliases
+        for bundle in image.bundles[1:]:
+            table.add(bundle)
+        made = cls(image.info, kind, table, context, host or Host())
         made._load(image.data)
         return made
 
@@ -206,16 +213,19 @@ class Instance:
 
     def image(self) -> Image:
         """The object as bytes; raises SnapshotError."""
-        context, bundles = self.context, tuple(self.table.bundles)
+        context, bundles, aliases = self.context, tuple(self.table.bundles), self.table.aliases
         data = self._dump(self.value)
-        return Image(self.info, bundles, context.seed, context.id, context.time_us, data)
+        return Image(self.info, bundles, context.seed, context.id, context.time_us, data, aliases)
 
     def upgraded(self, install: Install, id: int, time_us: int) -> tuple[Instance, _Ending]:
         """A copy with the new code; this one, unchanged, if the upgrade fails."""
         context = CallContext(id, time_us, self.context.seed)
         try:
-            # Keep the classes that the new code lacks, because fields may still have instances.
-            new = Instance(install.info, [install.code, *self.table.bundles], context, self._host)
+            table = ClassTable()
+            kind = table.add(install.code)[0]
+            table.aliases[key_of(self.kind)] = key_of(kind)
+            table.succeed(self.table)
+            new = Instance(install.info, kind, table, context, self._host)
             unloadable = self._move_to(new)
             with context:
                 if hasattr(new.value, "__upgrade__"):
@@ -327,14 +337,8 @@ def _fails(attempt: Callable[[Any], object]) -> Callable[[Any], bool]:
 
 
 def _dumps(result: Any, table: ClassTable) -> bytes:
-    if type(result) in (list, tuple, dict, set):
-        try:
-            data = pickle.dumps(result, PROTOCOL)
-        except Exception:  # noqa: BLE001  it may contain one of the table's classes
-            return table.dumps(result)
-        if GLOBAL not in data:
-            return data
-    return table.dumps(result)
+    is_flat = type(result) in (list, tuple) and ATOMS.issuperset(map(type, result))
+    return pickle.dumps(result, PROTOCOL) if is_flat else table.dumps(result)
 
 
 class _Buffer(io.BytesIO):

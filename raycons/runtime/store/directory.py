@@ -8,6 +8,7 @@
         duty                                its separate role, if any, for the actor's repr
         gateways.json                       whether the cluster answers etcd's protocol, and how
         archive.json                        the cluster's archive, and the run of this store
+        running-call                        the call that a user's object is running
         lock                                held by the process that serves the store
         db/                                 the RocksDB, and in wal/ and wal.end its write-ahead
                                             log; `reserve` is space for a full disk

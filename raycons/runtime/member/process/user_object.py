@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import sys
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -53,6 +54,9 @@ class UserObject:
 
     async def maintain(self, shell: EngineRunner) -> None:
         """Report this member's findings, and get it past a call at which it has stopped."""
+        # Each snapshot leaves a trial copy behind. If that has cycles, only a full collection may
+        # free it.
+        gc.set_threshold(*gc.get_threshold()[:2], 2)
         while not shell.stopped:
             await asyncio.sleep(UPKEEP_S)
             shell.run(partial(self._upkeep, cast(Engine, shell.engine)))

@@ -1,0 +1,249 @@
+"""A replicated class in real members."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+import time
+import warnings
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+import raycons
+from raycons import aio
+from raycons.cli.clusters import status as status_command
+from raycons.cli.state_machine import skip_call
+from tests.runtime.cluster.cluster_factory import ClusterFactory, is_healthy
+from tests.waiting import eventually
+
+PATIENT = raycons.ClientSettings(timeout_s=120.0)
+
+
+class Negative(ValueError):
+    pass
+
+
+class Bank:
+    def __init__(self) -> None:
+        self.balances: dict[str, int] = {}
+
+    def deposit(self, who: str, amount: int = 1) -> int:
+        if amount <= 0:
+            raise Negative("a deposit is positive")
+        self.balances[who] = self.balances.get(who, 0) + amount
+        return self.balances[who]
+
+    def stamp(self) -> None:
+        self.stamped = time.time()
+
+    def crash(self) -> None:
+        os._exit(1)
+
+    def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    def blob(self, size: int) -> bytes:
+        return bytes(size)
+
+    @raycons.query
+    def balance(self, who: str) -> int:
+        return self.balances.get(who, 0)
+
+
+def note_with(cluster: raycons.Cluster, words: str) -> str:
+    def look() -> str:
+        try:
+            return next((note for note in cluster.status().notes if words in note), "")
+        except raycons.Unavailable:
+            return ""
+
+    return str(eventually(look, what=words))
+
+
+def run_command(command: Any, cluster: raycons.Cluster, *arguments: object) -> Any:
+    given = [*map(str, arguments), "--name", cluster.name]
+    return CliRunner().invoke(command, given, standalone_mode=False)
+
+
+@pytest.mark.quick
+def test_each_call_takes_effect_once_although_the_leader_is_killed(
+    cluster_factory: ClusterFactory,
+) -> None:
+    cluster = cluster_factory.start(state_machine=Bank, client=PATIENT)
+    bank = cluster.state_machine()
+    with ThreadPoolExecutor(4) as pool:
+        results = pool.map(bank.deposit, ["ann"] * 400)
+        eventually(lambda: bank.balance("ann") > 20)
+        status = cluster.status()
+        os.kill(status.replicas[max(status.leader, 1) - 1].pid, signal.SIGKILL)
+        assert sorted(results) == [*range(1, 401)]
+    assert cluster.state_machine(level="session").balance(who="ann") == 400
+
+
+def test_handles_upgrades_and_the_report_of_a_divergence(cluster_factory: ClusterFactory) -> None:
+    import ray
+
+    cluster = cluster_factory.start(state_machine=Bank, client=PATIENT)
+    bank = cluster.state_machine()
+    with pytest.raises(AttributeError, match="Bank has no method 'balances'"):
+        _ = bank.balances
+    with pytest.raises(raycons.BadArgument, match="nothing was sent"):
+        bank.deposit("x" * 2**21)
+    with pytest.raises(Negative):
+        bank.deposit("ann", 0)
+
+    async def use_asyncio() -> None:
+        async with await aio.connect(cluster.name, client=PATIENT) as other:
+            bank = other.state_machine()
+            assert sorted(await asyncio.gather(*map(bank.deposit, "aaa"))) == [1, 2, 3]
+            assert await asyncio.gather(*map(bank.blob, [2**21] * 9)) == [bytes(2**21)] * 9
+            assert await other.state_machine(level="stale").balance("nobody") == 0
+            with pytest.raises(AttributeError):
+                await bank.withdraw()
+
+    asyncio.run(use_asyncio())
+    assert ray.get(ray.remote(lambda handle: handle.deposit("a")).remote(bank)) == 4
+    assert run_command(status_command, cluster, "--verify").return_value == 0
+
+    bank.stamp()
+    verified = run_command(status_command, cluster, "--verify")
+    assert verified.return_value == 1
+    assert "differ in the field stamped" in note_with(cluster, "differ")
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        eventually(lambda: bank.deposit("b") and caught)
+        bank.deposit("b")
+    assert ["the field stamped" in str(each.message) for each in caught] == [True]
+
+    def upgrade(self: Any, version: int) -> None:
+        self.stamped = version
+
+    edited = type("Bank", (Bank,), {"__upgrade__": upgrade, "echo": lambda self: self.stamped})
+    with pytest.warns(RuntimeWarning, match="pass version=1"):
+        cluster_factory.start(state_machine=edited)
+    cluster_factory.start(state_machine=edited, version=1)
+    assert (bank.echo(), bank.balance("a")) == (0, 4)
+    assert run_command(status_command, cluster, "--verify").return_value == 0
+    with pytest.raises(raycons.BadArgument, match="runs version 1"):
+        cluster_factory.start(state_machine=Bank)
+
+
+PROGRAM = """
+import sys, raycons, prices
+
+class Shop:
+    def __init__(self):
+        self.sold = []
+
+    def sell(self, name):
+        self.sold.append(prices.Sale(name, prices.price(name)))
+        return self.sold[-1]
+
+cluster = raycons.start(sys.argv[1], path=sys.argv[2], state_machine=Shop, replicas=1)
+assert cluster.state_machine().sell("tea") == prices.Sale("tea", 30)
+"""
+PRICES = """
+import dataclasses
+
+@dataclasses.dataclass
+class Sale:
+    name: str
+    price: int
+
+def price(name):
+    return 10 * len(name)
+"""
+
+
+def test_the_class_outlives_its_program_and_its_files(
+    cluster_factory: ClusterFactory, tmp_path: Path
+) -> None:
+    import ray
+
+    files = {tmp_path / "shop.py": PROGRAM, tmp_path / "prices.py": PRICES}
+    for file, text in files.items():
+        file.write_text(text)
+    environment = {**os.environ, "RAY_ADDRESS": ray.get_runtime_context().gcs_address}
+    command = [sys.executable, "-B", str(tmp_path / "shop.py"), cluster_factory.name, str(tmp_path)]
+    subprocess.run(command, env=environment, check=True, timeout=240)
+    for file in files:
+        file.unlink()
+    raycons.stop(cluster_factory.name)
+    (cluster_factory.store(1) / "settings.json").unlink()
+    with pytest.warns(UserWarning, match="settings files"):
+        cluster = cluster_factory.start(client=PATIENT)
+    assert cluster.state_machine().sell("cake").price == 40
+
+    cluster.backup(tmp_path / "backup")
+    raycons.stop(cluster.name, destroy=True)
+    with raycons.restore(tmp_path / "backup", path=tmp_path) as restored:
+        assert repr(restored.state_machine(timeout=120).sell("pie")) == "Sale(name='pie', price=30)"
+
+
+@pytest.mark.parametrize(
+    ("settings", "method", "arguments"),
+    [
+        pytest.param({}, "crash", (), id="kill"),
+        pytest.param({}, "sleep", (3600,), id="hang", marks=pytest.mark.long),
+        pytest.param(
+            {"protocol": "multipaxos", "roles": raycons.Roles(proxies=0, replicas=2)},
+            *("crash", ()),
+            id="roles",
+            marks=pytest.mark.long,
+        ),
+    ],
+)
+def test_one_command_gets_past_a_call_that_ends_every_member(
+    cluster_factory: ClusterFactory, settings: dict[str, Any], method: str, arguments: Any
+) -> None:
+    cluster = cluster_factory.start(state_machine=Bank, client=PATIENT, **settings)
+    assert cluster.state_machine().deposit("ann") == 1
+    assert "no replica has stopped" in str(run_command(skip_call, cluster, 5).exception)
+    with pytest.raises(raycons.OutcomeUnknown):
+        getattr(cluster.state_machine(timeout=2), method)(*arguments)
+    note = note_with(cluster, "raycons skip-call")
+    assert f"Bank.{method}, because it" in note
+    call = note.partition("raycons skip-call ")[2].split()[0]
+    eventually(lambda: run_command(skip_call, cluster, call).exception is None)
+    assert cluster.state_machine().deposit("ann") == 2
+    raycons.stop(cluster.name)
+    assert cluster_factory.start(client=PATIENT).state_machine().balance("ann") == 2
+
+
+@pytest.mark.long
+def test_a_slow_method_is_named_and_a_new_member_catches_up(
+    cluster_factory: ClusterFactory,
+) -> None:
+    cluster = cluster_factory.start(state_machine=Bank, protocol="multipaxos", client=PATIENT)
+    bank = cluster.state_machine()
+    for count in range(1, 4):
+        bank.sleep(2)
+        assert bank.deposit("ann") == count
+    assert "do slow work in the caller" in note_with(cluster, "calls of Bank.sleep took 2.")
+    added = cluster.add_member(timeout=120)
+    eventually(is_healthy(cluster, 4))
+    cluster.transfer_leader(added)
+    assert bank.balance("ann") == 3
+    assert run_command(status_command, cluster, "--verify").return_value == 0
+
+
+@pytest.mark.long
+def test_the_archive_keeps_the_object(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
+    archive = tmp_path / "archive"
+    cluster = cluster_factory.start(state_machine=Bank, archive=archive, replicas=1, client=PATIENT)
+    for _ in range(30):
+        cluster.state_machine().deposit("ann")
+    cluster.sync()
+    name = f"{cluster.name}-copy"
+    try:
+        with raycons.restore(archive, name, path=tmp_path) as copy:
+            assert copy.state_machine(timeout=120).deposit("ann") == 31
+    finally:
+        raycons.stop(name, destroy=True, path=tmp_path)
