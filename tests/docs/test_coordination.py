@@ -15,6 +15,7 @@ import pytest
 import raycons
 
 from .first_job import blocks
+from .pages import ROOT
 
 PAGES = (
     "docs/guides/durable-actors.md",
@@ -57,6 +58,7 @@ def test_a_page_runs_and_prints_what_it_says(
     page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(ROOT / "examples/protocols")  # which the reader copies
     run(page, "\n".join(blocks(page, "python")), capsys)
 
 

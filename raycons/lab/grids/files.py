@@ -15,6 +15,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, BinaryIO, NamedTuple
 
+import cloudpickle  # type: ignore[import-untyped]
+
 from raycons.errors import BadArgument
 from raycons.lab.bench.suite.plan import Plan
 from raycons.lab.grids.planning import plan_grid
@@ -60,12 +62,18 @@ def read_grid(file: BinaryIO) -> GridFile:
 def _import(name: str, folder: Path, file: Path | None) -> Any:
     if str(folder) not in sys.path:
         sys.path.append(str(folder))
+    known = set(sys.modules)
     try:
         if file is None:
-            return pkgutil.resolve_name(name)
-        return reduce(getattr, name.rpartition(":")[2].split("."), _load(file))
+            found = pkgutil.resolve_name(name)
+        else:
+            found = reduce(getattr, name.rpartition(":")[2].split("."), _load(file))
     except Exception as error:  # the user's module can raise anything
         raise BadArgument(f"protocol={name!r} cannot be imported from {folder}: {error}") from error
+    for module in [sys.modules[each] for each in sys.modules.keys() - known]:
+        if Path(getattr(module, "__file__", None) or "").parent == folder:
+            cloudpickle.register_pickle_by_value(module)  # Ray's workers do not search this folder
+    return found
 
 
 def _load(file: Path) -> ModuleType:
