@@ -67,7 +67,7 @@ class ExperimentCase(StandaloneCase, frozen=True, kw_only=True):
             error.violation = _first_violation(verdicts)
             raise
         answers = {None if verdict is None else verdict.linearizable for verdict in verdicts}
-        linearizable = next((answer for answer in (False, None) if answer in answers), True)
+        linearizable = next((answer for answer in (False, None, True) if answer in answers), None)
         return replace(measured, linearizable=linearizable, violation=_first_violation(verdicts))
 
     async def _measure(self, number: int, start: Start) -> Measurement:
@@ -102,9 +102,9 @@ class ExperimentCase(StandaloneCase, frozen=True, kw_only=True):
             with experiment:
                 yield experiment
         except NoResult:
-            verdicts.append(experiment.verdict())
+            verdicts += experiment.verdicts()
             raise
-        verdicts.append(experiment.verdict())
+        verdicts += experiment.verdicts()
 
 
 def _first_violation(verdicts: list[Verdict | None]) -> Violation | None:

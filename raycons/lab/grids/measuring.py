@@ -164,12 +164,12 @@ class MeasuredExperiment(Experiment):
     async def audit(self) -> None:
         """Make sure that the history can show a violation. Here, each write is a swap that does."""
 
-    def verdict(self) -> Verdict | None:
-        """The check of all operations; None if it takes too long."""
+    def verdicts(self) -> list[Verdict | None]:
+        """What the check of all operations adds to its round; None if it takes too long."""
         try:
-            return judge(self._history(), self._backend.violations, CHECK_S)
+            return [judge(self._history(), self._backend.violations, CHECK_S)]
         except TimeoutError:
-            return None
+            return [None]
 
     def _history(self) -> list[Call]:
         return self._backend.calls(self._backend.now)

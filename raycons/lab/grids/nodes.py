@@ -18,6 +18,7 @@ from raycons.lab.bench.suite.records import NO_LEADER, NO_PROGRESS, NO_SUCH_OPER
 from raycons.lab.bench.suite.setups import PROTOCOL_NAMES, Setup
 from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.node_backends.contract import NodeBackend
+from raycons.lab.experiments.verdict import Verdict
 from raycons.lab.grids.measuring import DRAIN_S, BackendName, MeasuredExperiment
 from raycons.lab.grids.probe import Probe
 from raycons.lab.nodes.host import client_operations
@@ -161,6 +162,11 @@ class MeasuredNodes(MeasuredExperiment):
             if not await self._pass(DRAIN_S, lambda: write.end_s is not None):  # noqa: B023
                 break
         await self._pass(self._load.warm_up_s, self._probe.has_all_reads)
+
+    def verdicts(self) -> list[Verdict | None]:
+        """Without a pass that means nothing, because the node has answered no read."""
+        has_reads = any(call.ok and not call.is_write for call in self._history())
+        return [verdict for verdict in super().verdicts() if has_reads or not verdict]
 
     def _history(self) -> list[Call]:
         return [*super()._history(), *self._probe.calls]

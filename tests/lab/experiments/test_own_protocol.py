@@ -378,6 +378,12 @@ def test_a_takeover_without_a_campaign_is_an_election(has_terms: bool) -> None:
     assert row.failover_ms == pytest.approx(1000, abs=50)
 
 
+def test_the_first_leader_without_a_campaign_is_an_election() -> None:
+    with Experiment(Ring) as x:
+        x.run(0.1)
+    assert x.elections().leader.tolist() == [x.leader]
+
+
 @pytest.mark.filterwarnings("error::UserWarning")
 def test_clients_of_a_node_without_requests_are_not_dropped_silently() -> None:
     Experiment(Ring).close()

@@ -59,16 +59,16 @@ def test_a_node_is_measured_next_to_raft_with_its_leader_in_each_region(tmp_path
 
 def test_a_history_of_writes_is_audited_with_reads(tmp_path: Path) -> None:
     with pytest.warns(UserWarning, match="StaleReads is not safe .* not linearizable"):
-        rounds = simulated(tmp_path, Primary, StaleReads).to_pandas()
-    assert rounds.linearizable.tolist() == [True, False]
-    assert rounds.violation.fillna("").tolist() == ["", "linearizability"]
+        rounds = simulated(tmp_path, Primary, StaleReads, WriteOnly).to_pandas()
+    assert rounds.linearizable.tolist() == [True, False, None]
+    assert rounds.violation.fillna("").tolist() == ["", "linearizability", ""]
     assert rounds.p50_ms.notna().all()
 
 
 def test_a_write_that_the_failover_loses_is_found(tmp_path: Path) -> None:
     with pytest.warns(UserWarning, match="not linearizable"):
-        rounds = simulated(tmp_path, LosesWrites, fault=[None, "kill"]).to_pandas()
-    assert rounds.linearizable.tolist() == [True, False]
+        rounds = simulated(tmp_path, LosesWrites, fault=[None, "kill", "pause"]).to_pandas()
+    assert rounds.linearizable.tolist() == [True, False, False]
     # The writes that m2 has forwarded to the dead leader do not hold up the measurement.
     assert 200 < rounds.failover_ms[1] < 300
 

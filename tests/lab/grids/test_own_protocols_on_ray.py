@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -29,6 +30,24 @@ def test_a_node_fails_over_or_never_recovers(tmp_path: Path) -> None:
         )
     recovered, stuck = results.to_pandas().itertuples()
     assert recovered.failover_ms > 0 and stuck.outcome == "never recovered"
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_a_search_finds_the_highest_rate_of_a_node(tmp_path: Path) -> None:
+    class Slow(Primary):
+        """Answers at most 100 requests per second."""
+
+        free_at = 0.0
+
+        def serve(self, request: Any) -> None:
+            self.free_at = max(self.free_at, self.now) + 0.01
+            result = request.apply(self.values)
+            self.set_timer("answer", self.free_at - self.now, request=request, result=result)
+
+    results = sweep(Slow, replicas=1, clients=4, rate="auto", rounds=1, seconds=1, out=tmp_path)
+    (highest,) = results.to_pandas().query("confirmed").itertuples()
+    assert highest.rate < 110 and highest.linearizable
 
 
 @pytest.mark.long
