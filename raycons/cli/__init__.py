@@ -21,6 +21,7 @@ queue_work          `queue QUEUE -- COMMAND`
 batch               `job`
 batch_export        `job NAME --export FILE`
 actors              `actors`
+state_machine       `skip-call`
 transactions        `transactions`
 etcd                `etcd`
 dashboard           `dashboard`

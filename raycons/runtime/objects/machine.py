@@ -24,7 +24,7 @@ from raycons.runtime.objects.host import FINISHED, RUNNING, Host
 from raycons.runtime.objects.instance import HOST_FAULTS, Instance
 from raycons.runtime.objects.large_results import LargeResults
 from raycons.runtime.objects.snapshots import INTERVAL_S, Snapshot, SnapshotJob, SnapshotSchedule
-from raycons.runtime.state_machines.contract import Command, Notify, State
+from raycons.runtime.state_machines.contract import Command, Notify, Readiness, State
 from raycons.runtime.state_machines.journal import JournalingMachine, Record
 from raycons.runtime.state_machines.kv.commands import Range
 from raycons.runtime.state_machines.kv.decoding import MALFORMED, MAX_PER_STEP
@@ -117,8 +117,12 @@ class ObjectMachine(JournalingMachine):
         self._stored = self._journal.load()
         self._is_restored()
 
-    def is_ready(self, index: int) -> bool:
+    def readiness(self) -> Readiness:
         """See Machine."""
+        return self.is_ready
+
+    def is_ready(self, index: int) -> bool:
+        """Whether the copy is free for this entry, and the member has not stopped at it."""
         job, stopped = self.snapshots.job, self._host.stopped
         if self._ends_turn or not self._is_restored() or (job is not None and job.is_reading):
             self._ends_turn = False

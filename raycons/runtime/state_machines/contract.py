@@ -79,6 +79,7 @@ class State(Protocol):
 
 Live = Callable[[Table, bytes, bytes], bool]
 Notify = Callable[[bytes], None]
+Readiness = Callable[[int], bool]
 Ticket = int  # identifies a question that waits; the caller chooses it
 Client = int  # identifies a connection of a client; the caller chooses it
 
@@ -93,8 +94,11 @@ class Machine(Protocol):
     def load(self) -> None:
         """Rebuild the fields from the state, after a start or an installed snapshot."""
 
-    def is_ready(self, index: int) -> bool:
-        """Whether it can apply the entry `index` now. If not, ask again in a later turn."""
+    def readiness(self) -> Readiness | None:
+        """A function that returns whether the entry with an index can be applied now.
+
+        If not, ask again in a later turn. None: the machine is always ready.
+        """
 
     def prepare(self, command: Command) -> bool:
         """Do a part of the work for the next command that does not depend on the state.

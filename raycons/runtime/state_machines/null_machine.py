@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from raycons.runtime.state_machines.contract import Client, Command, Live, Notify, Table, Ticket
+from raycons.runtime.state_machines.contract import (
+    Client,
+    Command,
+    Live,
+    Notify,
+    Readiness,
+    Table,
+    Ticket,
+)
 
 
 class NullMachine:
@@ -18,9 +26,9 @@ class NullMachine:
     def load(self) -> None:
         """See Machine: there is nothing to load."""
 
-    def is_ready(self, index: int) -> bool:
-        """See Machine."""
-        return True
+    def readiness(self) -> Readiness | None:
+        """See Machine: it is always ready."""
+        return None
 
     def prepare(self, command: Command) -> bool:
         """See Machine: there is no work."""

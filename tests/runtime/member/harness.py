@@ -102,8 +102,8 @@ class RecordingMachine:
 
     has_urgent_work = False
 
-    def is_ready(self, index: int) -> bool:
-        return True
+    def readiness(self) -> None:
+        return None
 
     def next_due_us(self, time_us: int) -> int | None:
         return None

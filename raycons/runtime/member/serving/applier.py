@@ -82,6 +82,7 @@ class Applier:
         self._storage = storage
         self._state = storage.state
         self._machine = machine
+        self._is_ready = machine.readiness()
         self._requests = requests
         self._ports = ports
         self._write_behind_s = settings.write_behind_s
@@ -114,8 +115,8 @@ class Applier:
         Raises:
             UnreadableEntry: a newer version wrote the entry, so this replica cannot continue.
         """
-        committed, is_ready = self.waiting, self._machine.is_ready
-        self.is_blocked = not is_ready(committed[0].index)
+        committed, is_ready = self.waiting, self._is_ready
+        self.is_blocked = is_ready is not None and not is_ready(committed[0].index)
         if self.is_blocked:
             self.apply_at = now + BLOCKED_S
             return
@@ -130,7 +131,7 @@ class Applier:
         while committed and entries < SLICE_ENTRIES and size_bytes < SLICE_BYTES:
             if entries and (self._state.full_chunks or len(committed[0].data) >= PREPARED_BYTES):
                 break
-            if entries and not is_ready(committed[0].index):
+            if entries and is_ready is not None and not is_ready(committed[0].index):
                 break
             entry = committed.popleft()
             self._apply_entry(entry)

@@ -18,6 +18,7 @@ from raycons.runtime.state_machines.contract import (
     Command,
     Live,
     Notify,
+    Readiness,
     State,
     Table,
     Ticket,
@@ -177,9 +178,9 @@ class KeyValueMachine:
         self._rate_limits.load()
         self._questions.load()
 
-    def is_ready(self, index: int) -> bool:
-        """See Machine."""
-        return True
+    def readiness(self) -> Readiness | None:
+        """See Machine: it is always ready."""
+        return None
 
     def prepare(self, command: Command) -> bool:
         """See Machine."""

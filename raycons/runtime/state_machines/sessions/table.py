@@ -28,6 +28,7 @@ from raycons.runtime.state_machines.contract import (
     Live,
     Machine,
     Notify,
+    Readiness,
     State,
     Ticket,
 )
@@ -97,9 +98,9 @@ class SessionTable:
         self._by_nonce = {session.nonce: session for session in self._sessions.values()}
         self._first_end_us = self._earliest_end_us()
 
-    def is_ready(self, index: int) -> bool:
+    def readiness(self) -> Readiness | None:
         """See Machine."""
-        return self._inner.is_ready(index)
+        return self._inner.readiness()
 
     def prepare(self, command: Command) -> bool:
         """See Machine."""
