@@ -7,6 +7,7 @@ steps           the record of these steps
 membership      the requests that add and remove a member
 workload        the clients' operations, and their timing
 calls           the record of their operations
+objects         the clients and the check of a user's class
 
 contract        the interface of a back end
 simulated_base  virtual time, network and disks for any protocol

@@ -3,18 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from raycons.charts.events import Event
 from raycons.consensus.contract import Term
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.lab.experiments.contract import MemberLog, log_of
+from raycons.lab.experiments.objects.reports import ObjectReports, ReportingMachine
 from raycons.lab.variants.links import Links
 from raycons.lab.variants.runner import ExperimentRunner, MessageCounts
 from raycons.runtime.member.actor import Member
 from raycons.runtime.member.clock import boottime
-from raycons.runtime.member.monitoring.trace_recorder import MAX_MESSAGES_PER_POLL, TraceRecorder
+from raycons.runtime.member.monitoring.trace_recorder import (
+    MAX_MESSAGES_PER_POLL,
+    TraceRecorder,
+    member_label,
+)
+from raycons.runtime.member.process.user_object import UserObject
+from raycons.runtime.member.spec import MemberSpec
+from raycons.runtime.state_machines.contract import Machine, State
+from raycons.runtime.state_machines.kv.settings import KeyValueSettings
 
 
 class Observation(NamedTuple):
@@ -29,6 +38,19 @@ class Observation(NamedTuple):
     failure: str  # the exception that has stopped it; "": none
     decisions: Sequence[bytes] = ()  # of a `Node`
     remarks: Sequence[str] = ()  # on its persistent fields
+    object_reports: ObjectReports | None = None
+
+
+class _ReportingObject(UserObject):
+    """It has no directory, so it does not blame a call for a kill that was a step."""
+
+    machine: ReportingMachine
+
+    def make_machine(
+        self, state: State, limits: KeyValueSettings, may_delete: Callable[[int], bool]
+    ) -> Machine:
+        self.machine = ReportingMachine(state, limits, may_delete, host=self.host)
+        return self.machine.with_sessions()
 
 
 class MemberUnderTest(Member):
@@ -36,6 +58,12 @@ class MemberUnderTest(Member):
 
     _recorder: TraceRecorder | None = None
     _never = asyncio.Event()  # it keeps its waiters from the garbage collector
+
+    def __init__(self, spec: MemberSpec) -> None:
+        super().__init__(spec)
+        self._object = None
+        if spec.state_machine and spec.duty.applies:
+            self._object = self._member_process.user_object = _ReportingObject(None)
 
     @property
     def _runner(self) -> ExperimentRunner:
@@ -56,6 +84,10 @@ class MemberUnderTest(Member):
         self._recorder.committed(commit)
         sent = runner.sent.copy()
         runner.sent.clear()
+        reports = None
+        if self._object is not None:
+            name, with_copy = member_label(process.spec.id), with_log and not process.reason
+            reports = self._object.machine.report(name, with_copy=with_copy)
         return Observation(
             boottime(),
             replica.term if replica and runner.engine.is_leader else 0,
@@ -64,6 +96,7 @@ class MemberUnderTest(Member):
             sent,
             log_of(replica) if replica and (with_log or process.reason) else None,
             process.reason,
+            object_reports=reports,
         )
 
     async def wait_forever(self) -> None:

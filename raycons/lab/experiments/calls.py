@@ -8,6 +8,7 @@ import msgspec
 
 from raycons.runtime.client.requests.follower_reads import SESSION, StalenessBound
 from raycons.runtime.member.protocol import ReadLevel
+from raycons.runtime.state_machines.kv import objects
 from raycons.verify.history import Operation
 
 Period = tuple[float, float]  # its start and its end
@@ -24,20 +25,20 @@ class Call(msgspec.Struct, gc=False, array_like=True):
 
     client: int  # from 0
     start_s: float  # in an open loop, when it was due
-    op: str  # "get", "put", "append" or "cas"
-    key: str
+    op: str  # "get", "put", "append" or "cas"; with a user's class, "call" or "query"
+    key: str  # or the method
     value: str | None = None
     old: str | None = None  # the value that a swap expects
     read_level: str = "linearizable"
     end_s: float | None = None  # None: it is in progress
-    answer: bool | str | None = None
+    answer: bool | str | None = None  # of a method, the name of the exception that it has raised
     error: str | None = None  # the name of the exception
     had_no_effect: bool = False  # the error guarantees this
 
     @property
     def is_write(self) -> bool:
         """Whether it is a write."""
-        return self.op != "get"
+        return self.op not in ("get", "query")
 
     @property
     def level(self) -> ReadLevel | StalenessBound:
@@ -49,11 +50,24 @@ class Call(msgspec.Struct, gc=False, array_like=True):
         """Whether the cluster has answered it."""
         return self.end_s is not None and self.error is None
 
-    def in_progress(self) -> Call:
-        """A copy without the outcome."""
+    def as_of(self, now: float) -> Call:
+        """Itself if it had ended by then, or else a copy without the outcome."""
+        if self.end_s is not None and self.end_s <= now:
+            return self
         return msgspec.structs.replace(
             self, end_s=None, answer=None, error=None, had_no_effect=False
         )
+
+    def for_saving(self) -> Call:
+        """Without the fields of a subclass."""
+        return Call(*msgspec.structs.astuple(self)[: len(Call.__struct_fields__)])
+
+
+class MethodCall(Call, gc=False, kw_only=True):
+    """An operation on a user's object, with the pickles that only a running experiment keeps."""
+
+    request: objects.Call | objects.Query | objects.Install
+    outcome: objects.CallOutcome | None = None
 
 
 def history_of(calls: Iterable[Call]) -> list[Operation]:

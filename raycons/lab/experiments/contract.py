@@ -20,6 +20,7 @@ from raycons.runtime.member.protocol import Action, AddLearner
 
 if TYPE_CHECKING:  # members import this module
     from raycons.lab.experiments.calls import Call, Period
+    from raycons.lab.experiments.objects.reports import ObjectReports
 
 # The texts of crashes that no step has caused.
 NODE_DIED = "loses its Ray node"
@@ -181,3 +182,6 @@ class BuiltInBackend(Backend, Protocol):
 
     def create(self, id: ReplicaId) -> AddLearner:
         """Start a member with an empty disk; returns the request that adds it."""
+
+    def object_reports(self) -> ObjectReports:
+        """The calls of a user's object that members have applied, and their copies."""

@@ -13,10 +13,12 @@ from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import BadArgument, Unavailable, Unsupported
 from raycons.features.api.quorums import parse_quorums
 from raycons.lab.experiments import saved
-from raycons.lab.experiments.contract import Backend
+from raycons.lab.experiments.contract import Backend, BuiltInBackend
 from raycons.lab.experiments.faults import Member, is_list
 from raycons.lab.experiments.node_backends.contract import NodeBackend
 from raycons.lab.experiments.node_backends.simulated import SimulatedNodes
+from raycons.lab.experiments.objects.check import judge_object
+from raycons.lab.experiments.objects.workload import DrawCall, ObjectWorkload
 from raycons.lab.experiments.results import ObservedCluster
 from raycons.lab.experiments.simulated import SimulatedBackend
 from raycons.lab.experiments.spec import (
@@ -28,6 +30,7 @@ from raycons.lab.experiments.spec import (
     parse_raft,
     parse_roles,
 )
+from raycons.lab.experiments.verdict import Verdict
 from raycons.lab.nodes.inspection import mentions, names_class, real_clock_remarks, refers_to
 from raycons.lab.nodes.node import Node
 from raycons.lab.variants.links import RoundTrips, table_size
@@ -83,6 +86,10 @@ class Experiment(ObservedCluster):
         raft: the other settings of Raft and MultiPaxos: `RaftSettings`, or a dictionary of them.
         pre_vote: if False, elections work as in the papers: a candidate skips the pre-vote, and
             members vote even while they are hearing from a leader.
+        state_machine: a class or an instance to replicate, as in `raycons.start`. It needs `calls`,
+            and the log of Raft or MultiPaxos.
+        calls: a function that draws a client's next call from a `random.Random`. It returns the
+            name of a method, followed by its arguments: `("deposit", "ann", 5)`.
         clients: the number of clients; by default one, or none for a `Node` without `on_request`.
             They reach every member without added delay. With a list of members instead, each
             client shares the delays and partitions of one of them.
@@ -93,7 +100,7 @@ class Experiment(ObservedCluster):
         keys: how many keys the clients share. By default, each writes its own key.
         read_share: the fraction of operations that are reads. The default is 0, or 0.5 with `rate`,
             `keys` or a `Node`, where only reads can reveal a lost write.
-        read_level: "linearizable", "session" or "stale".
+        read_level: "linearizable", "session" or "stale"; also for the queries of a class.
         client_timeout: how many seconds a client waits before giving up on an operation.
         seed: makes a simulation reproducible. On Ray, it only seeds the clients' choices.
 
@@ -102,6 +109,8 @@ class Experiment(ObservedCluster):
         Unavailable: the cluster never became available. The error's `experiment` has the results
             since the start of the members.
     """
+
+    _verdict: tuple[float, Verdict] | None = None  # the last one on a user's class, with its time
 
     def __init__(
         self,
@@ -119,6 +128,8 @@ class Experiment(ObservedCluster):
         heartbeat_ms: float | None = None,
         raft: RaftSettings | Mapping[str, float] | None = None,
         pre_vote: bool = True,
+        state_machine: object = None,
+        calls: DrawCall | None = None,
         clients: int | Iterable[Member] | None = None,
         connections: int | None = None,
         rate: float | None = None,
@@ -153,8 +164,10 @@ class Experiment(ObservedCluster):
             "read_level": read_level,
             "client_timeout": client_timeout,
             "seed": seed,
+            "state_machine": state_machine,
+            "calls": calls,
         }
-        spec = experiment_spec(protocol, **cluster)
+        spec = experiment_spec(protocol, **cluster, state_machine=state_machine is not None)
         self._workload = workload = experiment_workload(spec, **load)
         workload.is_warming_up = True
         if backend not in ("simulated", "ray"):
@@ -164,6 +177,8 @@ class Experiment(ObservedCluster):
         arguments |= {"replicas": None if roles else len(spec.duties), "rtt_ms": _round_trips(spec)}
         arguments["clients"] = workload.clients if clients is None else load["clients"]
         arguments["roles"] = spec.settings.roles  # `quorums` may have set the number of acceptors
+        if isinstance(workload, ObjectWorkload):
+            arguments |= {"state_machine": workload.install.info.name, "read_share": None}
         started: Backend
         if backend == "simulated":
             started = (SimulatedNodes if spec.node else SimulatedBackend)(spec, workload, seed)
@@ -227,6 +242,17 @@ class Experiment(ObservedCluster):
         if isinstance(self._backend, NodeBackend):
             self._has_leader = self._backend.has_leader
         return is_met
+
+    def _check_object(self, timeout_s: float) -> Verdict:
+        if isinstance(self._backend, saved.Record):
+            return super()._check_object(timeout_s)
+        # The class may read the clock, so a second check of the same calls could differ.
+        now = self._backend.now
+        if self._verdict is None or self._verdict[0] != now:
+            backend = cast(BuiltInBackend, self._backend)
+            workload = cast(ObjectWorkload, self._workload)
+            self._verdict = now, judge_object(backend, workload, self._start_s, timeout_s)
+        return self._verdict[1]
 
     def _node_remarks(self) -> list[str] | None:
         if isinstance(self._backend, NodeBackend):

@@ -8,12 +8,14 @@ from functools import partial
 from signal import SIGKILL
 from typing import Any
 
+import ray
 from msgspec.structs import replace
 
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.errors import ClusterError, Unsupported
-from raycons.lab.experiments.actor import MemberUnderTest
+from raycons.lab.experiments.actor import MemberUnderTest, Observation
+from raycons.lab.experiments.objects.reports import ObjectReports
 from raycons.lab.experiments.ray_base import RayBase, gather_all
 from raycons.lab.experiments.ray_clients import StoreConnection
 from raycons.lab.experiments.ray_member import RayMember
@@ -42,6 +44,7 @@ class RayBackend(RayBase):
             settings=with_runner(spec.settings, spec.make_replica, spec.links),
         )
         self._admin: AsyncClient | None = None
+        self._reports = ObjectReports()
         super().__init__(spec, workload, hosts)
 
     async def _spawn(self, member: RayMember, folder: str) -> None:
@@ -79,6 +82,22 @@ class RayBackend(RayBase):
         client.routing.nearest = home
         self._resources.callback(client.drop)
         return client
+
+    def _observed(self, member: RayMember, seen: Observation) -> None:
+        if seen.object_reports is not None:
+            self._reports.add(seen.object_reports)
+
+    def object_reports(self) -> ObjectReports:
+        """See BuiltInBackend."""
+        reports = ObjectReports()
+
+        async def observe() -> None:
+            if self._closed_at is None and ray.is_initialized():
+                await self._observe(with_logs=True)
+            reports.add(self._reports)
+
+        self._wait(observe)
+        return reports
 
     def time_out(self, ids: Collection[ReplicaId]) -> float:
         """See Backend."""

@@ -293,6 +293,8 @@ class RayBase(ABC):
         error, self._error = self._error, None
         if error is not None:
             raise error
+        if self._workload.failure:
+            raise self._workload.failure
 
     def _inject(self, fault: Callable[[], Awaitable[float]]) -> float:
         with self._under_load():

@@ -17,7 +17,6 @@ from raycons.lab.variants.links import Links
 from raycons.runtime.client.driver import MakeTransport
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.member.clock import boottime
-from raycons.runtime.state_machines.kv.commands import Range
 from raycons.runtime.transport.contract import Address, ClientHandler
 
 
@@ -69,10 +68,10 @@ class StoreConnection:
     def execute(self, call: Call, timeout_s: float, done: Done) -> None:
         """See Connection."""
         request = request_of(call)
-        if isinstance(request, Range):
-            self._client.begin_read(request, call.level, timeout_s, _Receiver(done))
-        else:
+        if call.is_write:
             self._client.begin(request, timeout_s, _Receiver(done))
+        else:
+            self._client.begin_read(request, call.level, timeout_s, _Receiver(done))
 
 
 class _Receiver:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import dataclasses
 import math
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
 
 # Shorter waits are no outage. A real host also stalls without any fault.
 MIN_OUTAGE_S = {"simulated": 0.005, "ray": 0.05}
+CHECK_S = 60.0
 UNANSWERED = "Unanswered"
 DYING_S = 0.5  # a member can serve for this long after the estimated time of its death
 
@@ -75,13 +77,28 @@ class ObservedCluster(ScriptedCluster):
         (the name of the exception), and the client's `location` and `connection`. An operation
         that is still waiting has `ok=False` and its latency so far. Its error is "Pending" in an
         outage, and "Unanswered" in an open loop's growing backlog. Dropped operations have no row.
+
+        With `state_machine`, a query is a "read". Two more columns have the `method`, and the name
+        of the exception that it `raised`. Such a call is still `ok`: the cluster has answered it.
         """
         columns = {"client": int, "kind": object, "start_s": float, "latency_ms": float}
         columns |= {"ok": bool, "error": object, "location": object}
-        table = _frame(self._operation_rows(self._backend.now), columns)
-        return table.assign(connection=table.client % (self._setup.arguments["connections"] or 1))
+        listed = self._listed_calls(self._backend.now)
+        table = _frame((row for row, _ in listed), columns)
+        table["connection"] = table.client % (self._setup.arguments["connections"] or 1)
+        if not self._has_object:
+            return table
+        methods = ((call.key, call.answer) for _, call in listed)
+        return table.join(_frame(methods, {"method": object, "raised": object}))
+
+    @property
+    def _has_object(self) -> bool:
+        return self._setup.arguments.get("state_machine") is not None
 
     def _operation_rows(self, now: float) -> list[picture.OperationRow]:
+        return [row for row, _ in self._listed_calls(now)]
+
+    def _listed_calls(self, now: float) -> list[tuple[picture.OperationRow, Call]]:
         calls, start_s = self._calls_since_start(now), self._start_s
         detector = self._detector(calls, now)
         pending = [call for call in calls if call.end_s is None]
@@ -89,7 +106,8 @@ class ObservedCluster(ScriptedCluster):
         backlog = pending if is_full else detector.backlog()
         waiting = dict.fromkeys(map(id, backlog), UNANSWERED)
         waiting |= dict.fromkeys(map(id, detector.stuck()), "Pending")
-        return [
+        listed = [call for call in calls if call.end_s is not None or id(call) in waiting]
+        rows = (
             picture.OperationRow(
                 call.client,
                 "write" if call.is_write else "read",
@@ -99,9 +117,9 @@ class ObservedCluster(ScriptedCluster):
                 waiting.get(id(call), call.error),
                 self._setup.locations[call.client],
             )
-            for call in calls
-            if call.end_s is not None or id(call) in waiting
-        ]
+            for call in listed
+        )
+        return list(zip(rows, listed, strict=True))
 
     def outages(
         self, *, min_ms: float | None = None, by_location: bool = False
@@ -278,14 +296,21 @@ class ObservedCluster(ScriptedCluster):
         columns = {"member": object, "index": int, "term": None, "committed": bool, "role": object}
         return _frame(rows, columns)
 
-    def check(self, *, timeout: float = 60.0) -> Verdict:
+    def check(self, *, timeout: float = CHECK_S) -> Verdict:
         """Check that the clients' history is linearizable. Print the result for an explanation.
 
         A simulation also checks that no committed entry was lost or replaced, and that no term of
         Raft had two leaders. Session and stale reads are not linearizable, and can fail the check.
 
+        With `state_machine`, the class is its own specification. One plain instance gets the calls
+        in the order of the log, which must respect real time. It must return the same results, also
+        when it is restored from snapshots, and equal each member's copy. The explanation names the
+        first call that differs, and a remark names a call that changed a field and then raised.
+
         Raises TimeoutError if the check takes more than `timeout` seconds.
         """
+        if self._has_object:
+            return self._check_object(check_seconds("timeout", timeout))
         calls = self._backend.calls(self._backend.now)
         verdict = judge(calls, self._backend.violations, check_seconds("timeout", timeout))
         if (remarks := self._node_remarks()) is None:
@@ -293,6 +318,15 @@ class ObservedCluster(ScriptedCluster):
         roles = (it for it in self._backend.events(messages=False) if it.kind is Kind.ROLE)
         rivals = rival_leader_remarks((it.actor, it.term) for it in roles if it.role == "leader")
         return dataclasses.replace(verdict, remarks=(*rivals, *remarks))
+
+    def _check_object(self, timeout_s: float) -> Verdict:
+        """The verdict of a saved record; a running experiment overrides this."""
+        if (verdict := cast(saved.Record, self._backend).verdict) is None:
+            raise TimeoutError(
+                "the history was not checked in time when the experiment was saved; call "
+                "check(timeout=...) after its end, and save it then"
+            )
+        return verdict
 
     def _node_remarks(self) -> list[str] | None:
         return self._setup.node_remarks
@@ -333,7 +367,11 @@ class ObservedCluster(ScriptedCluster):
         keep_for_download(file)
 
     def _snapshot(self) -> saved.Record:
+        verdict = None
+        with contextlib.suppress(TimeoutError):
+            verdict = self._check_object(CHECK_S) if self._has_object else None
         backend, now = self._backend, self._backend.now
+        calls = backend.calls(now)
         return saved.Record(
             saved.VERSION,
             setup=replace(self._setup, node_remarks=self._node_remarks()),
@@ -349,13 +387,14 @@ class ObservedCluster(ScriptedCluster):
             paused=sorted(backend.paused),
             leader=backend.leadership(),
             violations=backend.violations,
-            operations=backend.calls(now),
+            operations=[call.for_saving() for call in calls] if self._has_object else calls,
             member_events=backend.events(messages=True),
             sent=sorted(backend.messages().items()),
             member_logs=backend.logs(),
             homes=backend.placement(),
             idle_s=self._idle_s(now),
             idle_periods=backend.idle(now),
+            verdict=verdict,
         )
 
     def _restore(self, record: saved.Record) -> None:
@@ -391,6 +430,8 @@ class ObservedCluster(ScriptedCluster):
     def _title(self) -> str:
         arguments, hosts = self._setup.arguments, {*self._backend.placement().values()}
         parts = [f"{arguments['protocol']} with {_count(len(self._ids), 'member')}"]
+        if self._has_object:
+            parts[0] = f"{arguments['state_machine']} on {parts[0]}"
         parts.append(f"on {_count(len(hosts), 'Ray node')}" if hosts else "simulated")
         if clients := len(self._setup.locations):
             connections = _count(arguments["connections"], "connection")

@@ -11,6 +11,7 @@ import secrets
 import zlib
 from collections import Counter
 from pathlib import Path
+from types import FunctionType
 from typing import Any
 
 import msgspec
@@ -29,6 +30,7 @@ from raycons.lab.experiments.contract import (
     without_messages,
 )
 from raycons.lab.experiments.steps import Change, InjectedFault, parse_change
+from raycons.lab.experiments.verdict import Verdict
 from raycons.lab.variants.runner import MessageCounts
 from raycons.runtime.member.monitoring.trace_recorder import separate_roles
 
@@ -75,6 +77,8 @@ class Record(_Header):
     idle_periods: list[Period] = msgspec.field(default_factory=list)
     dropped: int = 0
     changes: list[Change] = msgspec.field(default_factory=list)  # of the steps
+    # On a user's class, whose code the file does not contain. None also if the check timed out.
+    verdict: Verdict | None = None
     lost = ()  # not stored, because no member of a record can restart
 
     def faults(self) -> list[InjectedFault]:
@@ -167,4 +171,4 @@ def plain(value: Any) -> Any:
         return [plain(each) for each in value]
     if hasattr(value, "tolist"):
         return plain(value.tolist())
-    return value.__name__ if isinstance(value, type) else repr(value)
+    return value.__name__ if isinstance(value, type | FunctionType) else repr(value)

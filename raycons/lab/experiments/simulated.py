@@ -24,6 +24,7 @@ from raycons.lab.experiments.contract import (
     log_of,
     without_messages,
 )
+from raycons.lab.experiments.objects.reports import ObjectReports, ReportingMachine
 from raycons.lab.experiments.safety import SafetyMonitor
 from raycons.lab.experiments.simulated_base import (
     LAN,
@@ -48,7 +49,6 @@ from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.runtime.member.opening import bootstrap, key_value_limits, open_engine
 from raycons.runtime.member.protocol import Action, AddLearner, GetStatus
 from raycons.runtime.state_machines.contract import Machine, State
-from raycons.runtime.state_machines.kv.commands import Range
 from raycons.runtime.state_machines.kv.machine import KeyValueMachine
 from raycons.runtime.state_machines.sessions import SessionTable
 from raycons.runtime.transport.contract import Greeting
@@ -72,6 +72,7 @@ class SimulatedBackend(SimulatedBase["_Member"]):
         self.scenario = _scenario(spec.settings, network, think_s)
         self.monitor = SafetyMonitor(self.world)
         self.violations = self.monitor.violations
+        self.reports = ObjectReports()
         self.members |= {id: _Member(id, duty, self) for id, duty in spec.duties.items()}
         clients = [_Client(number, home, self) for number, home in enumerate(workload.locations)]
         self._traced_messages = traced_messages
@@ -133,6 +134,12 @@ class SimulatedBackend(SimulatedBase["_Member"]):
         """See Backend."""
         return {id: log for id, member in self.members.items() if (log := member.read_log())}
 
+    def object_reports(self) -> ObjectReports:
+        """See BuiltInBackend."""
+        for member in self.members.values():
+            member.report()
+        return self.reports
+
     # --- membership -------------------------------------------------------------------------------
 
     def leader_status(self, timeout_s: float) -> dict[str, Any]:
@@ -179,6 +186,7 @@ class _Member(MemberProcess):
         self._backend = backend
         backend.configure_disk(id, self.disk)
         self._last_log: MemberLog | None = None
+        self._object: ReportingMachine | None = None
         for name in ("_handle_or_defer", "_run_turn", "_timer_fired"):
             setattr(self, name, partial(self._crash_on_error, getattr(self, name)))
 
@@ -193,7 +201,16 @@ class _Member(MemberProcess):
         self.disk.sync()
 
     def _machine(self, state: State) -> Machine:
-        return SessionTable(KeyValueMachine(state, key_value_limits(self._scenario.member)), state)
+        limits = key_value_limits(self._scenario.member)
+        if not self._backend.spec.settings.state_machine:
+            return SessionTable(KeyValueMachine(state, limits), state)
+        self._object = ReportingMachine(state, limits)
+        return self._object.with_sessions()
+
+    def report(self) -> None:
+        if self._object is not None:
+            news = self._object.report(member_label(self.id), with_copy=True)
+            self._backend.reports.add(news)
 
     def _open_engine(self, random: Random) -> Any:
         engine: Any = open_engine(
@@ -245,6 +262,8 @@ class _Member(MemberProcess):
 
     def crash(self) -> None:
         self._last_log = self.read_log()
+        self.report()
+        self._object = None
         super().crash()
 
 
@@ -280,10 +299,10 @@ class _Client(ClientProcess):
 
     def execute(self, call: Call, timeout_s: float, done: Done) -> None:
         request, deadline = request_of(call), self.now + timeout_s
-        if isinstance(request, Range):
-            self.core.read(request, call.level, deadline, lambda result: done(outcome_of(result)))
-        else:
+        if call.is_write:
             self.core.submit(request, deadline, lambda result: done(outcome_of(result)))
+        else:
+            self.core.read(request, call.level, deadline, lambda result: done(outcome_of(result)))
         if self._is_shared:  # as on an event loop, callers that were answered together ask together
             self.world.after(0.0, lambda _: self.end_turn())
         else:

@@ -123,6 +123,8 @@ class SimulatedBase(ABC, Generic[P]):
             while not (is_met := bool(until and until())) and self.now < end_s:
                 next_s = self.world.next_event_s + (0.0 if until else SLICE_S)
                 self.world.run(min(end_s, math.nextafter(next_s, math.inf)))
+                if self._workload.failure:
+                    raise self._workload.failure
         except Violation as violation:
             raise violation.__cause__ or ClusterError(str(violation)) from None
         self._is_running = False

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 import warnings
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -15,6 +16,7 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.errors import BadArgument
 from raycons.features.api.arguments import settings_of_start
 from raycons.lab.experiments.calls import LEVELS
+from raycons.lab.experiments.objects.workload import DrawCall, ObjectWorkload
 from raycons.lab.experiments.workload import Workload
 from raycons.lab.nodes.host import check_class, client_operations, is_node_class
 from raycons.lab.nodes.inspection import announces
@@ -84,6 +86,11 @@ def experiment_spec(
 ) -> ExperimentSpec:
     """The cluster for these arguments; `shape` has those of `start`. Raises BadArgument."""
     if is_node_class(protocol):
+        if shape.pop("state_machine", False):
+            raise BadArgument(
+                f"state_machine= needs the log of Raft or MultiPaxos, but {protocol.__name__} is a "
+                "Node, which keeps its state in its own code"
+            )
         replicas = shape.pop("replicas", None)
         unused = {"election_timeout_ms": election_timeout_ms, "heartbeat_ms": heartbeat_ms}
         _refuse_for(protocol, **unused, **shape, raft=raft, pre_vote=None if pre_vote else False)
@@ -142,6 +149,8 @@ def experiment_workload(
     read_level: str,
     client_timeout: float,
     seed: int,
+    state_machine: object = None,
+    calls: DrawCall | None = None,
 ) -> Workload:
     """The clients for these arguments. Raises BadArgument."""
     homes = _homes(spec, 1 if clients is None else clients)
@@ -174,9 +183,13 @@ def experiment_workload(
             homes = []
         elif not {"get", write} <= {*operations}:
             read_share = float("get" in operations)
+    make: Callable[..., Workload] = Workload
+    if state_machine is not None or calls is not None:
+        draw = _check_calls(state_machine, calls, len(homes), keys=keys, read_share=read_share)
+        make = partial(ObjectWorkload, state_machine, draw, spec.settings.member.max_value_bytes)
     if read_share is None:
         read_share = 0.0 if write == "cas" else 0.5
-    return Workload(
+    return make(
         len(homes),
         seed,
         check_seconds("client_timeout", client_timeout),
@@ -188,6 +201,24 @@ def experiment_workload(
         write=write,
         has_sessions=spec.node is None,
     )
+
+
+def _check_calls(
+    state_machine: object, calls: DrawCall | None, clients: int, **unused: object
+) -> DrawCall:
+    if state_machine is None:
+        raise BadArgument("calls= draws the calls of a class: pass it together with state_machine=")
+    if calls is None or not callable(calls):
+        raise BadArgument(
+            f"calls={calls!r}: state_machine= needs a function that draws a call, such as "
+            'calls=lambda random: ("deposit", "ann", random.randint(1, 9))'
+        )
+    if not clients:
+        raise BadArgument("clients=0: state_machine= needs at least one client")
+    for name, value in unused.items():
+        if value is not None:
+            raise BadArgument(f"{name}= does not apply with state_machine=, where calls= decides")
+    return calls
 
 
 def _homes(spec: ExperimentSpec, clients: object) -> list[ReplicaId]:

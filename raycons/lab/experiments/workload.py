@@ -20,7 +20,7 @@ from typing import Any, Protocol
 
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import OutcomeUnknown, RayconsError
-from raycons.lab.experiments.calls import Call, Period
+from raycons.lab.experiments.calls import Call, MethodCall, Period
 from raycons.runtime.client.requests.core import StaleResult
 from raycons.runtime.state_machines.kv.commands import (
     CompareAndSwap,
@@ -30,11 +30,12 @@ from raycons.runtime.state_machines.kv.commands import (
     RangeDone,
     SwapDone,
 )
+from raycons.runtime.state_machines.kv.objects import CallOutcome
 
 RETRY_PAUSE_S = 0.01  # after an error
 MAX_IN_FLIGHT = 10_000  # an open loop drops further operations, and only counts them
 
-Outcome = bool | str | Exception | None
+Outcome = bool | str | Exception | None  # for a `MethodCall`, also its `CallOutcome`
 Done = Callable[[Outcome], None]
 
 
@@ -96,6 +97,8 @@ class Workload:
         self.value_bytes = 0  # shorter values are padded to this size
         self.calls: list[Call] = []
         self.in_flight = self.dropped = 0
+        self.failure: Exception | None = None  # of choosing an operation; the back end raises it
+        self._is_stopped = False
         self._idle: list[Period] = []  # one that has not ended lasts until infinity
         self._timeout_s = timeout_s
         self.read_share, self._read_level = read_share, read_level
@@ -130,7 +133,7 @@ class Workload:
     def stop(self, now: float) -> None:
         """Begin no operations that are due after `now`."""
         self._begin_due(now)
-        self._connections = []
+        self._connections, self._is_stopped = [], True
         self._busy.close()
 
     def idle(self, now: float) -> list[Period]:
@@ -139,11 +142,7 @@ class Workload:
 
     def snapshot(self, now: float) -> list[Call]:
         """The operations as they were at `now`, although clients may continue in another thread."""
-        return [
-            call if call.end_s is not None and call.end_s <= now else call.in_progress()
-            for call in list(self.calls)
-            if call.start_s <= now
-        ]
+        return [call.as_of(now) for call in list(self.calls) if call.start_s <= now]
 
     def _continue_after(self, pause_s: float, client: int) -> None:
         """The closed loop, which also warms up the clients of an open one."""
@@ -196,15 +195,22 @@ class Workload:
             self._busy.close()
 
     def _begin(self, client: int, start_s: float) -> None:
+        try:
+            call = self._choose(client, start_s)
+        except Exception as error:  # noqa: BLE001  a user's function may raise anything
+            self.failure = self.failure or error
+            return
         if self._is_idle or not self.calls:
             self._busy.enter_context(self._while_busy())
         if self._is_idle:
             self._idle[-1] = self._idle[-1][0], start_s
         self.in_flight += 1
-        call = self._choose(client, start_s)
         self.calls.append(call)
+        self._send(call)
+
+    def _send(self, call: Call) -> None:
         try:
-            self._connections[client].execute(call, self._timeout_s, partial(self._end, call))
+            self._connections[call.client].execute(call, self._timeout_s, partial(self._end, call))
         except RayconsError as error:
             self._end(call, error)
 
@@ -237,8 +243,10 @@ class Workload:
         self._continue_after(0.0 if call.error is None else RETRY_PAUSE_S, call.client)
 
 
-def request_of(call: Call) -> Range | Put | CompareAndSwap:
-    """The operation for raycons' own store."""
+def request_of(call: Call) -> Any:
+    """The operation or the query for raycons' own members."""
+    if isinstance(call, MethodCall):
+        return call.request
     if call.value is None:
         return Range(call.key.encode())
     if call.op == "put":
@@ -247,8 +255,8 @@ def request_of(call: Call) -> Range | Put | CompareAndSwap:
     return CompareAndSwap(call.key.encode(), old, call.value.encode())
 
 
-def outcome_of(result: object) -> Outcome:
-    """The outcome for that store's result."""
+def outcome_of(result: object) -> Any:
+    """The outcome for their result."""
     if type(result) is SwapDone:
         return result.succeeded
     if type(result) is PutDone:
@@ -257,4 +265,4 @@ def outcome_of(result: object) -> Outcome:
         return (result.pairs[0].value or b"").decode() if result.pairs else None
     if isinstance(result, StaleResult):
         return outcome_of(result.result)
-    return result if isinstance(result, Exception) else OutcomeUnknown(repr(result))
+    return result if isinstance(result, CallOutcome | Exception) else OutcomeUnknown(repr(result))

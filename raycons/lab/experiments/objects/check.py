@@ -1,0 +1,101 @@
+"""Decides whether a replicated object has behaved like one plain instance of its class."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Sequence
+from functools import partial
+from typing import cast
+
+from raycons.lab.experiments.calls import MethodCall
+from raycons.lab.experiments.contract import BuiltInBackend
+from raycons.lab.experiments.objects.order import Describe, Finding, Step, log_order, without_gaps
+from raycons.lab.experiments.objects.specification import Specification
+from raycons.lab.experiments.objects.workload import ObjectWorkload
+from raycons.lab.experiments.verdict import Verdict
+from raycons.runtime.objects.digests import field_digests
+from raycons.runtime.objects.outcomes import CallerClasses
+from raycons.runtime.state_machines.kv.objects import Call, Install, Query, Status
+from raycons.util.formatting import brief
+
+
+def judge_object(
+    backend: BuiltInBackend, workload: ObjectWorkload, start_s: float, timeout_s: float
+) -> Verdict:
+    """Check everything so far; `start_s` is time 0. Raises TimeoutError if that takes too long."""
+    deadline = time.monotonic() + timeout_s
+    # On Ray, clients continue meanwhile. The reports must cover each answer, and name no call that
+    # is missing here.
+    now, reports = backend.now, backend.object_reports()
+    calls = cast(list[MethodCall], [call.as_of(now) for call in list(workload.calls)])
+    name = workload.install.info.name
+    describe = partial(_describe, CallerClasses([workload.install.code]), start_s)
+    remarks: list[str] = []
+    finding, checked = None, 0
+    try:
+        ordered = log_order(calls, reports, describe)
+        steps = without_gaps(ordered, workload.first_revision)
+        checked = sum(isinstance(step.what, MethodCall) for step in steps)
+        if missing := sum(isinstance(step.what, MethodCall) for step in ordered) - checked:
+            remarks.append(
+                f"The results of the last {missing:,} calls were not checked, because no member "
+                "has reported a call before them."
+            )
+        _repeat(workload.install, steps, describe, deadline, remarks)
+        if found := max((copy.divergence for copy in reports.copies), key=len, default=""):
+            raise Finding("equal copies", f"{found[0].upper()}{found[1:]}.")
+    except Finding as raised:
+        finding = raised
+    except TimeoutError:
+        if not backend.violations:
+            message = f"the history was not checked within {timeout_s:g} s; raise timeout="
+            raise TimeoutError(message) from None
+    remarks += _lost_results(calls)
+    if backend.violations:  # everything else is a consequence
+        first = backend.violations[0]
+        explanation = first.explanation + ("" if finding is None else f" {finding.explanation}")
+        return Verdict(first.invariant, finding is None, explanation, tuple(remarks))
+    if finding is not None:
+        return Verdict(finding.invariant, False, finding.explanation, tuple(remarks))
+    explanation = (
+        f"The history of {checked:,} calls is linearizable: a plain {name} returns the same "
+        "results, also when it is restored from snapshots. The members' copies agree with it."
+    )
+    return Verdict(None, True, explanation, tuple(remarks))
+
+
+def _repeat(
+    install: Install, steps: list[Step], describe: Describe, deadline: float, remarks: list[str]
+) -> None:
+    """Run the steps on plain instances. Raises the Finding of the first step that is at fault."""
+    quick = Specification(install, describe)
+    try:
+        quick.run(steps, range(0), deadline)
+    except Finding:
+        if quick.agreed < quick.position:
+            with contextlib.suppress(TimeoutError):  # the later finding is true as well
+                careful = range(quick.agreed, quick.position + 1)
+                Specification(install, describe).run(steps[: careful.stop], careful, deadline)
+        raise
+    finally:
+        remarks += quick.remarks.values()
+    if names := field_digests(quick.plain.value).not_compared:
+        remarks.append(f"These fields were not compared, or only in part: {', '.join(names)}.")
+
+
+def _lost_results(calls: Sequence[MethodCall]) -> list[str]:
+    """One remark for each method whose arguments or results do not reach their receiver."""
+    outcomes = [(call.key, call.outcome) for call in reversed(calls) if call.outcome]
+    lost = (Status.RESULT_LOST, Status.REFUSED)
+    return [*{method: it.text for method, it in outcomes if it.status in lost}.values()]
+
+
+def _describe(classes: CallerClasses, start_s: float, call: MethodCall) -> str:
+    assert isinstance(call.request, Call | Query)
+    try:
+        arguments = ", ".join(map(brief, classes.loads(call.request.arguments)))
+    except Exception:  # noqa: BLE001  a user's class may raise anything
+        arguments = "..."
+    when = f"at {call.start_s - start_s:.4f} s" if call.start_s >= start_s else "before time 0"
+    return f"{call.key}({arguments}) by client {call.client} {when}"

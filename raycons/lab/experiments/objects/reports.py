@@ -1,0 +1,86 @@
+"""What a member reports about its copy of the object, on both back ends.
+
+A client that gives up on a call does not learn whether it ran. So each call carries its number in
+the workload, after the pickle of its arguments, where `pickle` ignores it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import deque
+from typing import Any, NamedTuple
+
+from raycons.runtime.objects.digests import field_digests
+from raycons.runtime.objects.machine import ObjectMachine
+from raycons.runtime.state_machines.journal import Record
+from raycons.runtime.state_machines.kv.objects import Call, CallOutcome
+
+
+class AppliedCall(NamedTuple):
+    """A call at its place in the log."""
+
+    id: int
+    time_us: int
+    number: int  # in the workload
+
+
+class CopyState(NamedTuple):
+    """A member's copy at one moment."""
+
+    member: str
+    id: int  # of its last call
+    revision: int
+    fields: dict[str, int]  # their digests
+    divergence: str  # what the members' own comparison has found
+
+
+class ObjectReports:
+    """Everything that the members have reported so far."""
+
+    def __init__(self) -> None:
+        self.applied: set[AppliedCall] = set()
+        self.copies: list[CopyState] = []
+
+    def add(self, other: ObjectReports) -> None:
+        """Include a later report."""
+        self.applied |= other.applied
+        self.copies += other.copies
+
+
+def numbered(arguments: bytes, number: int) -> bytes:
+    """The pickle of a call's arguments, with its number."""
+    return b"%b#%d" % (arguments, number)
+
+
+class ReportingMachine(ObjectMachine):
+    """The machine of production, which also notes each call, even one that it replays."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._unreported: deque[Record] = deque()  # a replay adds them on another thread
+
+    def _execute(self, record: Record, revision: int) -> list[CallOutcome]:
+        self._unreported.append(record)
+        return super()._execute(record, revision)
+
+    def report(self, member: str, *, with_copy: bool) -> ObjectReports:
+        """The calls since the last report."""
+        news = ObjectReports()
+        while self._unreported:
+            record = self._unreported.popleft()
+            news.applied.update(
+                AppliedCall(id, record.time_us, int(call.arguments.rpartition(b"#")[2]))
+                for id, call in enumerate(record.operations, record.id)
+                if type(call) is Call
+            )
+        if with_copy and self._is_restored() and self.instance is not None:
+            fields, divergence = digests_of(self.instance.value), self.status()["divergence"]
+            news.copies.append(CopyState(member, self.changed, self.revision, fields, divergence))
+        return news
+
+
+def digests_of(value: object) -> dict[str, int]:
+    """The digest of each field; none if the object refuses to be pickled."""
+    with contextlib.suppress(Exception):
+        return field_digests(value).fields
+    return {}

@@ -1,0 +1,113 @@
+"""The clients of a user's class. They install it, and then make the calls that the user draws."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from random import Random
+from typing import Any
+
+from raycons.errors import BadArgument, Unavailable
+from raycons.lab.experiments.calls import Call, MethodCall
+from raycons.lab.experiments.objects.reports import numbered
+from raycons.lab.experiments.workload import Connection, Outcome, Scheduler, Workload
+from raycons.runtime.objects.definition import installation
+from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
+from raycons.runtime.state_machines.kv import objects
+from raycons.runtime.state_machines.kv.objects import CallOutcome, Status
+from raycons.util.formatting import brief
+
+ASK_AGAIN_S = 0.05  # after a member has not been ready for a query
+
+DrawCall = Callable[[Random], str | Sequence[Any]]
+
+
+class ObjectWorkload(Workload):
+    """The other arguments are those of `Workload`. Raises BadArgument for the class."""
+
+    def __init__(
+        self,
+        state_machine: object,
+        draw: DrawCall,
+        max_bytes: int,
+        clients: int,
+        seed: int,
+        *arguments: Any,
+        **options: Any,
+    ) -> None:
+        super().__init__(clients, seed, *arguments, **options)
+        self.install = installation(state_machine, seed=seed % 2**63)
+        self.first_revision = 0  # the one that the installation has taken
+        self._draw, self._max_bytes = draw, max_bytes
+        self._classes = CallerClasses([self.install.code])
+
+    def start(
+        self,
+        scheduler: Scheduler,
+        connections: Sequence[Connection],
+        while_busy: Callable[[], AbstractContextManager[None]] = nullcontext,
+    ) -> None:
+        """See Workload. The first connection installs the class before."""
+        call = MethodCall(0, scheduler.now, "call", "__init__", request=self.install)
+
+        def send(_: None) -> None:
+            connections[0].execute(call, self._timeout_s, done)
+
+        def done(outcome: Outcome | CallOutcome) -> None:
+            if isinstance(outcome, CallOutcome):
+                self.first_revision = outcome.revision
+                Workload.start(self, scheduler, connections, while_busy)
+            elif not self._is_stopped:
+                scheduler.after(ASK_AGAIN_S, send, None)
+
+        send(None)
+
+    def _choose(self, client: int, start_s: float) -> Call:
+        drawn, info = self._draw(self._random), self.install.info
+        parts = [drawn] if isinstance(drawn, str) else drawn
+        if not (isinstance(parts, tuple | list) and parts and isinstance(parts[0], str)):
+            raise BadArgument(
+                f"calls returned {brief(drawn)}: expected the name of a method, followed by its "
+                'arguments, such as ("deposit", "ann", 5)'
+            )
+        method, *arguments = parts
+        if method not in info.methods + info.queries:
+            raise BadArgument(
+                f"calls returned {brief(drawn)}, but {info.name} has no method {method!r}; its "
+                f"methods are {', '.join(sorted(info.methods + info.queries))}"
+            )
+        data = encode_arguments(method, tuple(arguments), self._classes.by_key)
+        if len(data) > self._max_bytes:
+            raise BadArgument(
+                f"calls returned {len(data):,} bytes of arguments for {method}, but the limit is "
+                f"{self._max_bytes:,}"
+            )
+        if method in info.queries:
+            query, level = objects.Query(method, data), self._read_level
+            return MethodCall(client, start_s, "query", method, read_level=level, request=query)
+        request = objects.Call(method, numbered(data, len(self.calls)))
+        return MethodCall(client, start_s, "call", method, request=request)
+
+    def _end(self, call: Call, outcome: Outcome | CallOutcome) -> None:
+        assert isinstance(call, MethodCall)
+        if isinstance(outcome, CallOutcome):
+            if outcome.status not in (Status.BUSY, Status.NO_METHOD):
+                call.outcome, outcome = outcome, self._raised(call.key, outcome)
+            elif self._scheduler.now < call.start_s + self._timeout_s and not call.is_write:
+                return self._scheduler.after(ASK_AGAIN_S, self._ask_again, call)
+            else:
+                outcome = Unavailable.timed_out("no member had its copy of the object")
+        return super()._end(call, outcome)
+
+    def _ask_again(self, call: Call) -> None:
+        if self._connections:
+            self._send(call)
+
+    def _raised(self, method: str, outcome: CallOutcome) -> str | None:
+        """The name of the exception that a handle would raise."""
+        try:
+            if outcome.status not in (Status.RETURNED, Status.DEFERRED):
+                result_of(method, outcome, self._classes)
+        except Exception as error:  # noqa: BLE001  a user's class may raise anything
+            return type(error).__name__
+        return None
