@@ -51,7 +51,7 @@ comparison.SETUPS = [Setup(Shape(protocol="multipaxos"), CommitsAlone)]
 comparison.CLIENTS, comparison.KILLS, comparison.PAUSES = (1,), 3, 0
 """
 UNTIL_STOPPED = """
-import asyncio, sys
+import asyncio, signal
 from raycons.cli import main
 from raycons.cli.tools import demo_compare
 from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
@@ -62,8 +62,9 @@ async def compare_protocols(records, note):
             note("running")
             await asyncio.sleep(240)
         finally:
-            note("cleaning up")
-            await asyncio.sleep(1)
+            signal.raise_signal(signal.SIGTERM)  # `make` repeats the signal
+            await asyncio.sleep(0.1)
+            note("cleaned up")
 
 demo_compare.compare_protocols, demo_compare._draw_election = compare_protocols, str
 main.main(["demo", "--compare"])
@@ -112,8 +113,7 @@ def test_a_sigterm_to_its_process_group_ends_the_demo_like_ctrl_c(sandbox: Sandb
             started = psutil.Process(demo.pid).children(recursive=True)
             assert list(data.glob("raycons-*.tmp"))
             os.killpg(demo.pid, signal.SIGTERM)
-            assert "cleaning up\n" in demo.stderr
-            demo.terminate()  # as `make` does
+            assert "cleaned up\n" in demo.stderr
             assert demo.wait(TIMEOUT_S) == 130
         finally:
             demo.kill()
