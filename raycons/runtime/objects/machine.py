@@ -174,16 +174,19 @@ class ObjectMachine(JournalingMachine):
     def look_ahead(self, later: Iterable[ObjectOperation]) -> bool:
         """Search the operations after the one at which this member has stopped.
 
-        If one of them skips it, continue. Returns whether another member has applied it instead.
+        If one of them skips it, continue. Returns whether any member has applied it instead.
         """
         stopped = self._host.stopped
         if stopped is None or self._is_replaying:
             return False
         operations = [*_operations(self._backlog), *later]
-        if stopped.id in self._skipped or Skip(stopped.id) in operations:
+        if max(self.changed, self.checkpoint) >= stopped.id:  # it is part of a snapshot by now
+            self._host.stopped = None
+        elif stopped.id in self._skipped or Skip(stopped.id) in operations:
             self._skipped.add(stopped.id)
             self._host.stopped = None
-        return any(type(each) is Checkpoint and each.applied >= stopped.id for each in operations)
+        applied = [each.applied for each in operations if type(each) is Checkpoint]
+        return max([self._host.progress[FINISHED], *applied]) >= stopped.id
 
     # --- the log ----------------------------------------------------------------------------------
 
@@ -219,10 +222,11 @@ class ObjectMachine(JournalingMachine):
                 return [replace(outcome, status=Status.NO_METHOD)] * len(record.operations)
             if type(operation) is Call:
                 calls = cast(list[Call], record.operations)
-                self.changed = id + len(calls) - 1
-                return self.instance.call_all(
+                outcomes = self.instance.call_all(
                     calls, id, time_us, revision, self._notices_sum, self._skipped
                 )
+                self.changed = id + len(calls) - 1
+                return outcomes
         except HOST_FAULTS as error:
             self._host.note_fault(error)
             raise
@@ -239,6 +243,7 @@ class ObjectMachine(JournalingMachine):
     def _install(self, install: Install, outcome: CallOutcome) -> CallOutcome:
         old, progress = self.instance, self._host.progress
         if outcome.id in self._skipped:
+            self.changed = outcome.id
             return replace(outcome, status=Status.REFUSED, text="the new version was dropped")
         if old is not None and install.info.version <= old.info.version:
             return outcome

@@ -558,3 +558,9 @@ def test_a_skipped_call_never_runs_and_its_neighbors_do() -> None:
     group.commit(Skip(id))
     group.restart(0)
     assert group.query("balance", "ann") == 2
+
+    group.snapshot()
+    host.stopped = StoppedCall(id, "deposit", "")  # a later process still finds it in its file
+    group.restart(0, host)
+    group.machines[0].look_ahead([])
+    assert "stopped_at" not in group.machines[0].status()

@@ -68,6 +68,7 @@ class UserObject:
 
     def _upkeep(self, engine: Engine, now: float) -> None:
         if self.host.stopped is None:
+            self._retry_at = None
             operation = self.machine.follower_operation(engine.replica.replicated_time_us(now))
             if operation is not None:
                 engine.propose(_command(operation), now)
