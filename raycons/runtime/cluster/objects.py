@@ -12,7 +12,7 @@ from raycons.config import MIB
 if TYPE_CHECKING:
     from raycons.runtime.cluster.member_actors import ClusterSpec
 
-LONG_PAUSE_S = 0.5  # for a snapshot
+LONG_PAUSE_S = 0.5  # for a snapshot, or a call
 LONG_SNAPSHOT_S = 5.0
 
 
@@ -53,7 +53,7 @@ def object_notes(cluster: ClusterSpec, statuses: Mapping[int, ObjectStatus | Non
         *_stopped_notes(cluster.name, copies),
     ]
     slow = max(everywhere, key=lambda each: each.slow_s)
-    if slow.slow_s > settings.raft.election_timeout_s:
+    if slow.slow_s > max(LONG_PAUSE_S, settings.raft.election_timeout_s):
         remedy = "do slow work in the caller, and pass its result"
         if settings.roles is None:
             remedy += '; with protocol="multipaxos" and roles=, it at least causes no election'
