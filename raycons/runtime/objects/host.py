@@ -38,6 +38,9 @@ class Host:
         """Do long work; a member does it on a thread."""
         work()
 
+    def wait(self, is_done: Callable[[], bool]) -> None:
+        """Block until the work that was started has reached a point."""
+
     def note_method(self, name: str) -> None:
         """The following operations run this method."""
 

@@ -202,6 +202,10 @@ class ObjectMachine(JournalingMachine):
         return answer
 
     def _run(self, record: Record, revision: int) -> list[CallOutcome]:
+        job = self.snapshots.job
+        if job is not None and isinstance(record.operations[0], Call | Install):
+            # A client's checkpoint can share its entry with later calls, so `is_ready` is too late.
+            self._host.wait(lambda: not job.is_reading)
         began = self._host.now()
         outcomes = self._execute(record, revision)
         if (took_s := self._host.now() - began) > SLOW_S:

@@ -70,6 +70,11 @@ class ProcessHost(Host):
         thread.start()
         thread.join(BRIEF_S)
 
+    def wait(self, is_done: Callable[[], bool]) -> None:
+        """See Host."""
+        while not is_done():
+            time.sleep(BRIEF_S)
+
     def note_method(self, name: str) -> None:
         """See Host."""
         if name != self._method:

@@ -564,3 +564,20 @@ def test_a_skipped_call_never_runs_and_its_neighbors_do() -> None:
     group.restart(0, host)
     group.machines[0].look_ahead([])
     assert "stopped_at" not in group.machines[0].status()
+
+
+def test_a_call_in_the_entry_of_a_checkpoint_is_not_in_its_snapshot() -> None:
+    class LateHost(ProcessHost):
+        def start(self, work: Callable[[], None]) -> None:
+            self.thread = threading.Timer(0.02, work)
+            self.thread.start()
+
+    group, host = Group(Bank, members=1), LateHost(None)
+    group.restart(0, host)
+    host.thread.join()
+    group.commit(Checkpoint(-1), call_of("deposit", "ann", 5))
+    host.thread.join()
+    group.call("deposit", "ann", 1)
+    assert group.machines[0].snapshots.count == 1
+    group.restart(0)
+    assert group.query("balance", "ann") == 6
