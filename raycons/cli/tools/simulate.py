@@ -137,7 +137,7 @@ def check_picture(picture: Path, seed: int | None, protocol: str) -> None:
         raise click.UsageError("--trace draws one seed: choose one, such as --seed 17")
     if protocol not in GROUP_PROTOCOLS:
         raise click.UsageError(
-            f"--trace draws groups, and {protocol} has none: read the printed events instead"
+            f"--trace cannot draw a run of {protocol}: read the printed events instead"
         )
     check_name(picture)
     check_directory(picture)

@@ -19,6 +19,7 @@ coordination/      clients and checks for locks, leases, queues and watches
 caspaxos/          runs of CASPaxos
 transactions/      runs of transactions over databases
 archive/           runs of clusters that share an archive
+objects/           runs of groups that replicate a user's class
 mutants/           planted bugs, which the checks must find
 model_checking/    exhaustive search of small state spaces
 atomic_commit/     two-phase, three-phase and Paxos Commit, for that search

@@ -15,6 +15,8 @@ from raycons.lab.simulation.caspaxos import rare_events as rare_registers
 from raycons.lab.simulation.caspaxos.run import RegisterRun
 from raycons.lab.simulation.caspaxos.scenario import draw_register_scenario
 from raycons.lab.simulation.environment.network import Network
+from raycons.lab.simulation.objects.run import EXPECTED_EVENTS as OBJECT_EVENTS
+from raycons.lab.simulation.objects.run import ObjectRun, draw_object_scenario
 from raycons.lab.simulation.phases import SeedResult
 from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.run import LogRun
@@ -72,8 +74,9 @@ SIMULATORS = {
         draw_transaction_scenario, TransactionRun, TRANSACTION_EVENTS
     ),
     "archive": ProtocolSimulator(draw_archive_scenario, ArchiveRun, ARCHIVE_EVENTS),
+    "state-machine": ProtocolSimulator(draw_object_scenario, ObjectRun, OBJECT_EVENTS),
 }
-GROUP_PROTOCOLS = tuple(name for name in SIMULATORS if name not in ("transactions", "archive"))
+GROUP_PROTOCOLS = ("raft", "multipaxos", "multipaxos-apart", "caspaxos")
 
 
 def simulator_for(protocol: str) -> ProtocolSimulator:

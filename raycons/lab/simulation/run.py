@@ -74,18 +74,7 @@ class LogRun(PhasedRun):
         self.history.oracle.on_expired = self._key_expiry.on_expired
         self._create_founders()
         self.callers: list[WorkloadClient] = [
-            KvClient(
-                -number,
-                self.world,
-                self.network,
-                self.scenario,
-                self.members,
-                self.history,
-                self._min_revision,
-                self._expectations if self.scenario.levels is not None else None,
-                self._key_expiry if self.scenario.key_ttl_s else None,
-            )
-            for number in range(1, self.scenario.clients + 1)
+            self._create_client(-number) for number in range(1, self.scenario.clients + 1)
         ]
         self.callers += self._sharing.create_clients(self.members)
         looks_after = RoleReconfigurer if self.scenario.roles else LogReconfigurer
@@ -132,6 +121,19 @@ class LogRun(PhasedRun):
         )
         for member in self.members.values():
             member.create(first)
+
+    def _create_client(self, id: EndpointId) -> WorkloadClient:
+        return KvClient(
+            id,
+            self.world,
+            self.network,
+            self.scenario,
+            self.members,
+            self.history,
+            self._min_revision,
+            self._expectations if self.scenario.levels is not None else None,
+            self._key_expiry if self.scenario.key_ttl_s else None,
+        )
 
     def _build_joiner(self, id: ReplicaId, duty: Duty = Duty.ALL) -> VirtualMember | VirtualProxy:
         """Create the store of a replica with a reserved id; its log will hold its configuration."""

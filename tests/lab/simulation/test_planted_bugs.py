@@ -74,6 +74,8 @@ QUICK = [
     "listed-before-the-claim",
     "lost-snapshot-starts-an-empty-cluster",
     "revisions-not-skipped",
+    "calls-dropped-with-the-snapshot",
+    "calls-while-the-object-is-pickled",
 ]
 
 

@@ -28,6 +28,7 @@ GROUPS = (
     "registers",
     "transactions",
     "archive",
+    "objects",
 )
 # The duties whose mutants are not planted into Raft.
 PROTOCOL_OF = {
@@ -35,6 +36,7 @@ PROTOCOL_OF = {
     "registers": "caspaxos",
     "transactions": "transactions",
     "archive": "archive",
+    "objects": "state-machine",
 }
 
 Mutation = Callable[[Patch], None]

@@ -1,0 +1,125 @@
+"""Clients of a user's object. Each call has a token of its own, so its effect can be counted."""
+
+from __future__ import annotations
+
+from collections import Counter
+from functools import partial
+from typing import Any
+
+from raycons import errors
+from raycons.lab.simulation.objects.model import ObjectModel, install_of
+from raycons.lab.simulation.processes.clients import WorkloadClient
+from raycons.lab.simulation.world import Violation
+from raycons.runtime.client.requests.core import StaleResult
+from raycons.runtime.client.requests.follower_reads import SESSION
+from raycons.runtime.member.protocol import ReadLevel
+from raycons.runtime.objects.outcomes import encode_arguments
+from raycons.runtime.state_machines.kv.commands import Put, PutDone
+from raycons.runtime.state_machines.kv.objects import (
+    Call,
+    CallOutcome,
+    Checkpoint,
+    Install,
+    Query,
+    Status,
+)
+
+MAX_VERSION = 4  # each one adds its code to the log
+# Keys share entries with calls, and a client's checkpoint comes at any moment.
+WEIGHTS = {"deposit": 40, "draw": 20, "query": 30, "put": 6, "checkpoint": 2, "upgrade": 2}
+SUMMARY = Query("summary", encode_arguments("summary", ()))
+
+
+class ObjectClient(WorkloadClient):
+    """Like a program, it installs the class after each start. The rest is for `ClientProcess`."""
+
+    def __init__(self, model: ObjectModel, counts: Counter[str], *process: Any) -> None:
+        super().__init__(*process)
+        self._model, self._counts = model, counts
+        self._calls = 0
+        self._is_attached = False
+        self._seen = 0  # the highest id that its session reads must include
+
+    def start(self) -> None:
+        """See ClientProcess; its callers begin, too."""
+        super().start()
+        self.busy, self._seen, self._is_attached = 0, 0, False
+        self._schedule_next()
+
+    def _schedule_next(self) -> None:
+        pause_s = self.random.expovariate(1.0) * self.scenario.think_s
+        self.world.after(pause_s, self._begin, self.incarnation)
+
+    def _begin(self, incarnation: int) -> None:
+        if incarnation != self.incarnation or not self.running or self.stopping:
+            return None
+        if self.world.now < self.idle_until:
+            return self._schedule_next()
+        deadline = self.now + self.scenario.timeout_s
+        for _ in range(self.random.randint(1, self.scenario.concurrency)):  # for one frame
+            request, level = self._draw(), self._draw_level()
+            is_weak = type(request) is Query and level is not ReadLevel.LINEARIZABLE
+            least = (self._seen if level is SESSION else 0) if is_weak else self._model.floor
+            done = partial(self._on_done, request, least, self.world.now, incarnation)
+            self.busy += 1
+            self.world.log_event("begin", f"client {self.id}", request)
+            if type(request) is Query:
+                self.core.read(request, level, deadline, done)  # type: ignore[arg-type]
+            else:
+                self.core.submit(request, deadline, done)
+            if not self._is_attached:
+                break
+        return self.end_turn()
+
+    def _draw(self) -> Any:
+        random = self.random
+        [kind] = random.choices([*WEIGHTS], [*WEIGHTS.values()])
+        if not self._is_attached:
+            return install_of(0)
+        if kind == "upgrade":
+            return install_of(min(self._model.version + random.randint(1, 2), MAX_VERSION))
+        if kind in ("deposit", "draw"):
+            self._calls += 1
+            arguments = f"{-self.id}.{self._calls}", random.randrange(3), random.randint(-1, 9)
+            return Call(kind, encode_arguments(kind, arguments))
+        return {"query": SUMMARY, "put": Put(b"k", b"v"), "checkpoint": Checkpoint(-1)}[kind]
+
+    def _draw_level(self) -> Any:
+        if self.scenario.levels and self.random.random() < self.scenario.levels.session_share:
+            return SESSION
+        is_stale = self.random.random() < self.scenario.stale_share
+        return ReadLevel.STALE if is_stale else ReadLevel.LINEARIZABLE
+
+    def _on_done(self, request: Any, least: int, began: float, incarnation: int, told: Any) -> None:
+        if incarnation != self.incarnation or not self.running:
+            return
+        self.busy -= 1
+        self.world.log_event("end", f"client {self.id}", request, "->", told)
+        result: Any = told.result if isinstance(told, StaleResult) else told
+        is_outcome = type(result) is CallOutcome
+        self._counts[f"result {result.status.name if is_outcome else type(result).__name__}"] += 1
+        if isinstance(result, errors.NotApplied) and type(request) is Call:
+            self._model.on_denied(request)
+        elif not isinstance(result, errors.NotApplied | errors.OutcomeUnknown):
+            if not (is_outcome or type(result) is PutDone):
+                raise Violation("client-answers", f"{request} ended with {result!r}")
+            self._is_attached |= type(request) is Install
+            if type(request) is Call:
+                self.last_write_began = max(self.last_write_began, began)
+            if type(request) in (Call, Query) and result.status is not Status.BUSY:
+                self._check(request, result, least)
+        if not self.busy:
+            self._schedule_next()
+
+    def _check(self, request: Call | Query, outcome: CallOutcome, least: int) -> None:
+        if outcome.id < least:
+            raise Violation(
+                "linearizability", f"{request} saw call {outcome.id}, but had to include {least}"
+            )
+        if isinstance(request, Call):
+            self._model.on_result(request, outcome)
+        elif outcome.status is not Status.NO_METHOD or outcome.id:  # a stale copy may not exist yet
+            self._model.on_summary(outcome)
+        if least or isinstance(request, Call):  # a stale query is not part of the session
+            self._seen = max(self._seen, outcome.id)
+        self._model.floor = max(self._model.floor, outcome.id)

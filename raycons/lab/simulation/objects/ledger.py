@@ -1,0 +1,50 @@
+"""The simulated user's program. `model.load_ledger` runs this file once for each version."""
+
+from typing import Any
+from zlib import crc32
+
+from raycons.runtime.objects.calls import current_call, query
+
+VERSION = 0
+
+
+class Ledger:
+    """It has what a careless snapshot loses: shared parts, a cycle and a class attribute."""
+
+    calls = 0
+
+    def __init__(self) -> None:
+        self.balances = [0, 0, 0]
+        self.links: list[Any] = [self, self.balances]
+        self.notes: set[int] = set()
+        self.checksum = 0  # of all calls, in their order
+
+    def deposit(self, token: str, account: int, amount: int) -> list[int]:
+        """Its effect depends on the version, and it changes the object before it raises."""
+        self._record(token)
+        if amount < 0:
+            raise ValueError(token)
+        self.links[1][account] += amount + VERSION
+        return self.balances
+
+    def draw(self, token: str, count: int, _: int) -> tuple[int, float, int]:
+        """Use time and chance, and let the object grow or shrink."""
+        call = current_call()
+        self.notes = {call.random.getrandbits(30) for _ in range(20 * count)}
+        self._record(token, call.time)
+        return call.index, call.time, sum(self.notes)
+
+    def _record(self, *parts: object) -> None:
+        type(self).calls += 1
+        self.checksum = crc32(repr(parts).encode(), self.checksum)
+
+    @query
+    def summary(self) -> tuple[int, ...]:
+        """The whole state."""
+        is_linked = self.links[0] is self
+        return VERSION, self.calls, self.checksum, is_linked, sum(self.notes), *self.balances
+
+    def __upgrade__(self, old_version: int) -> None:
+        self.checksum ^= old_version + current_call().index
+        if VERSION % 3 == 2:
+            raise ValueError("this upgrade fails halfway")

@@ -1,0 +1,152 @@
+"""One plain instance of the class, which is never pickled, and the checks against it.
+
+    equal-objects     each copy equals the instance, after each call and after each restore
+    object-answers    members and clients get the instance's results
+    no-false-alarm    members neither report a divergence nor fail to take a snapshot
+
+The first member to apply a call also runs it on the instance. The clients' invariants have the same
+names as for keys.
+"""
+
+from __future__ import annotations
+
+import copy
+import inspect
+import pickle
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Callable
+from functools import cache, partial
+from types import CodeType
+from typing import Any
+
+from msgspec.structs import replace
+
+from raycons.lab.simulation.objects import ledger
+from raycons.lab.simulation.world import Violation
+from raycons.runtime.objects.calls import CallContext
+from raycons.runtime.objects.definition import installation
+from raycons.runtime.objects.machine import ObjectMachine
+from raycons.runtime.state_machines.journal import Record
+from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
+from raycons.runtime.state_machines.kv.objects import Call, CallOutcome, Install, Status
+
+SEED = 7  # of the calls' random numbers
+RAISED = "raised"
+
+
+@cache
+def _code() -> CodeType:
+    # Code and tracebacks are in the messages, whose sizes must not depend on this file's path.
+    return compile(inspect.getsource(ledger), "<ledger>", "exec", dont_inherit=True, optimize=2)
+
+
+def load_ledger(version: int) -> Any:
+    """A new class, which members cannot import."""
+    names: dict[str, Any] = {"__name__": "simulated_program"}
+    exec(_code(), names)
+    names["VERSION"] = version
+    return names["Ledger"]
+
+
+@cache
+def install_of(version: int) -> Install:
+    """The operation that installs this version."""
+    install = installation(load_ledger(version), version, SEED)
+    return replace(install, info=replace(install.info, file=""))
+
+
+class ObjectModel:
+    """The instance, and its result and summary after each operation. Methods raise Violation."""
+
+    def __init__(self, counts: Counter[str]) -> None:
+        self.version = -1
+        self.floor = 0  # the highest id of a call that a client has seen
+        self.summaries: dict[int, tuple[int, ...]] = {}  # by id
+        self._counts = counts
+        self._object: Any = None
+        self._last_id = 0
+        self._ids = [0]  # of the operations that have changed the object, or could have
+        self._results: dict[int, Any] = {}
+        self._applied: dict[Call, int] = {}
+        self._denied: set[Call] = set()
+
+    # --- members ----------------------------------------------------------------------------------
+
+    def on_record(self, who: str, record: Record, outcomes: list[CallOutcome]) -> None:
+        """A member has applied a record from the log."""
+        for id, operation in enumerate(record.operations, record.id):
+            if id > self._last_id:
+                self._last_id = id
+                with CallContext(id, record.time_us, SEED):
+                    if isinstance(operation, Call):
+                        self._call(id, operation)
+                    elif isinstance(operation, Install) and operation.info.version > self.version:
+                        self._run(id, partial(self._install, operation.info.version))
+            if id in self._results:
+                self._compare(who, self._results[id], outcomes[id - record.id])
+
+    def _call(self, id: int, call: Call) -> None:
+        if call in self._applied:
+            raise Violation("exactly-once", f"{call} ran as {self._applied[call]} and as {id}")
+        if call in self._denied:
+            raise Violation("errors-are-true", f"{call} ran, but its client was told otherwise")
+        self._applied[call] = id
+        self._run(id, partial(getattr(self._object, call.method), *pickle.loads(call.arguments)))
+
+    def _run(self, id: int, method: Callable[[], Any]) -> None:
+        try:
+            self._results[id] = copy.copy(method())
+        except ValueError:
+            self._results[id] = RAISED
+            self._counts["calls that raised"] += 1
+        self.summaries[id] = self._object.summary()
+        self._ids.append(id)
+
+    def _install(self, version: int) -> None:
+        kind = load_ledger(version)
+        new = kind() if self._object is None else copy.deepcopy(self._object)
+        if self._object is not None:
+            kind.calls, new.__class__ = new.calls, kind
+            self._counts["upgrades tried"] += 1
+            new.__upgrade__(self.version)
+            self._counts["upgrades done"] += 1
+        self._object, self.version = new, version
+
+    def check_copy(self, who: str, machine: ObjectMachine, index: int) -> None:
+        """A member's copy must include exactly the entries up to `index`."""
+        id = self._ids[bisect_left(self._ids, (index + 1) * MAX_PER_STEP) - 1]
+        held = None if machine.instance is None else machine.instance.value.summary()
+        if held != self.summaries.get(id):
+            raise Violation(
+                "equal-objects",
+                f"after entry {index}, {who} has {held}, not {self.summaries.get(id)}",
+            )
+        found = machine.comparison.found
+        if found.fields or found.methods or machine.snapshots.problem:
+            raise Violation("no-false-alarm", f"{who} reports {machine.snapshots.problem or found}")
+
+    # --- clients ----------------------------------------------------------------------------------
+
+    def on_denied(self, call: Call) -> None:
+        """A client was told that its call had no effect."""
+        if call in self._applied:
+            raise Violation("errors-are-true", f"{call} ran, but its client was told otherwise")
+        self._denied.add(call)
+
+    def on_result(self, call: Call, outcome: CallOutcome) -> None:
+        """A client has got the outcome of its call."""
+        if self._applied.get(call) != outcome.id:
+            raise Violation("durability", f"{call} was acknowledged, but is not call {outcome.id}")
+        self._compare("a client", self._results[outcome.id], outcome)
+
+    def on_summary(self, outcome: CallOutcome) -> None:
+        """A client has got the outcome of a query."""
+        self._compare("a query", self.summaries.get(outcome.id), outcome)
+
+    def _compare(self, who: str, expected: Any, outcome: CallOutcome) -> None:
+        got: Any = RAISED if outcome.status is Status.RAISED else outcome.status
+        if outcome.status is Status.RETURNED:
+            got = pickle.loads(outcome.value) if outcome.value else None
+        if got != expected:
+            raise Violation("object-answers", f"at {outcome.id}, {who} got {got}, not {expected}")
