@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 import time
 from dataclasses import dataclass
@@ -67,6 +68,11 @@ class Stamping(Bank):
     def _after_deposit(self) -> None:
         if self.calls == LATE:
             self.stamp = time.perf_counter_ns()
+
+
+class Local(Bank):
+    def _after_deposit(self) -> None:
+        self.pid = os.getpid()
 
 
 class Timing(Bank):

@@ -12,6 +12,7 @@ import pytest
 import raycons
 from raycons.lab import Experiment, Raft
 
+from . import classes
 from .test_saved import assert_same
 from .variants import CommitsAlone
 
@@ -43,6 +44,23 @@ class Backends:
         serve(x)
         assert x.operations().ok.all()
         assert x.check()
+
+    @pytest.mark.parametrize(
+        "cluster",
+        [{}, pytest.param({"protocol": "multipaxos", "roles": "2,1,2"}, marks=pytest.mark.long)],
+    )
+    def test_a_class_is_checked_across_a_restart(self, start: Start, cluster: Any) -> None:
+        x = start(state_machine=classes.Tidy, calls=classes.calls, clients=2, **cluster)
+        victim = x.replicas[0]
+        x.kill(victim)
+        serve(x)
+        x.restart(victim)
+        serve(x)
+        assert x.check(), x.check()
+        x.close()
+        assert x.check(), x.check()
+        assert not x.check().remarks
+        assert pickle.loads(pickle.dumps(x)).check() == x.check()
 
     @pytest.mark.quick
     def test_a_killed_leader_is_replaced_and_the_results_outlive_the_run(
@@ -201,6 +219,15 @@ class TestOnRay(Backends):
         x.kill(until(x, lambda: x.leader))
         assert serve(x) >= 1000
         assert x.check()
+
+    def test_a_copy_that_depends_on_its_process_is_named(self, start: Start) -> None:
+        draws = [("deposit", "ann", 1)]
+        x = start(state_machine=classes.Local, calls=lambda _: draws[0], replicas=1)
+        assert x.check().invariant == "equal copies"
+        assert "the copy on m1 differs from a plain Local in Local.pid" in x.check().explanation
+        draws[0] = ("withdraw", "ann", 1)
+        with pytest.raises(raycons.BadArgument, match="Local has no method 'withdraw'"):
+            until(x, lambda: False)
 
     def test_a_forgotten_experiment_is_pointed_out(self, start: Start) -> None:
         first = start(replicas=1)

@@ -3,15 +3,23 @@
 from __future__ import annotations
 
 import pickle
+import threading
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raycons import lab
-from raycons.lab import Experiment
-from tests.lab.experiments import classes
-from tests.lab.experiments.classes import Bank, calls
+from raycons.errors import BadArgument
+from raycons.lab import Experiment, Node
+from raycons.lab.experiments.objects.reports import ObjectReports
+from raycons.lab.simulation.mutants import find
+from raycons.lab.simulation.mutants.patch import Patch
+from raycons.runtime.objects.instance import Instance
+
+from . import classes
+from .classes import Bank, calls
+from .variants import CommitsAlone
 
 pytestmark = pytest.mark.slow
 
@@ -57,3 +65,157 @@ def test_a_mistake_in_the_class_is_named(kind: type, invariant: str, words: str)
     verdict = x.check()
     assert verdict.invariant == invariant
     assert words in verdict.explanation
+
+
+def test_the_first_call_that_differs_is_named_although_comparisons_are_rare() -> None:
+    drawn: list[int] = []
+
+    def numbered(_: object) -> tuple[str, str, int]:
+        drawn.append(len(drawn) + 1)
+        return "deposit", "ann", drawn[-1]
+
+    with experiment(classes.Stamping, calls=numbered, clients=1, rtt_ms=2) as x:
+        x.run(1.5)
+    assert len(drawn) > 2 * classes.LATE
+    assert x.check().explanation.startswith(f"deposit('ann', {classes.LATE}) by client 0 at 0.")
+
+
+def test_a_call_that_changes_a_field_and_then_raises_gets_a_remark() -> None:
+    with experiment(classes.Hasty) as x:
+        x.run(0.2)
+    [remark] = x.check().remarks
+    assert x.check()
+    assert "changed Hasty.calls and then raised ValueError('a deposit is positive')" in remark
+
+
+def test_a_result_that_cannot_be_pickled_gets_a_remark() -> None:
+    class Keys:
+        def make(self) -> object:
+            return threading.Lock()
+
+    with experiment(Keys(), calls=lambda _: "make") as x:
+        x.run(0.1)
+    [remark] = x.check().remarks
+    assert "Keys.make has run, but its result cannot be pickled" in remark
+    assert set(x.operations().raised) == {"ResultGone"}
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"client_timeout": 0.1},
+        {"protocol": "multipaxos", "rate": 100, "connections": 1},
+        {"protocol": "multipaxos", "roles": "2,3,2,1", "clients": ["m8", "m7"]},
+    ],
+)
+def test_every_step_keeps_a_subtle_class_correct(options: dict[str, Any]) -> None:
+    x = experiment(classes.Tidy, **{"rtt_ms": 20} | options)
+    x.run(1.1)  # for a snapshot
+    x.slow_disk(x.members, ms=150)  # clients give up on calls that are applied later
+    x.run(0.4)
+    x.heal()
+    x.kill(members := x.members)
+    x.restart(members)
+    x.run(1)
+    if "roles" not in options:
+        x.remove(x.add())
+        x.transfer(x.followers[0])
+    x.pause(leader := x.leader)
+    x.run(1)
+    x.resume(leader)
+    x.run(0.5)
+    assert x.check(), x.check()
+    assert not x.check().remarks
+    assert x.operations().tail(5).ok.all()
+    assert ("OutcomeUnknown" in set(x.operations().error)) == ("client_timeout" in options)
+    assert classes.Tidy.seen == []
+
+
+def test_a_stale_query_contradicts_real_time() -> None:
+    with experiment(read_level="stale", clients=["m1", "m2", "m3"]) as x:
+        x.run(0.3)
+    assert x.check().invariant == "linearizability"
+    assert "had returned, but saw an earlier state" in x.check().explanation
+
+
+def test_a_wrong_answer_of_a_member_is_found() -> None:
+    with Patch() as patch:
+        patch.edit(
+            Instance.query,
+            "status, value, text = ending",
+            "status, value, text = ending[0], pickle.dumps(-1), ''",
+        )
+        with experiment() as x:
+            x.run(0.1)
+    assert "returned -1, but on a plain Bank with the same calls" in x.check().explanation
+
+
+def test_a_member_that_restores_a_wrong_copy_is_named() -> None:
+    with find("calls-replayed-over-the-snapshot").applied(), experiment(rtt_ms=40) as x:
+        x.run(2.5)  # until a snapshot is on the disk
+        x.kill(follower := x.followers[0])
+        x.restart(follower)
+        x.run(0.2)
+    assert x.check().invariant == "equal copies"
+    assert f"the copy on {follower} differs from a plain Bank in Bank.balances" in repr(x.check())
+
+
+def test_a_call_that_is_applied_twice_is_named() -> None:
+    with find("retries-done-again").applied(), experiment() as x:
+        x.slow_disk(x.members, ms=1500)
+        x.run(4)
+        x.heal()
+        x.run(1)
+    assert x.check().invariant == "exactly once"
+
+
+def test_a_broken_protocol_is_blamed_before_the_class() -> None:
+    with experiment(protocol=CommitsAlone) as x:
+        x.partition(leader := x.leader)
+        x.run(0.05)
+        x.kill(leader)
+        x.run(0.5)
+    assert x.check().invariant == "leader completeness"
+    assert not x.check().linearizable
+
+
+def test_calls_after_an_unreported_one_are_not_blamed(monkeypatch: pytest.MonkeyPatch) -> None:
+    with experiment(client_timeout=0.1) as x:
+        x.slow_disk(x.members, ms=150)
+        x.run(0.4)
+        x.heal()
+        x.run(0.3)
+    monkeypatch.setattr(ObjectReports, "add", lambda *_: None)
+    assert x.check()
+    assert "calls were not checked" in x.check().remarks[0]
+
+
+def test_a_check_that_takes_too_long_says_so() -> None:
+    with experiment() as x, pytest.raises(TimeoutError, match="raise timeout="):
+        x.check(timeout=1e-9)
+
+
+class Quiet(Node):
+    pass
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ({"protocol": "caspaxos"}, "state_machine needs a log"),
+        ({"protocol": Quiet}, "but Quiet is a Node"),
+        ({"kind": None}, "pass it together with state_machine="),
+        ({"kind": dict}, "expected your own class"),
+        ({"calls": None}, "needs a function that draws a call"),
+        ({"clients": 0}, "at least one client"),
+        ({"keys": 2}, "keys= does not apply"),
+        ({"read_share": 0.5}, "read_share= does not apply"),
+        ({"calls": lambda _: None}, "calls returned None: expected the name of a method"),
+        ({"calls": lambda _: "withdraw"}, "no method 'withdraw'; its methods are balance, deposit"),
+        ({"calls": lambda _: ("deposit", threading.Lock())}, "cannot be pickled"),
+        ({"calls": lambda _: ("deposit", bytes(2**20))}, "but the limit is"),
+    ],
+)
+def test_bad_arguments_are_refused(options: dict[str, Any], words: str) -> None:
+    with pytest.raises(BadArgument, match=words):
+        experiment(**options)
