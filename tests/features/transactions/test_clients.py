@@ -78,6 +78,7 @@ def engine(bank: Bank, opened: ExitStack, driver: str) -> sqlalchemy.Engine:
 def of_django(bank: Bank, opened: ExitStack) -> Any:
     if not django.conf.settings.configured:
         django.conf.settings.configure()
+        django.setup()
     place = {"NAME": "postgres", "USER": "postgres", "HOST": str(bank.servers[0].folder)}
     made: Any = ConnectionHandler(
         {"default": {"ENGINE": "django.db.backends.postgresql", **place}}

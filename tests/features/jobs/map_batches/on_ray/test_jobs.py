@@ -45,6 +45,7 @@ class Embedder:
         return {"id": batch["id"], "vector": vectors, "image": vectors.reshape(-1, 2, 2)}
 
 
+@pytest.mark.filterwarnings("ignore::DeprecationWarning:ray.data.context")  # about its own defaults
 def test_each_reader_finds_each_row_once(cluster: Cluster, tmp_path: Path) -> None:
     write_ids(tmp_path / "in/day=1/a.parquet", range(5000))
     write_ids(tmp_path / "in/day=2/a.parquet", range(5000, 5010))

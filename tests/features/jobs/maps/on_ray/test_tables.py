@@ -39,6 +39,7 @@ def run(*arguments: Any, code: int = 0) -> Any:
     return json.loads(done.stdout)
 
 
+@pytest.mark.filterwarnings("ignore:the CSV export adds an apostrophe")
 def test_a_table_waits_for_the_last_unit(cluster: Cluster, tmp_path: Path) -> None:
     @dataclass
     class Answer:
