@@ -359,6 +359,8 @@ def test_a_slow_snapshot_is_taken_less_often_and_calls_wait_only_for_its_pickle(
     assert not SlowHost.work
     group.idle(11)
     assert SlowHost.work
+    group.restart(0)  # the snapshot was stored together with a later call
+    assert group.query("balance", "ann") == 1
 
 
 def test_a_log_becomes_a_state_without_running_any_code() -> None:
