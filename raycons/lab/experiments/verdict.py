@@ -25,7 +25,7 @@ class Verdict:
     explanation: str
     """What happened, in plain words."""
     remarks: tuple[str, ...] = ()
-    """What looks wrong with a `Node` or a `Scenario`, but does not change the verdict."""
+    """What looks wrong with your class or `Scenario`, but does not change the verdict."""
 
     def __bool__(self) -> bool:
         return self.invariant is None

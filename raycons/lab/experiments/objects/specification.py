@@ -106,7 +106,8 @@ class Specification:
             raise Finding(
                 "linearizability",
                 f"{self._describe(call)} {self._text(call.outcome)}, but on a plain {self._name} "
-                f"with the same calls before, it {self._text(expected)}.",
+                f"with the same calls before, it {self._text(expected)}. Unless the protocol is at "
+                "fault, the method depends on its process, as the order of a set of strings does.",
             )
 
     def _examines(self, call: MethodCall, raised: CallOutcome) -> bool:

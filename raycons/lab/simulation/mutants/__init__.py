@@ -15,7 +15,7 @@ reads, leases, levels                                   reads
 multipaxos, registers                                   MultiPaxos and CASPaxos
 synod                                                   single-decree Paxos, for the explorer
 storage, identity, sessions                             members and clients
-coordination, transactions, archive                     features
+coordination, transactions, archive, objects            features
 
 The product has no switches for bugs: a planted mutant changes the shipped code in this process
 only.
