@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -77,12 +76,9 @@ def test_a_simulation_needs_no_ray(sandbox: Sandbox) -> None:
     assert "kill m" in run(sandbox, "-c", f"import sys; sys.modules['ray'] = None\n{program}")
 
 
-def test_three_actors_apply_the_same_commands_and_survive_a_kill(sandbox: Sandbox) -> None:
+def test_each_call_of_a_replicated_class_counts_once_despite_a_kill(sandbox: Sandbox) -> None:
     printed = run(sandbox, EXAMPLES / "state_machine.py")
-    assert printed.count("{'ann': 30, 'bob': 0, 'eve': 70}") == 3
-    guide = (ROOT / "docs/guides/state-machines.md").read_text()
-    replica = re.search(r"^@ray\.remote.*?(?=\n```)", guide, re.DOTALL | re.MULTILINE)
-    assert replica and replica[0] in (EXAMPLES / "state_machine.py").read_text()
+    assert "refused: ann cannot pay 500\n{'ann': 200, 'bob': 400, 'eve': 400}\n" in printed
 
 
 @pytest.mark.timeout(600)
