@@ -43,6 +43,8 @@ MAX_TEXT = 8000  # characters of a traceback
 HOST_FAULTS = (MemoryError, ImportError, PythonMismatch)
 
 _Ending = tuple[Status, bytes, str]  # as in `CallOutcome`
+_RETURNED = Status.RETURNED  # looking up a member of an enum takes as long as a small method
+_NONE = pickle.dumps(None, PROTOCOL)
 
 
 class Image(msgspec.Struct, frozen=True, array_like=True):
@@ -176,7 +178,9 @@ class Instance:
             if results is not None:  # its message may contain an address
                 results[name] = crc32(type(error).__name__.encode(), results.get(name, 0))
             return self._raised(error, table)
-        if type(result) in ATOMS:
+        if result is None:
+            digested = data = _NONE
+        elif type(result) in ATOMS:
             digested = data = pickle.dumps(result, PROTOCOL)
         else:
             try:
@@ -191,7 +195,7 @@ class Instance:
             results[name] = crc32(digested, results.get(name, 0))
         if len(data) > MAX_RESULT_BYTES:
             return self._lost(name, f"result has {len(data):,} bytes, over {MAX_RESULT_BYTES:,}")
-        return Status.RETURNED, data, ""
+        return _RETURNED, data, ""
 
     def _lost(self, name: str, why: str) -> _Ending:
         text = f"{self.info.name}.{name} has run, but its {why}"

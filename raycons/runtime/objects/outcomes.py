@@ -54,10 +54,12 @@ def _in_stack(key: str) -> type | None:
 
 def encode_arguments(method: str, arguments: Any, known: Container[str] = ()) -> bytes:
     """A call's tuple or dict of arguments, for members that have the `known` classes."""
-    with contextlib.suppress(Exception):  # cloudpickle can do more
+    try:  # `contextlib.suppress` would take longer than the pickling
         data = pickle.dumps(arguments, PROTOCOL)
         if GLOBAL not in data:
             return data
+    except Exception:  # noqa: BLE001  cloudpickle can do more
+        pass
     try:
         return dumps_for_members(arguments, known)
     except Exception as error:
