@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import msgspec
+
+from benchmarks.studies.state_machine import Row
 from raycons.lab.bench.availability.partition import CapReport
 from raycons.lab.bench.databases.transfers import TransferReport
 from raycons.lab.bench.files.measuring import FilesReport
@@ -27,6 +30,15 @@ def maps(bench: Bench) -> Rows:
         growth = f"{median(it.program_growth_mib)} and {median(it.coordinator_growth_mib)}"
         storing = median(it.read_back_s), median(it.units_per_key)
         yield units, median(it.units_per_second), ranged(it.ratio), *storing, growth
+
+
+def state_machine(bench: Bench) -> Rows:
+    """A replicated class."""
+    yield "measure", "replicated class", "compared with", "its result", "ratio"
+    for line in bench(str, "benchmarks.studies.state_machine").splitlines():
+        if line.startswith("{"):  # Ray may print, too
+            it = msgspec.json.decode(line, type=Row)
+            yield it.measure, ranged(it.ours), it.baseline, ranged(it.theirs), ranged(it.ratio)
 
 
 def actors(bench: Bench) -> Rows:

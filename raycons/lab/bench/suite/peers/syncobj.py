@@ -16,7 +16,7 @@ from typing import Any
 from raycons.errors import ClusterError
 from raycons.lab.bench.suite.peers.contract import Client, Peer
 from raycons.lab.bench.suite.peers.installed import library_version
-from raycons.lab.bench.suite.peers.processes import ProcessGroup, free_ports
+from raycons.lab.bench.suite.peers.processes import LOOPBACK, ProcessGroup, free_ports
 from raycons.lab.bench.suite.peers.threads import ThreadsafeFutures
 from raycons.runtime.system.python import PYTHON, with_path
 
@@ -29,8 +29,10 @@ UNBATCHED_SETTINGS = {"appendEntriesUseBatch": False}
 BATCHED_SETTINGS = {"appendEntriesPeriod": 0.002, "autoTickPeriod": 0.001}
 FEW_CLIENTS = 16
 
+Settings = dict[str, Any]
 
-def settings(clients: int, *, tuned: bool) -> dict[str, Any]:
+
+def settings(clients: int, *, tuned: bool) -> Settings:
     """The settings that differ from the defaults.
 
     >>> settings(64, tuned=False), settings(1, tuned=True)
@@ -42,42 +44,63 @@ def settings(clients: int, *, tuned: bool) -> dict[str, Any]:
 
 
 @contextlib.asynccontextmanager
-async def _serve(
-    processes: ProcessGroup, clients: int, *, journal: bool, tuned: bool
-) -> AsyncIterator[Client]:
-    """Start two followers in other processes, and the leader in this one."""
+async def replicas(
+    processes: ProcessGroup, own: Settings, others: Settings, *, journal: bool
+) -> AsyncIterator[tuple[Any, dict[str, str]]]:
+    """Start one replica in this process and two in others, each with its settings.
+
+    Yields this process's `Table`, and the names of the other processes by their addresses.
+    """
     library_version("pysyncobj")
     from raycons.lab.bench.suite.peers.syncobj_replica import replica
 
-    def own(name: str) -> dict[str, Any]:
+    def completed(name: str, chosen: Settings) -> Settings:
         files = {
             "journalFile": str(processes.folder / f"{name}.journal"),
             "fullDumpFile": str(processes.folder / f"{name}.dump"),
             "useFork": False,  # forking is unsafe with the threads of other libraries
         }
-        return STARTUP_SETTINGS | settings(clients, tuned=tuned) | (files if journal else {})
+        return STARTUP_SETTINGS | chosen | (files if journal else {})
 
     ports = free_ports(1 + len(REPLICAS))
+    names = {}
     for name, port in zip(REPLICAS, ports[1:], strict=True):
-        others = [str(one) for one in ports if one != port]
+        peers = [str(one) for one in ports if one != port]
         processes.start(
             name,
-            (*PYTHON, "-m", MODULE, json.dumps(own(name)), str(port), *others),
+            (*PYTHON, "-m", MODULE, json.dumps(completed(name, others)), str(port), *peers),
             with_path({}),
         )
-    table = replica(ports[0], ports[1:], own("leader"))
-
-    async def leads() -> bool | None:
-        return bool(table._isLeader()) or None
-
+        names[f"{LOOPBACK}:{port}"] = name
+    table = replica(ports[0], ports[1:], completed("leader", own))
     try:
-        await processes.wait_until_ready(leads)
-        yield _client(table)
+        yield table, names
     finally:
         await asyncio.to_thread(table.destroy_synchronous)
 
 
-def _client(table: Any) -> Client:
+async def wait_until_leads(processes: ProcessGroup, table: Any) -> None:
+    """Wait until this process's replica is the leader."""
+
+    async def leads() -> bool | None:
+        return bool(table._isLeader()) or None
+
+    await processes.wait_until_ready(leads)
+
+
+@contextlib.asynccontextmanager
+async def _serve(
+    processes: ProcessGroup, clients: int, *, journal: bool, tuned: bool
+) -> AsyncIterator[Client]:
+    """Start two followers in other processes, and the leader in this one."""
+    chosen = settings(clients, tuned=tuned)
+    async with replicas(processes, chosen, chosen, journal=journal) as (table, _):
+        await wait_until_leads(processes, table)
+        yield client_of(table)
+
+
+def client_of(table: Any) -> Client:
+    """Call this process's replica from the event loop."""
     answers = ThreadsafeFutures()
 
     def asked(command: Callable[..., None], *arguments: bytes) -> asyncio.Future[Any]:

@@ -51,7 +51,7 @@ def replica(port: int, others: Sequence[int], settings: Mapping[str, Any]) -> Ta
 def main() -> None:
     """Serve until the process ends."""
     settings, port, *others = map(json.loads, sys.argv[1:])
-    replica(port, others, settings | FOLLOWER_TIMEOUTS)
+    replica(port, others, FOLLOWER_TIMEOUTS | settings)
     threading.Event().wait()
 
 
