@@ -42,6 +42,7 @@ BackendName = Literal["simulated", "ray"]
 SLICE_S = {"simulated": 0.02, "ray": 0.1}  # an interrupt takes effect after this much time
 DRAIN_S = 5.0  # as in the suite, operations that are in flight after this time are unanswered
 SETTLE_HEARTBEATS = 2  # the least time under load before a fault
+TAKEOVER_S = 5.0  # how long the others get to replace a leader that serves despite a partition
 CHECK_S = 60.0  # after this time, a history counts as unchecked
 
 
@@ -159,7 +160,11 @@ class MeasuredExperiment(Experiment):
             {"kill": self.kill, "pause": self.pause, "partition": self.partition}[fault](victim)
             fault_s = self._faults[-1].start_s  # on Ray, the victim first reports its events
         served_s = await self._acknowledged_s(self._write("next"), "after")
-        return Trial(served_s - fault_s, self._phases(fault_s, served_s), is_restless)
+        trial = Trial(served_s - fault_s, self._phases(fault_s, served_s), is_restless)
+        if fault == "partition" and self._has_leader and self.leader in (None, victim):
+            # The victim has answered by itself. Only its successor can show that this was wrong.
+            await self._pass(TAKEOVER_S, lambda: self.leader not in (None, victim))
+        return trial
 
     async def audit(self) -> None:
         """Make sure that the history can show a violation. Here, each write is a swap that does."""

@@ -17,7 +17,7 @@ from raycons.lab.report.labeling import labeled
 from raycons.lab.report.loading import read
 from raycons.lab.report.page import notebook_view
 from raycons.lab.report.rows import Row, case_columns, rate_columns, round_rows
-from raycons.lab.report.sections import failures_table
+from raycons.lab.report.sections import failures_table, outcome_details
 from raycons.lab.report.violations import violations
 from raycons.lab.report.writing import Report, write
 
@@ -43,7 +43,8 @@ class Results:
     @property
     def failures(self) -> list[str]:
         """Explanations of why cases could not be measured."""
-        return failures_table(labeled(self._reading).results)
+        results = labeled(self._reading).results
+        return failures_table(results) + outcome_details([it for it in results if not it.absent])
 
     def to_pandas(self) -> Any:
         """Return a DataFrame with one row per combination and round.

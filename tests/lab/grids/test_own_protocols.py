@@ -12,7 +12,7 @@ import pytest
 
 from raycons.cli import main
 from raycons.errors import BadArgument
-from raycons.lab import Results, load, sweep
+from raycons.lab import Raft, Results, load, sweep
 from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.grids.files import read_grid
 from raycons.lab.grids.planning import plan_grid
@@ -71,6 +71,25 @@ def test_a_write_that_the_failover_loses_is_found(tmp_path: Path) -> None:
     assert rounds.linearizable.tolist() == [True, False, False]
     # The writes that m2 has forwarded to the dead leader do not hold up the measurement.
     assert 200 < rounds.failover_ms[1] < 300
+
+
+class AnswersAlone(LosesWrites):
+    """Clients stay with m1, which needs nobody else."""
+
+    def on_request(self, request: Any) -> None:
+        Primary.on_request(self, request)
+
+
+class CommitsAlone(Raft):
+    def is_commit_quorum(self, members: Any, voters: Any) -> bool:
+        return len(members) >= 1
+
+
+@pytest.mark.parametrize("protocol", [AnswersAlone, CommitsAlone])
+def test_a_leader_that_serves_despite_a_partition_is_found(protocol: Any, tmp_path: Path) -> None:
+    with pytest.warns(UserWarning, match="is not safe"):
+        (row,) = simulated(tmp_path, protocol, fault="partition").to_pandas().itertuples()
+    assert row.failover_ms < 50 and row.violation
 
 
 @pytest.mark.parametrize(

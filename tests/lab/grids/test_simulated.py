@@ -12,6 +12,7 @@ import pytest
 from raycons.cli import main
 from raycons.errors import BadArgument
 from raycons.lab import Raft, Results, load, sweep
+from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.grids.planning import plan_grid
 from tests.lab.report.suites import fill_plan
 
@@ -90,7 +91,11 @@ def test_a_cluster_without_service_never_recovers(tmp_path: Path) -> None:
         def is_election_quorum(self, members: Any, voters: Any) -> bool:
             return bool(members == voters)
 
-    (row,) = simulated(tmp_path, protocol=NeedsAll, fault="kill").to_pandas().itertuples()
+    with pytest.warns(UserWarning, match="NeedsAll.*no write was acknowledged"):
+        results = sweep(NeedsAll, **SMALL, fault="kill", backend="simulated", out=tmp_path)
+    assert len(results.failures) == 1
+    assert not next(ResultStore(tmp_path).results()).absent  # so `bench suite` exits with 1
+    (row,) = results.to_pandas().itertuples()
     assert row.outcome == "never recovered" and "within 60 s after the fault" in row.problem
 
 

@@ -226,8 +226,8 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     problem: str = ""  # why there are no more rounds, and what to do about it
     absent: bool = False  # the measured system is not on this host, which is no failure
     pooled: Mapping[str, float] = {}  # figures over all rounds, such as those of `with_statistics`
-    # Such as `NEVER_RECOVERED`. One such round completes the case: the result is then `absent`
-    # and has no rounds, whose median would hide it. `problem` has the details.
+    # Such as `NEVER_RECOVERED`. One such round completes the case: the result then has no rounds,
+    # whose median would hide it, and that of a `Node` is `absent`. `problem` has the details.
     outcome: str = ""
     violation: Violation | None = None  # the first one in any round
 

@@ -186,6 +186,7 @@ async def run_rounds(
             failed.add(name)
             absent = isinstance(error, NotMeasurable)
             if isinstance(error, NoResult):
+                absent = planned.case.is_node  # in a built-in protocol, it is a failure too
                 violation = held.violation or error.violation
                 result = msgspec.structs.replace(
                     result, rounds=(), outcome=error.outcome, violation=violation
