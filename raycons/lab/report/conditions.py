@@ -10,6 +10,7 @@ from raycons.lab.report.formatting import listed, member_name, with_spread
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.parts import Table
 from raycons.lab.report.searches import THROUGHPUT, is_search
+from raycons.lab.report.violations import protocol_name, violations
 from raycons.util.formatting import format_bytes, format_number
 
 MAX_OTHER_LOAD_PERCENT = 25.0  # Ray and the kernel alone take about 10 % of two cores
@@ -39,10 +40,10 @@ def distortions(reading: LoadedSuite) -> list[str]:
 
 
 def caveats(reading: LoadedSuite) -> list[str]:
-    """Notes on shared cores and on the throughput of a `Node`, for the top of the report."""
+    """Notes on unchecked protocols, shared cores and a `Node`'s throughput, for the top."""
+    notes = [*_unchecked(reading.results)]
     if reading.is_simulated:
-        return []
-    notes = []
+        return notes
     if facts := "; ".join(_shared_cores(reading)):
         notes.append(
             f"{facts[0].upper()}{facts[1:]}, so larger clusters look slower than they would with a"
@@ -51,6 +52,22 @@ def caveats(reading: LoadedSuite) -> list[str]:
     if any(one.case.is_node and one.values(THROUGHPUT) for one in reading.results):
         notes.append(NODE_THROUGHPUT)
     return notes
+
+
+def _unchecked(results: Sequence[Result]) -> Iterator[str]:
+    """Without this note, a user's protocol without a mark would seem to have passed."""
+    broken = violations(results)
+    names = {
+        protocol_name(one.case): None
+        for one in results
+        if one.case.is_node or "variant_code_digest" in one.settings
+        if any(taken.linearizable is None for taken in one.rounds)
+    }
+    if unchecked := [name for name in names if name not in broken]:
+        yield (
+            f"Some rounds of {listed(unchecked, 'and')} were not checked for linearizability."
+            " Run raycons.lab.check before you trust their numbers."
+        )
 
 
 def round_settings(results: Sequence[Result]) -> list[str]:

@@ -11,7 +11,7 @@ from rich.console import Console
 
 from raycons.cli import main
 from raycons.cli.bench.suite_output import render_summary
-from raycons.lab import Figure, load, sweep
+from raycons.lab import Figure, Raft, load, sweep
 from raycons.lab.bench.suite.records import NEVER_RECOVERED, ResultStore, Violation
 from raycons.lab.bench.suite.summary import summarize_suite
 from raycons.lab.grids.planning import plan_grid
@@ -142,6 +142,22 @@ def test_the_settings_of_built_in_protocols_are_not_claimed_for_a_node(tmp_path:
 def test_only_a_throughput_on_ray_has_the_note_on_batching(backend: str, tmp_path: Path) -> None:
     for text in readable(with_chain(tmp_path / "run", backend=backend)):
         assert (NODE_THROUGHPUT in text) == (backend == "ray")
+
+
+@pytest.mark.usefixtures("processes")
+def test_a_protocol_that_was_not_checked_does_not_seem_to_have_passed(tmp_path: Path) -> None:
+    class Mine(Raft):
+        pass
+
+    grid = {"clients": 1, "rtt_ms": 20, "rounds": 1, "seconds": 0.1, "backend": "simulated"}
+    sweep(["raft", Mine, WriteOnly], **grid, out=tmp_path)
+    for text in readable(tmp_path):
+        assert "Some rounds of WriteOnly were not checked" in text
+    records = ResultStore(tmp_path)
+    for result in records.results():  # as on Ray
+        records.save(replace(result, rounds=(replace(result.rounds[0], linearizable=None),)))
+    for text in readable(tmp_path):
+        assert "Some rounds of Mine and WriteOnly were not checked" in text
 
 
 @pytest.mark.usefixtures("processes")
