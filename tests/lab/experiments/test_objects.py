@@ -12,10 +12,13 @@ import pytest
 from raycons import lab
 from raycons.errors import BadArgument
 from raycons.lab import Experiment, Node
-from raycons.lab.experiments.objects.reports import ObjectReports
+from raycons.lab.experiments.calls import MethodCall
+from raycons.lab.experiments.objects.order import Finding, log_order
+from raycons.lab.experiments.objects.reports import AppliedCall, ObjectReports
 from raycons.lab.simulation.mutants import find
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.runtime.objects.instance import Instance
+from raycons.runtime.state_machines.kv.objects import Call
 
 from . import classes
 from .classes import Bank, calls
@@ -219,3 +222,19 @@ class Quiet(Node):
 def test_bad_arguments_are_refused(options: dict[str, Any], words: str) -> None:
     with pytest.raises(BadArgument, match=words):
         experiment(**options)
+
+
+@pytest.mark.parametrize(
+    ("applied", "words"),
+    [
+        ([AppliedCall(1, 0, 0), AppliedCall(1, 0, 1)], "a and b have one place in the log"),
+        ([AppliedCall(1, 0, 2)], "c was applied, although it raised Unavailable"),
+    ],
+)
+def test_reports_that_fit_no_order_are_a_finding(applied: list[AppliedCall], words: str) -> None:
+    made = [MethodCall(0, 0.0, "call", name, request=Call(name, b"")) for name in "abc"]
+    made[2].error, made[2].had_no_effect = "Unavailable", True
+    reports = ObjectReports()
+    reports.applied.update(applied)
+    with pytest.raises(Finding, match=words):
+        log_order(made, reports, lambda call: call.key)
