@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raycons.charts.events import Event
 from raycons.consensus.contract import Term
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.lab.experiments.contract import MemberLog, log_of
-from raycons.lab.experiments.objects.reports import ObjectReports, ReportingMachine
 from raycons.lab.variants.links import Links
 from raycons.lab.variants.runner import ExperimentRunner, MessageCounts
 from raycons.runtime.member.actor import Member
@@ -20,10 +19,10 @@ from raycons.runtime.member.monitoring.trace_recorder import (
     TraceRecorder,
     member_label,
 )
-from raycons.runtime.member.process.user_object import UserObject
 from raycons.runtime.member.spec import MemberSpec
-from raycons.runtime.state_machines.contract import Machine, State
-from raycons.runtime.state_machines.kv.settings import KeyValueSettings
+
+if TYPE_CHECKING:
+    from raycons.lab.experiments.objects.reports import ObjectReports
 
 
 class Observation(NamedTuple):
@@ -41,18 +40,6 @@ class Observation(NamedTuple):
     object_reports: ObjectReports | None = None
 
 
-class _ReportingObject(UserObject):
-    """It has no directory, so it does not blame a call for a kill that was a step."""
-
-    machine: ReportingMachine
-
-    def make_machine(
-        self, state: State, limits: KeyValueSettings, may_delete: Callable[[int], bool]
-    ) -> Machine:
-        self.machine = ReportingMachine(state, limits, may_delete, host=self.host)
-        return self.machine.with_sessions()
-
-
 class MemberUnderTest(Member):
     """Unlike a usual member, it is never restarted by Ray, and exits with its driver."""
 
@@ -63,7 +50,9 @@ class MemberUnderTest(Member):
         super().__init__(spec)
         self._object = None
         if spec.state_machine and spec.duty.applies:
-            self._object = self._member_process.user_object = _ReportingObject(None)
+            from raycons.lab.experiments.objects.member import ReportingObject
+
+            self._object = self._member_process.user_object = ReportingObject(None)
 
     @property
     def _runner(self) -> ExperimentRunner:
