@@ -175,4 +175,5 @@ def test_no_function_is_left_out() -> None:
     assert {"Cluster", "Synod", *named} <= set(raycons.__all__)
     functions = {name for name in raycons.__all__ if inspect.isfunction(getattr(raycons, name))}
     functions -= {"durable", "restart_actor"}  # durable actors are awaited as any Ray actor is
+    functions -= {"query", "current_call"}  # used inside a replicated class
     assert functions == named

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 from click.testing import CliRunner
 
@@ -86,6 +87,7 @@ def test_each_call_takes_effect_once_although_the_leader_is_killed(
         os.kill(status.replicas[max(status.leader, 1) - 1].pid, signal.SIGKILL)
         assert sorted(results) == [*range(1, 401)]
     assert cluster.state_machine(level="session").balance(who="ann") == 400
+    assert cluster.state_machine(max_lag=np.float32(30)).balance("ann") == 400
 
 
 def test_handles_upgrades_and_the_report_of_a_divergence(cluster_factory: ClusterFactory) -> None:

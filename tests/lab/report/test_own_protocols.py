@@ -66,6 +66,7 @@ def terminal(folder: Path) -> str:
     return console.export_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "grid", [{"leader": [1, 2]}, {"replicas": [3, 5, 7], "clients": [1, 2, 3]}]
 )

@@ -91,6 +91,7 @@ def test_the_trace_shows_the_shrunk_scenario(seed: int, tmp_path: Path) -> None:
     assert file.read_text() == document(left) != document(trace_end_of_seed("raft", seed, SECONDS))
 
 
+@pytest.mark.slow
 def test_without_the_option_nothing_is_shrunk(seed: int) -> None:
     arguments = ["--seed", str(seed), "--seconds", str(SECONDS), "--format", "json"]
     told = json.loads(CliRunner().invoke(command, arguments).stdout)

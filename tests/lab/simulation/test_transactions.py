@@ -28,7 +28,7 @@ def test_a_commit_that_slept_for_a_week_is_not_decided_anew() -> None:
 
 
 def test_a_seed_without_members_is_not_drawn() -> None:
-    with pytest.raises(UsageError, match="transactions has none"):
+    with pytest.raises(UsageError, match="cannot draw a run of transactions"):
         command.main(
             ["--protocol", "transactions", "--seed", "1", "--trace", "seed.html"],
             standalone_mode=False,

@@ -106,6 +106,7 @@ ELSEWHERE = {
     "Cluster.map_batches",
     "Cluster.reduce_ticket",
     "Cluster.remade_ticket",
+    "Cluster.state_machine",
 }
 
 
