@@ -14,10 +14,13 @@ from __future__ import annotations
 import contextlib
 import functools
 import io
+import os
 import pickle
 import sys
 import threading
 from collections.abc import Callable, Container, Iterable, Iterator
+from enum import Enum
+from importlib.util import find_spec
 from types import FunctionType, ModuleType
 from typing import Any
 
@@ -143,8 +146,25 @@ def key_of(kind: type) -> str:
 
 def is_program_module(name: str) -> bool:
     """Whether a module is one of the program's own files, and not installed or part of raycons."""
-    file = getattr(sys.modules.get(name), "__file__", None) or ""
-    return file.endswith(".py") and is_user_file(file) and name.partition(".")[0] != "raycons"
+    module = sys.modules.get(name)
+    file, folders = getattr(module, "__file__", None), getattr(module, "__path__", None)
+    return _is_in_program(name, file, folders)
+
+
+def would_import_program(name: str) -> bool:
+    """As `is_program_module`, for a top-level module that may not be imported yet."""
+    if name in sys.modules or (spec := find_spec(name)) is None:
+        return is_program_module(name)
+    return _is_in_program(name, spec.origin, spec.submodule_search_locations)
+
+
+def _is_in_program(name: str, file: str | None, folders: Iterable[str] | None) -> bool:
+    if name.partition(".")[0] == "raycons":
+        return False
+    if file:
+        return file.endswith(".py") and is_user_file(file)
+    # A package without `__init__.py` has only folders.
+    return {is_user_file(each) for each in folders or () if os.path.isdir(each)} == {True}
 
 
 def is_program_class(kind: type) -> bool:
@@ -206,6 +226,8 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         """See pickle.Pickler."""
         if type(part) in self._plain:
             return NotImplemented
+        if type(part) is functools.cached_property:  # before Python 3.12, it has a lock
+            return functools.cached_property, (part.func,), {"attrname": part.attrname}
         if not isinstance(part, _CODE):
             reject_reference(part)
             self._plain.add(type(part))
@@ -221,7 +243,9 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return _cached, (part.__wrapped__, part.cache_parameters())
         with _pickled_by_value(name) if is_own else contextlib.nullcontext():
             if isinstance(part, ModuleType):
-                return self.dispatch_table[ModuleType](part)
+                make, (_, *contents) = self.dispatch_table[ModuleType](part)
+                # As its state, the contents may refer back to the module.
+                return (make, (name, {}), *contents) if contents else (make, (name,))
             return super().reducer_override(part)
 
 
@@ -243,6 +267,12 @@ class _BundlePickler(_Pickler):
         make, (*arguments, _tracking_id, extra), state, _, _, set_state = reduced
         if vars(part).get("__slots__") and isinstance(arguments[3], dict):
             arguments[3] = {**arguments[3], "__slots__": part.__slots__}  # type: ignore[attr-defined]
+        if issubclass(part, Enum):  # cloudpickle keeps only the values of its members
+            members = {
+                each.name: {name: field for name, field in vars(each).items() if name[-1] != "_"}
+                for each in part
+            }
+            set_state, state = _fill_enum, (set_state, state, members)
         key = key_of(part)
         if self._by_key.setdefault(key, part) is not part:
             key += f"#{len(self._found)}"  # as for the base of `class Bank(Bank)`
@@ -300,6 +330,13 @@ def _fill(kind: type, state: tuple[Callable[[type, Any], object], Any]) -> None:
     if kind in _table()._unfilled:
         _table()._unfilled.remove(kind)
         state[0](kind, state[1])
+
+
+def _fill_enum(kind: type[Enum], state: tuple[Any, Any, dict[str, dict[str, Any]]]) -> None:
+    set_state, attributes, members = state
+    set_state(kind, attributes)
+    for name, fields in members.items():
+        vars(kind[name]).update(fields)
 
 
 def _cached(function: Callable[..., Any], parameters: dict[str, Any]) -> Any:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import dis
 import inspect
 import io
 import pickle
+from collections.abc import Iterator
+from types import CodeType
 from typing import Any
 
 from raycons.config import MIB
@@ -15,6 +18,7 @@ from raycons.runtime.objects.classes import (
     bundle_of,
     dumps_for_members,
     is_program_module,
+    would_import_program,
 )
 from raycons.runtime.objects.instance import failing_part
 from raycons.runtime.serialization.class_code import code_digest
@@ -48,6 +52,7 @@ def installation(state_machine: Any, version: object = 0, seed: int = 0) -> Inst
         raise BadArgument(f"{part} cannot be pickled: {error}") from error
     found: list[Any] = []
     code = _checked_code(kinds, found)
+    _check_imports(found)
     _check_size(
         f"the code of {kind.__name__}, with the globals that it uses,", code, MAX_CODE_BYTES
     )
@@ -123,6 +128,37 @@ def _checked_code(kinds: list[type], found: list[Any]) -> bytes:
             f"{_unpicklable_name(found)}: {error}"
         ) from error
     return code
+
+
+def _check_imports(found: list[Any]) -> None:
+    """Refuse a function that imports one of the program's files, which would stop the members."""
+    functions = [
+        (each.__qualname__, code)
+        for each in found
+        if not isinstance(each, type)
+        for code in _with_nested(each.__code__)
+    ]
+    used = {name for _, code in functions for name in code.co_names}
+    for name, code in functions:
+        if "." not in name and name not in used:
+            continue  # such as the `main` of a module that the class uses
+        steps = [each for each in dis.get_instructions(code) if each.opname != "EXTENDED_ARG"]
+        for level, step in zip(steps, steps[2:], strict=False):
+            if step.opname == "IMPORT_NAME" and (
+                level.argval or would_import_program(step.argval.partition(".")[0])
+            ):
+                raise BadArgument(
+                    f"{name} imports {'.' * level.argval}{step.argval} when it runs, but the "
+                    "members don't have your program's files: move the import to the top of the "
+                    "file, so that they get a copy"
+                )
+
+
+def _with_nested(code: CodeType) -> Iterator[CodeType]:
+    yield code
+    for each in code.co_consts:
+        if isinstance(each, CodeType):
+            yield from _with_nested(each)
 
 
 class _WithoutProgram(pickle.Unpickler):
