@@ -231,6 +231,8 @@ class Instance:
             table.succeed(self.table)
             new = Instance(install.info, kind, table, context, self._host)
             unloadable = self._move_to(new)
+            if type(new.value) is not kind:  # the new code has the old class as a base
+                object.__setattr__(new.value, "__class__", kind)
             with context:
                 if hasattr(new.value, "__upgrade__"):
                     new.value.__upgrade__(self.info.version)

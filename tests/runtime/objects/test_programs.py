@@ -123,3 +123,26 @@ def test_other_imports_in_functions_are_allowed(load: Load) -> None:
                     return shop_main.__name__
     """)
     assert Group(shop).call("price") == "shop_main"
+
+
+def test_a_new_version_may_extend_the_class_in_another_module(load: Load) -> None:
+    old = load("""
+        class Shop:
+            def price(self):
+                return 1
+    """)
+    group = Group(old)
+
+    class Shop(old):
+        def __upgrade__(self, version: int) -> None:
+            self.fee = 2
+
+        def price(self) -> int:
+            return super().price() + self.fee
+
+    group.install(Shop, version=1)
+    assert group.call("price") == 3
+    group.snapshot()
+    group.idle()
+    group.restart(0)
+    assert group.call("price") == 3
