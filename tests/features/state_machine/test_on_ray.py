@@ -74,11 +74,18 @@ def run_command(command: Any, cluster: raycons.Cluster, *arguments: object) -> A
     return CliRunner().invoke(command, given, standalone_mode=False)
 
 
-@pytest.mark.quick
+@pytest.mark.parametrize(
+    "settings",
+    [
+        pytest.param({}, id="raft", marks=pytest.mark.quick),
+        pytest.param({"storage": "memory"}, id="memory", marks=pytest.mark.long),
+        pytest.param({"protocol": "multipaxos", "transport": "actor"}, id="multipaxos-actor"),
+    ],
+)
 def test_each_call_takes_effect_once_although_the_leader_is_killed(
-    cluster_factory: ClusterFactory,
+    cluster_factory: ClusterFactory, settings: dict[str, Any]
 ) -> None:
-    cluster = cluster_factory.start(state_machine=Bank, client=PATIENT)
+    cluster = cluster_factory.start(state_machine=Bank, client=PATIENT, **settings)
     bank = cluster.state_machine()
     with ThreadPoolExecutor(4) as pool:
         results = pool.map(bank.deposit, ["ann"] * 400)
