@@ -32,7 +32,7 @@ class ObjectStatus(msgspec.Struct, frozen=True, kw_only=True):
     snapshot_s: float = 0.0  # how long that took, including the comparison
     snapshot_pause_s: float = 0.0  # the part of it in which calls waited
     snapshot_problem: str = ""  # why the last attempt has failed
-    slow_methods: str = ""  # of the last log entry that took over 0.1 s, within ten minutes
+    slow_methods: str = ""  # of the slowest log entry that took over 0.1 s, within ten minutes
     slow_s: float = 0.0  # how long that took
     stopped_at: int = 0  # the id of a call that it does not run; see `raycons skip-call`
     stopped_in: str = ""  # the method of that call

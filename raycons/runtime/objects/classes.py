@@ -26,6 +26,7 @@ from typing import Any
 
 import cloudpickle  # type: ignore[import-untyped]
 
+from raycons.errors import PythonMismatch
 from raycons.runtime.serialization.bytecode import check_pickle_version, with_python_version
 from raycons.runtime.serialization.classes import needs_definition
 from raycons.runtime.serialization.origins import MAIN, is_user_file, module_of
@@ -61,7 +62,13 @@ class ClassTable:
     def add(self, bundle: bytes) -> Any:
         """Add the classes that the table lacks; returns the bundle's list of classes."""
         before = len(self.by_key)
-        check_pickle_version(bundle)
+        try:
+            check_pickle_version(bundle)
+        except PythonMismatch as error:
+            raise PythonMismatch(
+                f"{error}: a cluster with a replicated class needs the Python that created it; "
+                "start it with that Python, and copy its data to a new cluster"
+            ) from None
         kinds = self.loads(bundle)
         if len(self.by_key) > before or not self.bundles:
             self.bundles.append(bundle)

@@ -89,7 +89,7 @@ class ObjectMachine(JournalingMachine):
         self._observer = observer
         self._large = LargeResults()
         self._skipped: set[int] = set()
-        self._slow = "", 0.0, 0.0  # the last slow methods, how long they took, and when they ended
+        self._slow = "", 0.0, 0.0  # the slowest recent methods, their duration, and when they ended
         self._ends_turn = False
         self._notices: dict[str, str] = {}
         self._notices_sum = 0
@@ -210,7 +210,9 @@ class ObjectMachine(JournalingMachine):
         outcomes = self._execute(record, revision)
         if (took_s := self._host.now() - began) > SLOW_S:
             self._ends_turn = True
-            if names := sorted({each.method for each in record.operations if type(each) is Call}):
+            names = sorted({each.method for each in record.operations if type(each) is Call})
+            _, slow_s, slow_at = self._slow
+            if names and (took_s >= slow_s or began > slow_at + SLOW_SHOWN_S):
                 self._slow = ", ".join(names), took_s, began + took_s
         if self._observer is not None:
             self._observer(record, outcomes)

@@ -25,6 +25,7 @@ from raycons.runtime.objects.host import RUNNING, Host, StoppedCall
 from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
 from raycons.runtime.objects.process_host import ProcessHost
+from raycons.runtime.serialization import bytecode
 from raycons.runtime.state_machines.contract import Table
 from raycons.runtime.state_machines.journal import PIECE_BYTES, JournalingMachine
 from raycons.runtime.state_machines.kv import KeyValueMachine
@@ -583,3 +584,34 @@ def test_a_call_in_the_entry_of_a_checkpoint_is_not_in_its_snapshot() -> None:
     assert group.machines[0].snapshots.count == 1
     group.restart(0)
     assert group.query("balance", "ann") == 6
+
+
+def test_the_status_names_the_slowest_recent_call() -> None:
+    class TimedHost(Host):
+        seconds = 0.0
+
+        def now(self) -> float:
+            return self.seconds
+
+        def note_method(self, name: str) -> None:
+            self.seconds += {"keep": 2.0, "open": 0.25}.get(name, 0.0)
+
+    group = Group(Bank, members=1)
+    group.restart(0, host := TimedHost())
+    machine = group.machines[0]
+    group.call("keep", 1)
+    group.call("open", "ann")
+    assert machine.status()["slow_methods"] == "keep"
+    host.seconds += 600
+    group.call("open", "bob")
+    assert machine.status()["slow_methods"] == "open"
+
+
+def test_the_error_in_another_python_has_a_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
+    group = Group(Bank)
+    monkeypatch.setattr(bytecode, "PYTHON", "3.99")
+    with pytest.raises(raycons.PythonMismatch, match="copy its data to a new cluster"):
+        group.restart(0)
+    monkeypatch.undo()
+    group.restart(0)
+    assert group.call("deposit", "ann", 1) == 1
