@@ -120,6 +120,10 @@ class StateMachine(_Handle):
                 request = resume(answer)
             except StopIteration as end:
                 return end.value
+            except RuntimeError as error:  # a generator wraps the StopIteration of a method
+                if isinstance(stop := error.__cause__, StopIteration):
+                    raise stop from stop.__cause__
+                raise
             try:
                 resume, answer = steps.send, self._send(request)
             except Exception as error:  # noqa: BLE001  the steps get it

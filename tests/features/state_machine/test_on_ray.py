@@ -45,6 +45,9 @@ class Bank:
     def stamp(self) -> None:
         self.stamped = time.time()
 
+    def first_debtor(self) -> str:
+        return next(who for who, balance in self.balances.items() if balance < 0)
+
     def crash(self) -> None:
         os._exit(1)
 
@@ -108,6 +111,9 @@ def test_handles_upgrades_and_the_report_of_a_divergence(cluster_factory: Cluste
         bank.deposit("x" * 2**21)
     with pytest.raises(Negative):
         bank.deposit("ann", 0)
+    with pytest.raises(StopIteration) as raised:
+        bank.first_debtor()
+    assert "in first_debtor" in str(raised.value.__cause__)
 
     async def use_asyncio() -> None:
         async with await aio.connect(cluster.name, client=PATIENT) as other:
@@ -218,8 +224,7 @@ def test_one_command_gets_past_a_call_that_ends_every_member(
     assert "no replica has stopped" in str(run_command(skip_call, cluster, 5).exception)
     with pytest.raises(raycons.OutcomeUnknown):
         getattr(cluster.state_machine(timeout=2), method)(*arguments)
-    note = note_with(cluster, "raycons skip-call")
-    assert f"Bank.{method}, because it" in note
+    note = note_with(cluster, f"Bank.{method}, because it")
     call = note.partition("raycons skip-call ")[2].split()[0]
     eventually(lambda: run_command(skip_call, cluster, call).exception is None)
     assert cluster.state_machine().deposit("ann") == 2
