@@ -83,10 +83,11 @@ def _stopped_notes(name: str, copies: Mapping[int, ObjectStatus]) -> list[str]:
                 f"To drop the call, run `raycons skip-call {call} --name {name}`. To run it again, "
                 "stop and start the cluster"
             )
+        kind = max(each.name for each in copies.values())  # none while a copy is being restored
+        method = f"{kind}.{first.stopped_in}" if kind else first.stopped_in
         notes.append(
-            f"replicas {sorted(stopped)} have stopped at call {call}, "
-            f"{first.name or 'the object'}.{first.stopped_in}, because {first.stopped_because}. "
-            + remedy
+            f"replicas {sorted(stopped)} have stopped at call {call}, {method}, "
+            f"because {first.stopped_because}. {remedy}"
         )
     return notes
 

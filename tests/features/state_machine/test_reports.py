@@ -47,6 +47,9 @@ def test_the_notes_name_the_cause_and_the_remedy() -> None:
     assert "Bank.crash, because it did. To drop the call, run `raycons skip-call 9" in notes(
         STOPPED
     )
+    restoring = ObjectStatus(stopped_at=9, stopped_in="crash", stopped_because="it did")
+    assert "call 9, crash, because" in notes(restoring)
+    assert "call 9, Bank.crash, because" in notes(restoring, ObjectStatus(name="Bank"))
     assert "fix their hosts" in notes(STOPPED, ObjectStatus(last_call=9))
     slow = ObjectStatus(name="Bank", slow_methods="train", slow_s=2.0)
     assert "calls of Bank.train took 2.0 s" in notes(slow)
