@@ -18,6 +18,7 @@ import psycopg
 
 from raycons import aio
 from raycons.aio import AsyncCluster
+from raycons.features.transactions.listing import left_open
 from raycons.lab.bench.databases.postgres import PostgresServer
 from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop
 from raycons.lab.bench.keys.reading import WARM_UP_S
@@ -110,6 +111,7 @@ async def transfer_report(
                 progress(len(found) * rounds + number + 1)
         found.append(_transfers(count, taken))
     await kv.delete(DECISION)
+    await left_open(cluster.name)  # deletes the last decisions, while their servers can confirm
     status = await cluster.status()
     return TransferReport(
         transfers=tuple(found),
