@@ -53,6 +53,7 @@ def cluster(ray_session: None) -> Iterator[raycons.Cluster]:
 
 
 @pytest.mark.usefixtures("cluster")
+@pytest.mark.filterwarnings("ignore:PrimaryBackup is not safe")  # as its page says
 @pytest.mark.parametrize("page", PAGES)
 def test_a_page_runs_and_prints_what_it_says(
     page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
