@@ -27,6 +27,7 @@ def assert_is_plain(svg: str) -> None:
     assert not re.search(r"var\(|light-dark|@media|paint-order|font:|\{[^}]*\{|narrow", svg)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("picture", PICTURES, ids=lambda picture: type(picture).__name__)
 def test_a_picture_is_saved_in_each_format(picture: Chart | Trace | Figure, tmp_path: Path) -> None:
     for name, magic in {"a.svg": b"<svg", "a.PNG": b"\x89PNG", "a.pdf": b"%PDF"}.items():

@@ -125,6 +125,7 @@ def submit(
     logging.disable(logging.NOTSET)
 
 
+@pytest.mark.slow
 def test_what_cannot_begin_says_what_to_do(submit: Submit, head: Head, tmp_path: Path) -> None:
     code, error = submit("--address", "http://127.0.0.1:1")
     assert code == 1
@@ -187,6 +188,7 @@ def test_a_dashboard_that_does_not_answer_is_not_waited_for(
     assert "Read timed out" in error
 
 
+@pytest.mark.slow
 def test_the_figures_of_a_failed_job_are_fetched(
     submit: Submit, head: Head, tmp_path: Path
 ) -> None:
@@ -235,6 +237,7 @@ def test_only_hosts_without_this_raycons_get_an_environment(submit: Submit, head
     assert head.submitted["runtime_env"].keys() == {"env_vars"}
 
 
+@pytest.mark.slow
 def test_saved_files_are_fetched_without_replacing_others(
     submit: Submit, head: Head, tmp_path: Path
 ) -> None:
@@ -247,6 +250,7 @@ def test_saved_files_are_fetched_without_replacing_others(
         assert (tmp_path / "out" / "run.raycons").read_text() == "a"
 
 
+@pytest.mark.slow
 def test_each_sweep_of_a_job_is_fetched_with_a_report(
     submit: Submit, head: Head, tmp_path: Path
 ) -> None:

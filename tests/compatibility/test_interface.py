@@ -9,6 +9,7 @@ import pytest
 from tests.compatibility import interface
 
 
+@pytest.mark.slow
 def test_all_that_the_releases_offered_is_there() -> None:
     broken = []
     for line in Path(__file__).with_name("interface.txt").read_text().splitlines():

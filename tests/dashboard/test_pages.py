@@ -50,6 +50,7 @@ def test_markup_in_names_values_and_errors_stays_text(view: str) -> None:
     assert MARKUP + r"\udce9\u202e" in marked.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("view", VIEWS)
 def test_a_page_is_a_function_of_its_json(view: str) -> None:
     shown = page(full("é")[view])

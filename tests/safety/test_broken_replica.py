@@ -27,6 +27,7 @@ async def break_down(member: MemberProcess) -> None:
     assert member.reason == "ZeroDivisionError: planted"
 
 
+@pytest.mark.slow
 def test_in_memory_it_goes_on_with_what_it_held(
     tmp_path: Path, recordings: Recordings, monkeypatch: pytest.MonkeyPatch
 ) -> None:

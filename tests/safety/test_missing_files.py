@@ -77,6 +77,7 @@ def test_a_member_without_files_is_part_of_no_quorum(
     run_async(story)
 
 
+@pytest.mark.slow
 def test_other_errors_of_a_check_stop_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

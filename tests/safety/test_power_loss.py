@@ -66,6 +66,7 @@ def _content(place: int | Path) -> object:
     return status.st_size, status.st_mtime_ns
 
 
+@pytest.mark.slow
 def test_a_cluster_outlives_a_power_loss_right_after_its_first_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

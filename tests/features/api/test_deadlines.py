@@ -118,6 +118,7 @@ CALLS: dict[str, Callable[[Cluster], Any]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
 def test_a_silent_head_holds_nobody_up(call: Callable[[Cluster], Any], silent_head: None) -> None:
     with handle_on(fakes.Cluster()) as cluster:
@@ -127,6 +128,7 @@ def test_a_silent_head_holds_nobody_up(call: Callable[[Cluster], Any], silent_he
         assert time.monotonic() - began < 5
 
 
+@pytest.mark.slow
 def test_a_status_shows_the_members_while_the_head_is_silent(silent_head: None) -> None:
     with handle_on(fakes.Cluster()) as cluster:
         told = cluster.status()

@@ -245,6 +245,7 @@ def test_an_offered_signature_replaces_a_key_but_never_the_server(
     assert asyncio.run(bucket.get("key")) == b"" and not other.seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("url", [S3, AZURE])
 @pytest.mark.parametrize("is_answered", [True, False])
 def test_no_error_shows_a_secret(

@@ -69,6 +69,7 @@ def test_an_object_that_is_damaged_or_missing_is_noticed(
         records_of(archive)
 
 
+@pytest.mark.slow
 def test_an_object_under_the_name_of_another_is_noticed(archive: Path) -> None:
     first, second, *_ = sorted(archive.glob("000001/part-*"))
     shutil.copy(first, second)

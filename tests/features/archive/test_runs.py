@@ -228,6 +228,7 @@ def test_snapshots_go_on_if_the_bucket_refuses_deletions() -> None:
     assert sum("snapshot" in name for name in sites.objects.contents) > 2
 
 
+@pytest.mark.slow
 def test_snapshots_go_on_if_the_parts_of_a_failed_one_cannot_be_deleted() -> None:
     async def refuse(names: object) -> None:
         raise ArchiveError("objects are locked")

@@ -119,6 +119,7 @@ def folder(tmp_path: Path) -> Path:
     return store_with(tmp_path, [put(1, b"a"), put(2, b"b")])
 
 
+@pytest.mark.slow
 def test_the_command_saves_a_store_warns_and_changes_nothing(
     folder: Path, file: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -209,6 +210,7 @@ def test_the_command_says_where_a_log_ends(
     assert f"in term {term} at index {index}" in " ".join(capsys.readouterr().out.split())
 
 
+@pytest.mark.slow
 def test_tokens_and_ids_skip_those_of_members_that_were_far_ahead(folder: Path, file: Path) -> None:
     three_months = 92 * 86_400 * 100_000
     assert save_store(folder, file).revision == 2
@@ -216,12 +218,14 @@ def test_tokens_and_ids_skip_those_of_members_that_were_far_ahead(folder: Path, 
     assert read_header(file).index > 2 + three_months
 
 
+@pytest.mark.slow
 def test_entries_are_applied_with_the_limits_of_their_cluster(tmp_path: Path, file: Path) -> None:
     entries = [put(1, b"refused", value=bytes(2000)), put(2, b"stored")]
     folder = store_with(tmp_path, entries, member=MemberSettings(max_value_bytes=1000))
     assert saved(folder, file).keys() == {b"stored"}
 
 
+@pytest.mark.slow
 def test_lost_settings_are_read_from_the_store(tmp_path: Path, file: Path) -> None:
     folder = store_with(tmp_path, [put(1, b"a")], "multipaxos")
     (folder / directory.SETTINGS).write_bytes(b"")
@@ -230,6 +234,7 @@ def test_lost_settings_are_read_from_the_store(tmp_path: Path, file: Path) -> No
     assert decode_settings(read_header(file).settings.encode()).protocol == "multipaxos"
 
 
+@pytest.mark.slow
 def test_a_retired_store_is_saved_with_a_warning(folder: Path, file: Path) -> None:
     with closing(directory.open(folder.parents[1], "prod", 3)) as held:
         held.retire("it was removed")
@@ -290,6 +295,7 @@ def test_a_wrong_folder_is_refused(folder: Path, file: Path) -> None:
         save_store(folder, folder / "backup")
 
 
+@pytest.mark.slow
 def test_caspaxos_is_refused(tmp_path: Path, file: Path) -> None:
     assert "caspaxos" in refused(store_with(tmp_path, [], "caspaxos"), file, Unsupported)
 

@@ -73,6 +73,7 @@ def test_reads_give_the_keys_without_their_values(shared: GatewayCluster, etcd: 
     )
 
 
+@pytest.mark.slow
 def test_watches_give_the_changes_without_their_values(
     shared: GatewayCluster, etcd: EtcdClient
 ) -> None:

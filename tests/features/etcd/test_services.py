@@ -77,6 +77,7 @@ def test_long_ranges_are_answered_whole_also_in_transactions(
     assert etcd.kv.DeleteRange(pb.DeleteRangeRequest(**span)).deleted == 3000
 
 
+@pytest.mark.slow
 def test_only_the_first_page_counts_the_keys_of_its_range(
     shared: GatewayCluster, etcd: EtcdClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -47,6 +47,7 @@ def test_a_watch_begins_after_the_revision_in_its_first_answer(etcd: EtcdClient)
     assert revisions(stream.next().events) == [after]
 
 
+@pytest.mark.slow
 def test_a_watch_for_a_future_revision_waits_for_it(etcd: EtcdClient) -> None:
     start = etcd.put(b"future") + 3
     stream = etcd.watches()

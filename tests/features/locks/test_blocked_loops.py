@@ -23,6 +23,7 @@ def acquired(lock: Lock) -> Callable[[], object]:
     return lock.release
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("take", [entered, acquired])
 def test_blocking_on_a_lock_that_another_coroutine_holds_gives_a_warning(
     take: Callable[[Lock], Callable[[], object]],

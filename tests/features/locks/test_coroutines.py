@@ -45,6 +45,7 @@ def test_a_lock_is_held_across_an_await_on_one_loop_after_another(cluster: Clust
         asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_coroutine_waits_without_blocking_and_a_cancelled_one_leaves(cluster: Cluster) -> None:
     lock = cluster.lock("one")
 

@@ -60,6 +60,7 @@ def lose(cluster: Cluster, name: str = "one") -> None:
         pass
 
 
+@pytest.mark.slow
 def test_a_thread_that_lost_the_lock_cannot_use_the_next_claim(
     cluster: Cluster, in_other_thread: InThread
 ) -> None:
@@ -144,6 +145,7 @@ def test_each_holder_of_a_semaphore_has_its_own_token_and_releases_its_own_claim
     assert [each.token for each in semaphore.claimants()] == [theirs]
 
 
+@pytest.mark.slow
 def test_on_lost_cannot_release_the_next_claim(cluster: Cluster, in_other_thread: InThread) -> None:
     is_taken, raised = threading.Event(), queue.Queue[object]()
 
@@ -200,6 +202,7 @@ def test_the_lost_claim_of_a_thread_ends_with_the_thread(cluster: Cluster) -> No
     assert owner() is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_passed", [False, True])
 def test_coroutines_share_a_blocking_lock_or_one_that_was_passed(
     cluster: Cluster, is_passed: bool

@@ -263,6 +263,7 @@ def test_members_of_an_earlier_release_keep_the_estimate() -> None:
         assert reservation.permits == 3
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.parametrize("ending", ["closed", "closed with the handle", "stopped"])
 def test_the_pool_returns_after_the_event_loop_has_ended(
@@ -285,6 +286,7 @@ def test_the_pool_returns_after_the_event_loop_has_ended(
             assert cluster.limiter("llm", 1000, per=HOUR).take(900, timeout=SOON_S)
 
 
+@pytest.mark.slow
 def test_a_call_that_does_not_wait_for_permits_respects_its_timeout(
     cluster: Cluster, members: fakes.Cluster
 ) -> None:

@@ -149,6 +149,7 @@ def test_a_backup_that_refuses_does_not_undo_the_first_request(
         assert symptom(fall_back, f"{api}/503", 30, refusing) is Symptom.UNAVAILABLE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("get", [with_requests, with_httpx, with_openai, with_boto3])
 def test_a_timeout_while_connecting_has_no_effect(
     get: Callable[[str, float], None], api: str, monkeypatch: pytest.MonkeyPatch

@@ -26,6 +26,7 @@ class Echo(http.server.BaseHTTPRequestHandler):
     do_GET = do_PUT  # noqa: N815
 
 
+@pytest.mark.slow
 def test_the_proxy_delays_each_request_once_and_counts_those_that_write(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

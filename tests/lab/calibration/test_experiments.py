@@ -35,6 +35,7 @@ def test_a_low_rate_with_a_higher_latency() -> None:
     assert {name: summary[name] for name in truth} == pytest.approx(truth, abs=1.5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 def test_no_write_waits_for_a_session(protocol: str) -> None:
     x = Experiment(protocol, rtt_ms=200, election_timeout_ms=2000, rate=20, clients=16)
@@ -42,6 +43,7 @@ def test_no_write_waits_for_a_session(protocol: str) -> None:
     assert x.operations().query("kind == 'write'").latency_ms.between(200, 210).all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("planted", "is_overloaded"),
     [

@@ -62,6 +62,7 @@ def test_stalls_count_whenever_they_come(at_s: float) -> None:
     assert 950 < found.figures["p99_ms"] < 1400
 
 
+@pytest.mark.slow
 def test_no_run_is_discarded() -> None:
     found, runs = search(freezing(capacity=50))
     assert max(Counter(run.rate for run in runs).values()) > 1

@@ -83,6 +83,7 @@ class Breaking(EtcdClient):
                 return
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("shift", "detail"),
     [

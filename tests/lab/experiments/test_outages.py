@@ -145,6 +145,7 @@ def test_a_steady_higher_latency_is_no_outage(protocol: str, load: dict[str, Any
     assert outage.steps == tuple(x.steps().step[:2])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sync_ms", [0, 100])
 def test_a_stranded_location_has_an_outage_of_its_own(sync_ms: float) -> None:
     x = Experiment(clients=["m1", "m2", "m3"], rtt_ms=10, election_timeout_ms=500)

@@ -29,6 +29,7 @@ def test_a_removed_leader_hands_over_within_a_few_round_trips(protocol: str) -> 
     assert max(longest_write_ms(protocol, seed) for seed in range(12)) < 6 * RTT_MS
 
 
+@pytest.mark.slow
 def test_the_handover_needs_the_links_of_the_removed_leader(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

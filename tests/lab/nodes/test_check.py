@@ -75,6 +75,7 @@ def test_a_forwarded_request_can_arrive_twice():
     assert " again\n" in str(shortest(Forwards))
 
 
+@pytest.mark.slow
 def test_a_refused_request_must_have_no_effect():
     class Lies(Server):
         def on_request(self, request):

@@ -51,6 +51,7 @@ def test_exactly_the_allowed_network_faults_happen(switches):
     assert seen == {name for name, happens in model.items() if happens}
 
 
+@pytest.mark.slow
 def test_shrinking_keeps_to_the_model_and_the_program_carries_it():
     found = shortest(Stream, faults=RELIABLE, always=lambda nodes: 3 not in nodes["m1"].received)
     assert found.replay().nodes["m1"].received == [0, 1, 2, 3]

@@ -114,6 +114,7 @@ def test_a_function_must_decide_only_in_the_module_of_its_node(module, passes):
     assert bool(check(starting(lambda self: [learn(self)]), seeds=2, always=bool)) is passes
 
 
+@pytest.mark.slow
 def test_a_helper_that_decides_in_some_runs_must_decide_in_all():
     class Decider:
         def learn(self, node):

@@ -236,6 +236,7 @@ def test_generated_programs_have_a_remark_if_and_only_if_they_differ_from_python
     assert 0.1 < sum(outcomes) / programs < 0.9
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "code",
     [

@@ -25,6 +25,7 @@ def stays_low(nodes):
     return True
 
 
+@pytest.mark.slow
 def test_always_shrinks_and_names_the_function_that_failed():
     found = shortest(Ticks, seeds=1, always=[lambda n: True, lambda n: n["m2"].count < 3])
     assert (found.invariant, len(found._steps)) == ("always", 1) and "fires 3 times" in str(found)
@@ -89,6 +90,7 @@ def test_linearizability_can_be_switched_off():
     assert check(Forgetful, seeds=12, linearizable=False) and not check(Forgetful, seeds=12)
 
 
+@pytest.mark.slow
 def test_a_run_with_a_member_down_only_counts_if_that_is_tolerated():
     for always, remark in (lambda n: n["m1"], "KeyError"), (lambda n: len(n) == 2, "FAILS"):
         result = check(Ticks, seeds=1, always=always)
@@ -180,6 +182,7 @@ def test_a_comma_after_the_faults_is_an_error():
         check(Typo, seeds=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("argument", ["always", "eventually"])
 def test_a_result_that_is_true_by_mistake_gets_a_remark(argument):
     def remarks(predicate):

@@ -46,6 +46,7 @@ def test_always_holds_after_each_call_of_a_step():
     assert x.check().invariant == "always" and x.nodes["m1"].count == 17
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 10])  # with 10, the members tick in turns
 def test_a_counterexample_has_one_step_per_timeout(seed):
     found = shortest(Alarm, seeds=1, first_seed=seed, replicas=3, faults=Faults(crashes=0))
@@ -68,6 +69,7 @@ def test_a_schedule_can_stop_between_two_ticks():
     assert_program_fails(found, Window)
 
 
+@pytest.mark.slow
 def test_a_timeout_that_only_changes_a_field_is_reached():
     class Expires(Alarm, Server):
         def on_tick(self):

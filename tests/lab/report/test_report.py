@@ -90,6 +90,7 @@ def test_a_page_has_a_section_for_each_family_and_nothing_from_elsewhere(full: P
     assert "| 1,000 entries | 3 | " in summary
 
 
+@pytest.mark.slow
 def test_every_picture_has_a_description(full: Path) -> None:
     pictures = [have for tag, have in Outline(written(full)[0]).elements if tag == "svg"]
     assert len(pictures) > 15
@@ -120,12 +121,14 @@ def test_a_family_that_was_not_measured_is_left_out(tmp_path: Path) -> None:
     assert not set(SECTIONS[1:]) & set(names)
 
 
+@pytest.mark.slow
 def test_an_unmeasured_case_is_listed_with_its_remedy(full: Path) -> None:
     for text in written(full):
         assert "apt-get install zookeeper" in text
         assert re.search(r"\d+ of \d+ planned cases were measured", text)
 
 
+@pytest.mark.slow
 def test_one_round_is_not_described_as_several(tmp_path: Path, full: Path) -> None:
     SuiteBuilder(tmp_path / "run", rounds=1).load("throughput", "raycons, Raft", 1.0, 64)
     for once, often in zip(written(tmp_path / "run"), written(full), strict=True):
@@ -258,6 +261,7 @@ def test_what_is_left_of_a_damaged_directory_is_reported(tmp_path: Path, place: 
         assert "median failover after a kill" in text
 
 
+@pytest.mark.slow
 def test_the_command_names_its_files(full: Path, capsys: pytest.CaptureFixture[str]) -> None:
     page = full.parent / "of the command.html"
     assert main.run(["report", str(full), "--out", str(page), "--format", "json"]) == 0
@@ -290,6 +294,7 @@ def test_peers_are_compared_round_by_round_and_more_is_better(full: Path) -> Non
     assert throughput["physical bound"].median == pytest.approx(1 / 2.1, rel=0.05)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("later_s", "is_compared"), [(0.9, True), (3600.0, False)])
 def test_a_peer_that_was_installed_later_is_not_compared(
     later_s: float, is_compared: bool, full: Path

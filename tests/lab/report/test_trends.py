@@ -38,6 +38,7 @@ def test_failover_is_plotted_by_size_with_a_line_per_protocol(tmp_path: Path) ->
         assert [point.low, point.y, point.high] == pytest.approx([*quartiles], abs=0.06)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("grid", "axes"),
     [
@@ -61,6 +62,7 @@ def test_each_numeric_axis_has_charts(
     ]
 
 
+@pytest.mark.slow
 def test_a_large_grid_holds_the_other_axes_at_their_first_values(tmp_path: Path) -> None:
     reading = measured(tmp_path, protocol=BOTH, replicas=[3, 5], clients=range(2, 11))
     first = highlights(reading).pictures[0]

@@ -112,6 +112,7 @@ def test_a_build_does_not_pass_unchecked(
     assert gate(before, before, "--tolerance", "nan") == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "grid",
     [{"fault": [None, "kill"]}, {"replicas": [3, 5]}, {"replicas": [3, 5], "rate": "auto"}],

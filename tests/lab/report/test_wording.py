@@ -40,6 +40,7 @@ def readable(folder: Path, before: Path | None = None) -> list[str]:
     return [re.sub(r"base64,[^\"]+", "", text) for text in written(folder, before)]
 
 
+@pytest.mark.slow
 def test_regions_keep_their_names_and_their_round_trips_are_one_table(tmp_path: Path) -> None:
     grid = {"rtt_ms": REGIONS, "leader": ["ohio", "tokyo"], "fault": [None, "pause"]}
     folder = measured(tmp_path / "run", ("ohio", "paris", "tokyo"), **grid)
@@ -70,6 +71,7 @@ def test_the_setup_is_stated_once_and_in_each_download(tmp_path: Path) -> None:
         assert "tcp" in base64.b64decode(content).decode()
 
 
+@pytest.mark.slow
 def test_a_setting_that_varied_has_all_its_values(tmp_path: Path) -> None:
     grid = {"replicas": [3, 5, 7], "election_timeout_ms": [100, 200, 800], "fault": "pause"}
     for text in readable(measured(tmp_path / "run", **grid)):
@@ -83,6 +85,7 @@ def test_separate_roles_do_not_vary_the_size_of_the_cluster(tmp_path: Path) -> N
     assert f"**separate roles none → {roles}**" in readable(folder)[1]
 
 
+@pytest.mark.slow
 def test_a_large_grid_has_a_panel_per_protocol_and_an_axis_across(tmp_path: Path) -> None:
     sizes, delays = [3, 5, 7], [10, 20, 50, 100]
     reading = labeled(read(measured(tmp_path, replicas=sizes, rtt_ms=delays)))

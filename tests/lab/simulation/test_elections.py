@@ -38,10 +38,12 @@ def test_the_broadcast_time_is_the_papers() -> None:
     assert np.mean(broadcasts_s) == pytest.approx(0.015, rel=0.03)
 
 
+@pytest.mark.slow
 def test_without_randomness_votes_split_again_and_again() -> None:
     assert np.median(times(150, 150, trials=9)) == TRIAL_TIMEOUT_S
 
 
+@pytest.mark.slow
 def test_a_little_randomness_ends_it_and_more_bounds_the_worst() -> None:
     little, more = times(150, 155), times(150, 200)
     assert np.median(little) < 0.6
@@ -56,6 +58,7 @@ def test_shorter_timeouts_elect_sooner() -> None:
     assert times(150, 300).min() > 0.075
 
 
+@pytest.mark.slow
 def test_asking_first_splits_fewer_votes() -> None:
     assert np.median(times(150, 155, pre_vote=True)) < 0.2 < np.median(times(150, 155))
 

@@ -98,6 +98,7 @@ def test_distant_members_do_not_keep_interrupting_each_others_collections() -> N
     assert result.time_s < 120
 
 
+@pytest.mark.slow
 def test_the_healed_quorum_covers_a_removal_that_outlives_its_order() -> None:
     result = RegisterRun(1_798_757_189).execute(20.0)
     assert result.violation is None

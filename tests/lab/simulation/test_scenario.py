@@ -31,6 +31,7 @@ def test_some_seeds_have_distant_members_and_timeouts_that_suit_them() -> None:
     assert all(drawn.raft.election_timeout_s >= 5 * drawn.rtt_s for drawn in far)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", GROUP_PROTOCOLS)
 def test_a_quarter_of_the_seeds_have_production_settings(protocol: str) -> None:
     drawn = [one for one in map(simulator_for(protocol).draw, range(400)) if one.production]

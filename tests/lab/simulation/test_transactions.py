@@ -27,6 +27,7 @@ def test_a_commit_that_slept_for_a_week_is_not_decided_anew() -> None:
     assert campaign.coverage["decided too late"] == 1
 
 
+@pytest.mark.slow
 def test_a_seed_without_members_is_not_drawn() -> None:
     with pytest.raises(UsageError, match="cannot draw a run of transactions"):
         command.main(

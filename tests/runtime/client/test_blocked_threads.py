@@ -16,6 +16,7 @@ from raycons.runtime.client.background import background
 PATIENCE_S = 30.0
 
 
+@pytest.mark.slow
 def test_a_signal_that_does_not_wake_the_thread_is_handled() -> None:
     """So it is with one that arrives just before the thread sleeps, or in another thread."""
     handled = threading.Event()

@@ -52,6 +52,7 @@ async def _watched(kv: AsyncKv[bytes]) -> None:
 USES["watch"] = _watched
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("use", USES.values(), ids=USES)
 @pytest.mark.parametrize("still_runs", [True, False])
 def test_on_another_loop_nothing_is_sent(use: Use, still_runs: bool) -> None:

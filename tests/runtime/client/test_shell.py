@@ -604,6 +604,7 @@ class InstantTransport:
 MOST_CALLS = 55  # of functions, for one write; 47 are usual
 
 
+@pytest.mark.slow
 def test_a_write_takes_the_client_few_calls() -> None:
     """256 coroutines that write one after the other."""
 

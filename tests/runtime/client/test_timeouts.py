@@ -253,6 +253,7 @@ def test_a_call_ends_at_its_timeout(paused: dict[int, Any]) -> None:
     assert not wrong, "\n".join(map(str, wrong.items()))
 
 
+@pytest.mark.slow
 def test_the_timeout_of_a_request_is_not_taken_for_that_of_the_call(paused: dict[int, Any]) -> None:
     def result(handles: Handles, timeout_s: float) -> Awaitable[Any]:
         return handles.ticket.result(timeout=timeout_s)

@@ -126,6 +126,7 @@ def test_errors_of_a_lost_cluster_keep_no_earlier_calls_alive() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_result_that_can_never_be_stored_is_not_stored_for_ever() -> None:
     """Such as that of a step that calls `ray.shutdown` at its end."""
     failures = iter([errors.OutcomeUnknown("no answer"), errors.Unreachable("it is gone")])

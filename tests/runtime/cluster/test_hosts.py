@@ -162,6 +162,7 @@ def test_a_host_that_cannot_write_gets_no_replica_but_reports_its_stores(
     assert hosts.usable(in_memory) == ["m", "n"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("content", [b"", b"\n", bytes(32), b"\xff" * 32])
 def test_a_damaged_host_id_is_written_again_as_the_stores_know_it(
     tmp_path: Path, content: bytes

@@ -165,6 +165,7 @@ def test_entries_that_only_one_member_has_applied_are_a_disagreement_in_an_idle_
     assert (report.ok, report.disagreement) == (False, ((1, 2), (3,)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rejects", [(2,), (2, 3)])
 def test_a_member_that_is_behind_because_it_rejects_others_may_hold_lost_writes(
     rejects: tuple[int, ...],
@@ -239,6 +240,7 @@ def test_no_replacement_is_promised_without_a_quorum() -> None:
     assert "cannot replace replicas 2 and 3" in report.advice[0]
 
 
+@pytest.mark.slow
 def test_a_check_that_does_not_finish_fails_and_keeps_its_findings() -> None:
     report = check(*(Member(store=it) for it in ("running", "failed", "damaged")), timeout_s=0.5)
     assert (report.ok, report.unfinished, report.damaged) == (False, (1, 2), (3,))

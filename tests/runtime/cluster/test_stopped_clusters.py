@@ -39,6 +39,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return usual
 
 
+@pytest.mark.slow
 def test_stopped_clusters_are_listed_with_their_places(home: Path) -> None:
     far, prod = raycons.clusters()
     assert (prod.name, prod.state, prod.replicas) == ("prod", "stopped", 3)
@@ -88,6 +89,7 @@ def test_stopping_an_unknown_cluster_does_not_advise_starting_it(
     assert "start" not in str(told.value)
 
 
+@pytest.mark.slow
 def test_nothing_is_destroyed_that_only_other_hosts_can_finish(home: Path) -> None:
     write_marker(ClusterMarker(name="prod", uuid="prod", hosts=("h7",)))
     with pytest.raises(ClusterError, match=r"1 other host\(s\) also hold its data"):

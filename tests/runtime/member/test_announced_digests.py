@@ -65,6 +65,7 @@ def test_an_index_that_a_snapshot_skips_is_missed() -> None:
     assert ask(world, lost, 50).check == "missed"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "size_bytes"), [(5 * SLICE_RECORDS, 10), (60, 100_000)])
 def test_a_turn_reads_one_slice_however_large_the_state_and_however_many_clients(
     count: int, size_bytes: int, monkeypatch: pytest.MonkeyPatch

@@ -116,6 +116,7 @@ def test_a_snapshot_gets_to_disk_while_it_arrives() -> None:
     assert max(unsynced) < MIB
 
 
+@pytest.mark.slow
 def test_a_follower_yields_the_processor_between_the_batches_of_a_snapshot() -> None:
     world, _, follower = led(log_limit_bytes=20_000)
     store = world.crash(follower)
@@ -168,6 +169,7 @@ def far_behind(state_mib: int, log_limit_bytes: int = MIB) -> tuple[World, int, 
     return world, follower, store
 
 
+@pytest.mark.slow
 def test_a_snapshot_moves_30_mib_per_second_over_a_round_trip_of_40_ms() -> None:
     world, follower, store = far_behind(30)
     world.delay_s = 0.02

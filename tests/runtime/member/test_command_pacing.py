@@ -122,6 +122,7 @@ OPERATIONS: dict[str, Callable[[bytes], AnyOperation]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", OPERATIONS)
 def test_a_command_is_cut_only_if_its_values_are_large(name: str) -> None:
     group, operations = Group(), [*map(OPERATIONS[name], KEYS)]

@@ -175,6 +175,7 @@ def test_a_read_of_unexpectedly_large_values_is_cut_to_one_answer() -> None:
     assert [each.pairs[0].key for each in found] == KEYS[:5]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", [Delete, Range])
 def test_a_slow_transfer_is_not_repeated(operation: type) -> None:
     group = filled(MIB)

@@ -166,6 +166,7 @@ def test_a_command_goes_in_and_its_answer_comes_out() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("protocol", "id", "term", "asks"),
     [
@@ -245,6 +246,7 @@ def test_a_follower_that_was_stopped_listens_before_it_campaigns(
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_a_leader_that_was_stopped_speaks_at_once() -> None:
     async def run() -> None:
         rig = Rig(voters=1)
@@ -261,6 +263,7 @@ def test_a_leader_that_was_stopped_speaks_at_once() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_a_leader_that_was_busy_hears_its_followers_before_it_judges_them() -> None:
     """Their answers came while it worked; it once gave up with them in its sockets."""
 
@@ -347,6 +350,7 @@ def test_an_idle_follower_wakes_for_heartbeats_alone() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_an_idle_leader_wakes_for_what_is_due() -> None:
     async def run() -> None:
         rig = Rig(voters=1)

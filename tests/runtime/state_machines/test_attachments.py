@@ -117,6 +117,7 @@ def test_what_is_refused_has_no_time_to_live() -> None:
     group.do(Delete(b"n"))
 
 
+@pytest.mark.slow
 def test_a_new_counter_does_not_inherit_the_end_of_a_deleted_one() -> None:
     group = Group()
     for number in range(3000):

@@ -60,6 +60,7 @@ def finish(group: Group) -> int:
     return most
 
 
+@pytest.mark.slow
 def test_many_keys_vanish_at_one_revision(group: Group) -> None:
     lease = group.lease()
     for number in range(MANY):
@@ -74,6 +75,7 @@ def test_many_keys_vanish_at_one_revision(group: Group) -> None:
     assert not group.machine.has_urgent_work
 
 
+@pytest.mark.slow
 def test_a_compaction_within_a_page_of_the_history_frees_the_keys(group: Group) -> None:
     lease = group.lease()
     for number in range(MANY):
@@ -86,6 +88,7 @@ def test_a_compaction_within_a_page_of_the_history_frees_the_keys(group: Group) 
     assert len(group.state.tables[Table.HISTORY].keys() - {SIZES}) == 1
 
 
+@pytest.mark.slow
 def test_entries_of_the_second_format_delete_all_keys_themselves(group: Group) -> None:
     lease = group.lease()
     for number in range(MANY):

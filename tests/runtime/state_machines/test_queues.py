@@ -168,6 +168,7 @@ def test_empty_queues_take_no_memory(queue: Queue) -> None:
     assert not queue.machine._queues._queues
 
 
+@pytest.mark.slow
 def test_taking_costs_the_same_in_a_long_queue(queue: Queue) -> None:
     queue.push(*(b"%d" % number for number in range(2000)))
     queue.restart()

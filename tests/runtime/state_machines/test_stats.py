@@ -185,6 +185,7 @@ def test_the_index_agrees_with_the_lengths_and_changes_no_state(seed: int) -> No
 _fields = msgspec.structs.astuple
 
 
+@pytest.mark.slow
 def test_a_page_of_queues_takes_the_same_work_among_many() -> None:
     def work(queues: int, items: int) -> int:
         group = Asked()

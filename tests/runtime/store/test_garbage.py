@@ -34,6 +34,7 @@ def delete(store: RocksStore, first: int, last: int) -> None:
     store.write(batch)
 
 
+@pytest.mark.slow
 def test_a_few_deleted_values_are_freed_if_they_are_large(tmp_path: Path) -> None:
     store = filled(tmp_path, 400)
     try:

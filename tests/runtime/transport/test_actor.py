@@ -385,6 +385,7 @@ def test_a_peer_can_be_dropped_in_the_turn_that_its_garbage_ends(play: Play) -> 
     play(scenario)
 
 
+@pytest.mark.slow
 def test_a_client_that_stops_collecting_is_gone(
     play: Play, monkeypatch: pytest.MonkeyPatch
 ) -> None:

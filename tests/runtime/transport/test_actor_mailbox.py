@@ -110,6 +110,7 @@ def test_a_request_of_a_client_takes_one_call(play: Play) -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rtt_s", "calls"), [(0.001, MAX_CALLS), (0.1, MAX_CALLS + FAR_CALLS)])
 def test_a_distant_actor_gets_more_calls_at_once(play: Play, rtt_s: float, calls: int) -> None:
     async def scenario(factory: Any) -> None:

@@ -51,6 +51,7 @@ def test_members_meet_there_unless_they_are_on_different_hosts(
     play(scenario)
 
 
+@pytest.mark.slow
 def test_a_listener_that_dies_during_the_greeting_costs_no_other_file(
     play: Callable[[Any], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:

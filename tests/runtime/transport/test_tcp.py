@@ -382,6 +382,7 @@ def test_silence_is_ended_by_the_deadline(play: Play) -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 def test_a_crowd_of_strangers_is_bounded_and_holds_no_place_for_long(play: Play) -> None:
     async def scenario(transport_factory: Any) -> None:
         settings = transport_factory.settings(max_strangers=3, handshake_deadline_s=0.2)

@@ -34,6 +34,7 @@ def cut(stream: bytes, places: list[int]) -> list[bytes]:
     return [stream[a:b] for a, b in itertools.pairwise(edges)]
 
 
+@pytest.mark.slow
 @given(st.lists(frames, max_size=12), st.lists(st.integers(0, 10_000), max_size=20))
 def test_frames_come_out_whole_however_the_stream_is_cut(
     sent: list[tuple[int, int, int, bytes]], places: list[int]

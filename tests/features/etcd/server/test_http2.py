@@ -224,6 +224,7 @@ def test_a_burst_of_requests_takes_several_turns_and_other_streams_go_on() -> No
     assert wire.seen[TURN_MESSAGES + 1 :] == [*burst[TURN_MESSAGES:], b"finished"]
 
 
+@pytest.mark.slow
 def test_the_window_of_the_connection_is_refilled() -> None:
     client = Client()
     for _ in range(9):

@@ -255,6 +255,7 @@ def test_a_slow_request_ends_its_connection_and_silence_does_not(start: bytes) -
     assert wire.session.closed
 
 
+@pytest.mark.slow
 def test_a_client_that_does_not_read_gets_no_further_responses() -> None:
     wire = InMemorySession(Http1)
     wire.session.set_blocked(True)

@@ -157,6 +157,7 @@ def test_ten_thousand_idle_connections_leave_descriptors_for_others(loop: str, d
     assert server.returncode == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loop", LOOPS)
 def test_unfinished_requests_of_all_connections_are_bounded(loop: str, dial: Dial) -> None:
     start = (

@@ -102,6 +102,7 @@ VIOLATIONS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "number"), [(error, n) for error, all in VIOLATIONS.items() for n in range(len(all))]
 )

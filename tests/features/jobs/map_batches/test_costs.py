@@ -72,6 +72,7 @@ def test_only_the_selected_columns_are_downloaded(
     assert len(requests) == 1 + 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("prefetched", "most"), [(16 << 20, 3), (200_000, 400)])
 def test_neighboring_columns_share_a_request_and_a_long_footer_is_read_once(
     tmp_path: Path, requests: list[int], monkeypatch: pytest.MonkeyPatch, prefetched: int, most: int
@@ -190,6 +191,7 @@ def test_an_async_generator_takes_no_thread_for_each_call(job: Job) -> None:
     assert max(column(job.out, "threads")) <= before
 
 
+@pytest.mark.slow
 def test_a_finished_shard_frees_its_results_without_the_collector(job: Job) -> None:
     before = pa.total_allocated_bytes()
     gc.disable()
@@ -265,6 +267,7 @@ class AsyncModel:
         yield batch
 
 
+@pytest.mark.slow
 def test_threads_in_one_model_get_a_warning(job: Job) -> None:
     with pytest.warns(RuntimeWarning, match="pass parallel=4 instead") as caught:
         job.run(Model, num_gpus=1, concurrency=4)

@@ -164,6 +164,7 @@ def test_a_program_can_die_at_any_step_while_the_job_runs() -> None:
     at_each_step(edited, lambda model, process: model.kill(process, None))
 
 
+@pytest.mark.slow
 def test_a_cluster_that_forgets_a_run_adds_no_row_of_the_run_before() -> None:
     model = model_of(A, B)
     before = model.cluster

@@ -50,6 +50,7 @@ def finish(model: Model, workers: int = 2) -> int:
 # --- workers --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @SHARD_ROWS
 def test_scattered_bad_rows_get_one_call_each(shard_rows: int) -> None:
     model = job(shard_rows, function=Function("a", rows([0, 19, 30, 59])), batch_size=1)
@@ -67,6 +68,7 @@ def test_a_row_that_breaks_its_worker_fails_alone(shard_rows: int, settings: Any
     finish(job(shard_rows, function=model.function, **settings), workers=2)
 
 
+@pytest.mark.slow
 @SHARD_ROWS
 def test_a_sick_worker_is_replaced(shard_rows: int) -> None:
     model = job(shard_rows)
@@ -139,6 +141,7 @@ def test_by_default_six_calls_may_have_had_an_effect(batch_size: int, bad: Itera
     assert max(Counter(model.called).values()) <= 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch_size", [1, 32, 256])
 def test_six_calls_outlast_an_outage_and_batches_resume_after_it(
     batch_size: int, monkeypatch: pytest.MonkeyPatch

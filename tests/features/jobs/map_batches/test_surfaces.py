@@ -72,6 +72,7 @@ def test_the_command_shows_rows_and_the_output(
     assert "its files remain" in said("delete")
 
 
+@pytest.mark.slow
 def test_the_dashboard_lists_failed_rows_without_unpickling(job: FileBatch, tmp_path: Path) -> None:
     with mock.patch(
         "raycons.features.jobs.map_batches.running.last_step.loads", side_effect=AssertionError
@@ -86,6 +87,7 @@ def test_the_dashboard_lists_failed_rows_without_unpickling(job: FileBatch, tmp_
     assert [(each.input, each.number) for each in damaged.units] == [(f"{source}/b.parquet", None)]
 
 
+@pytest.mark.slow
 def test_an_output_that_this_host_lacks_is_not_taken_for_success(
     job: FileBatch, tmp_path: Path
 ) -> None:

@@ -151,6 +151,7 @@ def test_a_column_that_appears_in_two_added_files_has_one_type(job: Job) -> None
     ]
 
 
+@pytest.mark.slow
 def test_a_given_schema_keeps_its_metadata(job: Job) -> None:
     schema = pa.schema([pa.field("id", "int8", metadata={"unit": "m"})], {"survey": "lake"})
     assert not job.run(copy, schema=schema)

@@ -97,6 +97,7 @@ def test_the_numbers_of_a_batch_are_checked(name: str) -> None:
     assert type(getattr(spec, name.replace("at_most", "at_most_s"))) in (int, float)
 
 
+@pytest.mark.slow
 def test_the_resources_of_map_override_those_of_the_task() -> None:
     task = ray.remote(num_cpus=4, max_calls=2)(lambda n: n)
     given: dict[str, Any] = {"num_cpus": 0, "num_gpus": 0.5, "memory": 1e9}

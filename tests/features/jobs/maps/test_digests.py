@@ -74,6 +74,7 @@ def finished(client: BlockingClient, pages: Sequence[Page]) -> list[Page]:
     return client.run(conduct)
 
 
+@pytest.mark.slow
 def test_new_inputs_run_and_vanished_ones_are_left_out() -> None:
     ran.clear()
     pages = [(f"page {n}", n) for n in range(1200)]

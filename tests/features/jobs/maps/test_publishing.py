@@ -133,6 +133,7 @@ def test_units_run_and_are_read_before_the_inputs_end(key: Any, kind: Any) -> No
     assert sorted(ran) == [*range(1501)]
 
 
+@pytest.mark.slow
 def test_the_timer_publishes_an_input_while_the_next_one_is_awaited() -> None:
     async def story(scene: Scene) -> None:
         starting = await scene.program()
@@ -274,6 +275,7 @@ def test_only_inputs_without_a_length_have_a_limit_of_their_own() -> None:
         InputLimit([], -1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_open", [False, True])
 def test_a_batch_can_be_given_keys_and_keeps_its_results(is_open: bool) -> None:
     async def story(scene: Scene) -> None:

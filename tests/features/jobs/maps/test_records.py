@@ -125,6 +125,7 @@ def test_values_over_the_limit_are_stored_in_parts() -> None:
         assert results(client, id) == [text * 2 for text in texts]
 
 
+@pytest.mark.slow
 def test_records_stay_within_the_limit_for_values() -> None:
     with in_memory_client(max_value_bytes=1000) as client:
         id = create_batch(client, "squares", square, range(2000), per_key=50)

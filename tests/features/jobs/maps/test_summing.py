@@ -142,6 +142,7 @@ def test_handles_share_the_selection_of_a_batch_while_one_holds_it() -> None:
         client.run(story)
 
 
+@pytest.mark.slow
 @given(st.lists(st.sets(st.integers(0, 20)), max_size=6))
 def test_each_page_is_either_summed_once_or_left_to_the_reader(rounds: list[set[int]]) -> None:
     def is_left(page: int) -> bool:

@@ -370,6 +370,7 @@ DEFAULTS = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.slow
 @DEFAULTS
 @pytest.mark.parametrize("bad", [[7], [99], range(40, 48), range(92, 100)], ids=str)
 def test_by_default_six_calls_may_have_had_an_effect(bad: Any, shape: Any) -> None:
