@@ -27,6 +27,7 @@ class Clone:
     def __init__(self, path: Path, sandbox: Sandbox) -> None:
         self.path = path
         self._environment = sandbox.environment | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+        self._environment.pop("PYTEST_XDIST_WORKER", None)  # with it, nothing would be timed
         shutil.copytree(ROOT / "benchmarks", path / "benchmarks")
         for name in ("conftest.py", "pyproject.toml"):
             shutil.copy(ROOT / name, path)
