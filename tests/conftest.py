@@ -19,6 +19,7 @@ from hypothesis import settings
 
 from raycons.runtime.cluster.ray_connection.connecting import ENVIRONMENT
 from raycons.runtime.cluster.settings import TransportKind
+from raycons.runtime.ray_internals import patches
 from tests.cli.sandbox import Sandbox
 from tests.recording import Recordings
 from tests.runtime.cluster.cluster_factory import ClusterFactory
@@ -113,6 +114,8 @@ def _start_ray() -> None:
     )
     # It would look for news in the logs of all workers so far, hundreds, for nobody.
     ray._private.worker._global_node.kill_log_monitor()
+    # Ray would print its warnings about many workers into the output of whichever test runs.
+    patches.filter_notices(lambda _: False)
 
 
 @pytest.fixture
