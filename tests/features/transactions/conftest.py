@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -29,7 +30,9 @@ def root(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterato
     """Where the data of the cluster lies, which the first test starts."""
     root = tmp_path_factory.mktemp("transactions")
     yield root
-    raycons.stop("transactions", destroy=True, path=root)
+    with warnings.catch_warnings():  # the servers may have stopped first
+        warnings.filterwarnings("ignore", ".* before every database had confirmed")
+        raycons.stop("transactions", destroy=True, path=root)
 
 
 @pytest.fixture
