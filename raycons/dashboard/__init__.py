@@ -9,7 +9,7 @@ The files are in reading order. Those up to `pages` do no I/O.
     parameters  the parameters of a URL
     access      which requests are allowed: token, host and origin
     formatting  numbers, durations and links, for the templates
-    charts      plots these time series
+    charts      plots the time series of `history`
     pages       renders a document with `templates/`; `static/` has the CSS and the script
     cache       lets all open pages share each query
     connection  the cluster's handle and health; reconnects after a stop

@@ -1,12 +1,12 @@
-"""Queues for asyncio, which hand each item to one program at a time.
+"""Work queues, which hand each item to one program at a time.
 
     await queue.put({"url": "..."})
     async with await queue.take() as item:     # back in the queue if this process dies or raises
         await work_on(item.value)
 
-Like a lock, an item is a claim under the lease of this client (`client.claims`). If a program
-dies after its work but before it has removed the item, the next program repeats the work. Writes
-with `holding=item` are refused once another program has had the item.
+Like a lock, an item is a claim under the lease of this client (`runtime.client.claims`). If a
+program dies after its work but before it has removed the item, the next program repeats the work.
+Writes with `holding=item` are refused once another program has taken the item.
 
     handle     the queue, for asyncio
     blocking   the same for blocking code

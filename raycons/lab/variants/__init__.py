@@ -2,7 +2,7 @@
 
 rules      `Raft` and `MultiPaxos`: the rules that a user can override
 replicas   the shipped replicas, with a user's rules
-emulator   applies them to real connections
 links      the delays and cuts between members
+emulator   applies these delays and cuts to real connections
 runner     runs a member on Ray with such rules and links
 """

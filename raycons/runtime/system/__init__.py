@@ -1,4 +1,4 @@
-"""The code that differs between Linux and macOS. No other module reads /proc or calls libc.
+"""The code that differs between Linux and macOS.
 
     processes   identifies other processes on this host, and detects their exit
     reaper      a program that runs a command, and then kills all of its processes
@@ -10,7 +10,7 @@
 
 Some shortcuts exist only on Linux, and are left out elsewhere: io_uring
 (`member.storage.kernel_syncer`), and abstract sockets (`transport.local`, `transport.liveness`).
-`lab.chaos.namespaces` needs Linux.
+`lab.chaos.namespaces` needs Linux. Apart from these, no other module reads /proc or calls libc.
 """
 
 import sys

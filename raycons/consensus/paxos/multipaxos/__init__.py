@@ -100,7 +100,7 @@ Without proxy leaders, a write takes one message delay less:
 
     leader --Accept--> acceptors --Accepted--> leader --Chosen--> replicas
 
-In both forms, acceptors have no state machine, and replicas have no vote. That takes these rules:
+In both forms, acceptors have no state machine, and replicas have no vote. These rules follow:
 
 - Replicas learn chosen values from proxy leaders, perhaps before the leader does. So a read waits
   for everything that the leader had proposed when the read was confirmed (`PaxosReads`).

@@ -7,10 +7,10 @@ output        reads and writes the files of an output folder
 attempt       one attempt of a shard: reads, calls, writes parts, and publishes its file
 slots         shares a worker's call slots among its open shards
 batching      splits the remaining rows into batches for the function
-call_queue queues these batches, and splits or retries one whose call raised
+call_queue    queues these batches, and splits or retries one whose call raised
 blame         finds the row or the step that kills workers
 conflicts     finds the few results whose types conflict with those of the others
-lost_rows  counts the rows of shards that have failed as a whole
+lost_rows     counts the rows of shards that have failed as a whole
 ranges        sets of rows
 runs          the first step of a job, which finds the work, and the last, which writes `_SUCCESS`
 cutting       cuts new inputs into shards, by their rows, the batch size and the workers
