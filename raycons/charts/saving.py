@@ -30,12 +30,28 @@ def save_picture(svg: str, path: str | os.PathLike[str]) -> None:
 
 
 def check_file_name(file: Path, *others: str) -> None:
-    """Raise BadArgument unless the extension is that of a picture, or one of the `others`."""
+    """Raise BadArgument unless the extension is that of a picture, or one of the `others`.
+
+    Also calls `check_working_directory`.
+    """
     *first, last = known = (*PICTURE_FORMATS, *others)
     if file.suffix.lower() not in known:
         raise BadArgument(f"{file.name}: the file name must end in {', '.join(first)} or {last}")
     if file.suffix.lower() in (".png", ".pdf") and find_spec("vl_convert") is None:
         raise BadArgument(f"{file.name}: PNG and PDF need pip install 'raycons[pictures]'")
+    check_working_directory(file)
+
+
+def check_working_directory(file: Path) -> None:
+    """Raise FileNotFoundError if the path is relative to a directory that has been deleted."""
+    try:
+        file.absolute()
+    except FileNotFoundError:
+        raise FileNotFoundError(
+            f"cannot save {file}: the working directory has been deleted. To save it elsewhere, "
+            "pass an absolute path. In a Ray job, this happens if nodes on one host share a "
+            "temporary folder, so start each with its own `ray start --temp-dir FOLDER`"
+        ) from None
 
 
 def _convert(svg: str, extension: str) -> bytes:

@@ -6,6 +6,7 @@ import contextlib
 import gzip
 import pickle
 import warnings
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -15,6 +16,7 @@ import ray
 
 import raycons
 from raycons.charts.events import Kind
+from raycons.charts.saving import save_picture
 from raycons.lab import Experiment, load
 from raycons.lab.bench.harness import job_files
 from raycons.lab.experiments import saved
@@ -109,13 +111,15 @@ def test_saving_in_a_deleted_working_directory_names_the_cause(
     monkeypatch.setattr(job_files, "current_job", lambda: "first" if in_job else None)
     monkeypatch.setattr(job_files, "_log_directory", lambda job: tmp_path / "logs")
     x = Experiment("raft")
+    x.run(0.1)
+    saves = [(x.save, "run.raycons"), (x.save, "pictures/run.svg"), (x.trace().save, "run.html")]
+    saves.append((partial(save_picture, "<svg/>"), "plot.svg"))
     (folder := tmp_path / "job").mkdir()
     with contextlib.chdir(folder):
         folder.rmdir()
-        for name in "run.raycons", "pictures/run.svg":
-            with pytest.raises(FileNotFoundError, match="working directory has been del") as raised:
-                x.save(name)
-            assert ("--temp-dir" in str(raised.value)) == in_job
+        for save, name in saves:
+            with pytest.raises(FileNotFoundError, match=r"directory has been deleted.*--temp-dir"):
+                save(name)
         with warnings.catch_warnings(action="error"):
             x.save(tmp_path / "run.raycons")  # as the error advises
     assert load(tmp_path / "run.raycons").members == x.members

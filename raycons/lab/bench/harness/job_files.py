@@ -18,15 +18,11 @@ import warnings
 from collections.abc import Iterable, Iterator
 from pathlib import Path, PurePosixPath
 
+from raycons.charts.saving import check_working_directory
 from raycons.errors import RayconsError
 from raycons.lab.bench.suite.bare_hosts import JOB_CONFIG_VARIABLE
 from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
 from raycons.runtime.member.monitoring.logs import ray_log_directory
-
-SHARED_TEMP_DIR = (
-    "Ray nodes that share a temporary folder on one host delete each other's copy of it, so start "
-    "each with its own `ray start --temp-dir FOLDER`."
-)
 
 
 def saved_files_folder(job: str) -> PurePosixPath:
@@ -47,20 +43,9 @@ def current_job() -> str | None:
 
 
 def make_parent_folder(file: Path) -> None:
-    """Create the folder of a file that is about to be saved.
-
-    Raises FileNotFoundError with the likely cause if the working directory has been deleted.
-    """
-    try:
-        file.absolute().parent.mkdir(parents=True, exist_ok=True)
-    except FileNotFoundError:
-        if file.is_absolute():
-            raise
-        cause = f" {SHARED_TEMP_DIR}" if current_job() else ""
-        raise FileNotFoundError(
-            f"cannot save {file}: the working directory has been deleted.{cause} To save it "
-            "elsewhere, pass an absolute path"
-        ) from None
+    """Create the folder of a file that is about to be saved."""
+    check_working_directory(file)
+    file.parent.mkdir(parents=True, exist_ok=True)
 
 
 def keep_for_download(file: Path) -> None:
