@@ -1,7 +1,7 @@
 """Fails a quick pure test that has grown slow, so that `make test` stays fast.
 
 The limit is CPU time, relative to a fixed loop, so it holds on slow and busy hosts. Imports and
-garbage collections do not count, because they fall to whichever test happens to cause them.
+garbage collections fall to whichever test happens to cause them, so each one raises the limit.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from collections.abc import Callable, Generator
 import pytest
 
 LIMIT_LOOPS = 40  # one or two seconds on a laptop
+LOOPS_PER_IMPORT = 1
 ALWAYS_ALLOWED_S = 1.0
 
 
@@ -23,10 +24,11 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
     yield
     used_s = time.process_time() - begin
     is_quick = item.get_closest_marker("quick") and item.get_closest_marker("pure")
-    is_comparable = len(sys.modules) <= modules and sys.gettrace() is None  # no coverage.py
+    is_comparable = sys.gettrace() is None  # no coverage.py
     if is_quick and is_comparable and used_s > ALWAYS_ALLOWED_S:
+        loops = LIMIT_LOOPS + LOOPS_PER_IMPORT * max(0, len(sys.modules) - modules)
         collecting_s = (_full_collections() - collections) * _cpu_s(gc.collect)
-        if used_s - collecting_s > LIMIT_LOOPS * _cpu_s(loop):
+        if used_s - collecting_s > loops * _cpu_s(loop):
             pytest.fail(f"{used_s:.1f} s of CPU time is too much for `make test`: mark it slow")
 
 

@@ -102,6 +102,10 @@ def test_grown():
     for _ in range(12):
         budget.loop()
 
+def test_importing():
+    import this
+    test_grown()
+
 @pytest.mark.slow
 def test_marked():
     test_grown()
@@ -152,7 +156,12 @@ def test_workers_share_the_tests_and_set_a_files_fixture_up_once(tmp_path: Path)
 @pytest.mark.usefixtures("processes")
 def test_a_quick_test_fails_when_it_grows_slow(tmp_path: Path) -> None:
     (tmp_path / "test_budget.py").write_text(BUDGET)
-    assert outcomes(tmp_path) == {"fast": "PASSED", "grown": "FAILED", "marked": "PASSED"}
+    assert outcomes(tmp_path) == {
+        "fast": "PASSED",
+        "grown": "FAILED",
+        "importing": "FAILED",
+        "marked": "PASSED",
+    }
 
 
 def test_nothing_of_the_developer_reaches_a_test(tmp_path: Path) -> None:
