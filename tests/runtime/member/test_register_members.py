@@ -104,7 +104,7 @@ def _one_step(group: Group) -> None:
             member.engine.end_of_turn(group.now)
 
 
-def test_a_member_that_was_removed_sends_its_clients_away_and_proposes_nothing() -> None:
+def test_a_member_that_was_removed_sends_its_clients_away() -> None:
     group = Group(4)
     assert group.manage(1, RemoveReplica(4)) is None  # not before it is out
     group.pass_time(1.0)
@@ -116,6 +116,26 @@ def test_a_member_that_was_removed_sends_its_clients_away_and_proposes_nothing()
     removed.told.clear()
     removed.engine.client_connected(CLIENT)
     assert removed.told == [LeaderHint(0, 0, (), NO_LOG)]
+
+
+def test_a_member_that_was_removed_stops_proposing() -> None:
+    """The others no longer ask it before they erase a register."""
+    group = Group(4)
+    proposals: list[Prepare | Accept] = []
+
+    def loses_its_proposals(sender: int, to: int, message: Any) -> bool:
+        if lost := sender == 4 and isinstance(message, Prepare | Accept):
+            proposals.append(message)
+        return lost
+
+    group.loses = loses_its_proposals
+    assert group.do(4, commands.Put(b"a", b"1")) is None
+    group.manage(1, RemoveReplica(4))
+    group.pass_time(1.0)
+    removed = group.members[4].engine
+    assert 4 not in removed.configuration.ids
+    assert proposals
+    assert max(one.epoch for one in proposals) < removed.config_manager.epoch
 
 
 def test_a_returning_member_learns_the_configuration_from_any_peer() -> None:

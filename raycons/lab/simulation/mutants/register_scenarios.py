@@ -125,3 +125,12 @@ def crashes_during_reconfiguration(drawn: Scenario) -> Scenario:
         weather=NetworkConditions(),
         rates={"membership": 4.0, "crash": 4.0, "slow-disk": 2.0},
     )
+
+
+def deletions_during_reconfiguration(drawn: Scenario) -> Scenario:
+    """Frequent deletions, so that members are removed while they have tombstones to collect."""
+    return replace(
+        churning_registers(drawn),
+        work=deleting_registers(drawn).work,
+        rates={"membership": 4.0, "clog": 2.0},
+    )

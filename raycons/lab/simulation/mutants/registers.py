@@ -15,6 +15,7 @@ from raycons.runtime.member.caspaxos.engine import RegisterEngine
 from raycons.runtime.member.caspaxos.register_storage import RegisterStorage
 from raycons.runtime.member.caspaxos.service import RegisterService
 from raycons.runtime.member.caspaxos.tombstones import Tombstones
+from raycons.runtime.member.links import PeerLinks
 from raycons.runtime.state_machines.register import RegisterMachine
 
 # --- rounds ---------------------------------------------------------------------------------------
@@ -297,10 +298,11 @@ def configuration_told_before_it_is_on_disk(patch: Patch) -> None:
     )
 
 
-@mutant("an erasure needs the consent of all proposers", worlds.churning_registers)
+@mutant("an erasure needs the consent of all proposers", worlds.deletions_during_reconfiguration)
 def removed_member_goes_on_proposing(patch: Patch) -> None:
-    """A removed member keeps proposing under its last configuration."""
+    """A removed member keeps proposing under its last configuration, and its links stay open."""
     patch.edit(quorums_of, "id in configuration.ids", "configuration.voters")
+    patch.edit(PeerLinks.update, "members | self._removed", "members | self.ids")
 
 
 # --- clients --------------------------------------------------------------------------------------
