@@ -51,7 +51,8 @@ def cleaned(notebook: NotebookNode) -> NotebookNode:
     for cell in notebook.cells:
         cell.metadata = NotebookNode()
         if "outputs" in cell:
-            cell.outputs = [each for each in cell.outputs if not _is_transient(each)]
+            outputs = map(_without_ray_logs, cell.outputs)
+            cell.outputs = [each for each in outputs if not _is_transient(each)]
         for output in cell.get("outputs", []):
             svg = output.get("data", {}).get("image/svg+xml")
             if svg is not None:
@@ -61,11 +62,18 @@ def cleaned(notebook: NotebookNode) -> NotebookNode:
     return notebook
 
 
+def _without_ray_logs(output: NotebookNode) -> NotebookNode:
+    """The output without the lines that Ray prints when a worker dies."""
+    if "text" in output:
+        output.text = re.sub(r"(?m)^\S*\(raylet\).*\n*", "", output.text)
+    return output
+
+
 def _is_transient(output: NotebookNode) -> bool:
     """Whether it is a log, or the blank that a progress bar leaves."""
     text = output.get("data", {}).get("text/plain", "").strip()
     is_progress = output.output_type == "display_data" and not text
-    return is_progress or output.get("name") == "stderr"
+    return is_progress or output.get("name") == "stderr" or output.get("text") == ""
 
 
 def _without_host(report: str) -> NotebookNode:
