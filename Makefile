@@ -161,7 +161,7 @@ other-python: $(STAMP) ## test replicated classes with a second Python, and move
 	'import sys; print("3.11" if sys.version_info >= (3, 14) else "3.14")'))
 	@$(OTHER)/bin/python $(INSTALL) -c constraints.txt pip setuptools
 	@$(OTHER)/bin/python $(INSTALL) -c constraints.txt --no-build-isolation -e '.[dev]'
-	$(OTHER)/bin/pytest -n auto -m '' tests/runtime/objects \
+	$(OTHER)/bin/pytest -n auto -m '' tests/runtime/objects tests/runtime/user_code \
 	tests/compatibility/test_objects.py $(MOVES) -k 'not to_another_python and not torch'
 	$(BIN)/pytest -m long $(MOVES) -k to_another_python
 
