@@ -162,7 +162,8 @@ other-python: $(STAMP) ## test replicated classes with a second Python, and move
 	@$(OTHER)/bin/python $(INSTALL) -c constraints.txt pip setuptools
 	@$(OTHER)/bin/python $(INSTALL) -c constraints.txt --no-build-isolation -e '.[dev]'
 	$(OTHER)/bin/pytest -n auto -m '' tests/runtime/objects tests/runtime/user_code \
-	tests/compatibility/test_objects.py $(MOVES) -k 'not to_another_python and not torch'
+	tests/features/state_machine tests/lab/experiments/test_objects.py \
+	tests/compatibility/test_objects.py -k 'not to_another_python and not torch'
 	$(BIN)/pytest -m long $(MOVES) -k to_another_python
 
 kubernetes: $(STAMP) ## install kube-apiserver for the long tests, if it is missing
