@@ -316,7 +316,7 @@ def down(
     except DataLostWarning as lost:  # the last thing that a stop does
         note(str(lost))
         data = "but it has lost data"
-    except (ClusterNotFound, ArchiveError):
+    except ClusterNotFound, ArchiveError:
         if _end_unused_ray():
             note("no clusters are left: stopped the Ray instance that `raycons up` started")
         raise

@@ -144,7 +144,7 @@ def run(arguments: list[str] | None = None) -> int:
         error.show(message)
         click.echo(printable_lines(message.getvalue()), err=True, nl=False)
         return error.exit_code
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         click.echo("raycons: interrupted", err=True)
         return 130
     except BrokenPipeError:

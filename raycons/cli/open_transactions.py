@@ -57,9 +57,9 @@ def _open_transactions(name: str) -> Sequence[TransactionInfo]:
         with raycons.connect(name, timeout=ANSWER_TIMEOUT_S) as cluster:
             try:
                 return transactions(cluster, resolve=True).transactions
-            except (Unavailable, OutcomeUnknown):  # a cluster without a majority is often destroyed
+            except Unavailable, OutcomeUnknown:  # a cluster without a majority is often destroyed
                 return last_known_transactions(cluster)
-    except (ClusterNotFound, Unsupported):  # it does not run, or has no transactions
+    except ClusterNotFound, Unsupported:  # it does not run, or has no transactions
         return ()
     except RayconsError as error:
         note(f"cannot tell whether databases are waiting for decisions from {name!r}: {error}")

@@ -148,7 +148,7 @@ def _take(queue: Queue[bytes], timeout: float | None, signals: _Signals) -> Item
     try:
         signals.is_idle = True
         return None if signals.numbers else queue.take(timeout=timeout)
-    except (QueueEmpty, _Stopped):
+    except QueueEmpty, _Stopped:
         return None
     finally:
         signals.is_idle = False

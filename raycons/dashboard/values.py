@@ -118,7 +118,7 @@ def _decoded(data: bytes, decode: Any) -> list[str]:
     """The parts of the decoded value; none if it has another format."""
     try:
         return [*_limited(_parts(decode(data), 0))]
-    except (ValueError, RecursionError, msgspec.DecodeError):
+    except ValueError, RecursionError, msgspec.DecodeError:
         return []
 
 

@@ -132,7 +132,7 @@ class Recording(Trace):
         try:
             async with asyncio.timeout(ANSWER_TIMEOUT_S):
                 told: TraceEvents = await member.witness.remote(most, id not in self._processes)
-        except (TimeoutError, ray.exceptions.RayError):
+        except TimeoutError, ray.exceptions.RayError:
             self._silent.add(id)  # it may be restarting; its next answer shows whether it did
             return
         self._silent.discard(id)

@@ -42,6 +42,6 @@ def real_number(value: Any) -> float | None:
             value = float(number)
         except OverflowError:
             return math.inf if number > 0 else -math.inf
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return None
     return None if math.isnan(value) else value

@@ -45,7 +45,7 @@ def _multiline_objects(text: str) -> Iterator[tuple[int, bytes]]:
             break
         try:
             _, at = _end_of(text, begin)
-        except (json.JSONDecodeError, RecursionError):
+        except json.JSONDecodeError, RecursionError:
             at = len(text)
         yield line, text[begin:at].encode(errors="surrogateescape")
         line += text.count("\n", begin, at)

@@ -122,7 +122,7 @@ def _record(kind: Any) -> Any:
     parameters = inspect.signature(kind).parameters
     try:
         return kind(**{name: example(hints[name]) for name in parameters})
-    except (ValueError, AssertionError):  # it checks its values
+    except ValueError, AssertionError:  # it checks its values
         required = [name for name, each in parameters.items() if each.default is each.empty]
         return kind(**{name: example(hints[name]) for name in required})
 

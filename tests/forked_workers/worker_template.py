@@ -112,7 +112,7 @@ def _next_request(
             with connection, connection.makefile() as lines:
                 arguments, variables = json.loads(lines.readline())
                 connection.sendall(b"!")
-        except (OSError, ValueError):  # no request came, or its sender was killed
+        except OSError, ValueError:  # no request came, or its sender was killed
             if time.monotonic() >= idle_at or os.getppid() != node:
                 _exit_without_children(path)
         else:

@@ -118,7 +118,7 @@ async def _follow_supervisor(name: str) -> None:
                     return waits_for(name, "its members")  # an earlier release says no more
             if (now := await supervisor.waits_for.remote()) != before:
                 waits_for(name, before := now)
-        except (RayconsError, ray.exceptions.RayError):
+        except RayconsError, ray.exceptions.RayError:
             supervisor = None  # the start itself will say why
 
 

@@ -116,7 +116,7 @@ class AsyncMonitoring(AsyncHandleBase):
             async with asyncio.timeout(seconds):
                 supervisor = await find_supervisor(self.name)
                 notes: tuple[str, ...] = await supervisor.notes.remote()
-        except (Unavailable, TimeoutError, ray.exceptions.RayError):
+        except Unavailable, TimeoutError, ray.exceptions.RayError:
             return (
                 (
                     "the supervisor is not responding; lost replicas are not replaced until it "

@@ -21,7 +21,7 @@ async def finish_transactions(name: str, timeout_s: float) -> str:
     try:
         async with asyncio.timeout(min(timeout_s, LIMIT_S)):
             left = [*map(listing.describe, await listing.left_open(name))]
-    except (TimeoutError, RayconsError):  # a broken cluster must stop, too
+    except TimeoutError, RayconsError:  # a broken cluster must stop, too
         return ""
     if not left:
         return ""

@@ -187,7 +187,7 @@ async def finish(name: str, timeout_s: float) -> Ending:
     try:
         finishing = _called(name, lambda: archiver.finish.remote(timeout_s))
         return Ending(*await asyncio.wait_for(finishing, timeout_s + MARGIN_S))
-    except (TimeoutError, ClusterError):
+    except TimeoutError, ClusterError:
         return Ending("its archiver is not responding")
     finally:
         ray.kill(archiver, no_restart=True)

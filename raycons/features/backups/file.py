@@ -183,7 +183,7 @@ class BackupReader:
     def _header(self) -> BackupHeader:
         try:
             header = msgspec.msgpack.decode(self._frame(), type=BackupHeader)
-        except (struct.error, ValueError, msgspec.MsgspecError):
+        except struct.error, ValueError, msgspec.MsgspecError:
             raise StoreCorrupt(f"{self._file} is damaged: its header cannot be read") from None
         if header.store_format != FORMAT or header.version > OBJECT_VERSION:
             self.check()  # a flipped bit looks the same

@@ -197,7 +197,7 @@ def _settings(folder: Path, origin: StoreOrigin) -> ClusterSettings:
     file = folder / directory.SETTINGS
     try:
         return decode_settings(file.read_bytes())
-    except (OSError, msgspec.MsgspecError):
+    except OSError, msgspec.MsgspecError:
         warnings.warn(
             f"{file} cannot be read, so the backup has the default transport, timeouts and size "
             "limits. If the cluster allowed larger keys or values, the latest ones may be missing",

@@ -145,7 +145,7 @@ def find_region(url: str, client_options: Options) -> str:
                 region = answer.headers.get("x-amz-bucket-region", "")
                 if region or answer.status < http.HTTPStatus.INTERNAL_SERVER_ERROR:
                     _regions[url] = region if re.fullmatch(r"[\w-]+", region) else ""
-        except (OSError, ValueError, http.client.HTTPException):
+        except OSError, ValueError, http.client.HTTPException:
             return ""  # the first real request reports the cause
     return _regions.get(url, "")
 

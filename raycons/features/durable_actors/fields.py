@@ -49,7 +49,7 @@ class FieldTracker:
         for name, data in stored.items():
             try:
                 value = self._codec.loads(data)
-            except (NotApplied, OutcomeUnknown):  # of a handle; the next start may succeed
+            except NotApplied, OutcomeUnknown:  # of a handle; the next start may succeed
                 raise
             except Exception as error:  # noqa: BLE001  the user's classes may raise anything
                 errors[name] = error

@@ -73,7 +73,7 @@ class Host:
         plan = StartPlan(cluster, name, kind, version, revival)
         try:
             self._runner.start(partial(start_actor, plan, arguments, named))
-        except (NotApplied, OutcomeUnknown):
+        except NotApplied, OutcomeUnknown:
             if is_restart():
                 os._exit(1)  # Ray restarts the actor; after an exception it would not
             raise

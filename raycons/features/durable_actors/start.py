@@ -161,7 +161,7 @@ async def _connect_with_retry(cluster: str) -> AsyncCluster:
         try:
             await asyncio.to_thread(join_ray, cluster)
             return await connect_cluster(cluster)
-        except (NotApplied, ClusterNotFound):
+        except NotApplied, ClusterNotFound:
             if time.monotonic() > deadline:
                 raise
         await asyncio.sleep(RETRY_S)

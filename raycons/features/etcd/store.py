@@ -236,7 +236,7 @@ class EtcdStore:
                 if waits:
                     self.request_progress(poller)  # or the leader keeps the question
                 raise
-            except (errors.NotApplied, errors.OutcomeUnknown):
+            except errors.NotApplied, errors.OutcomeUnknown:
                 if self.client.closed:
                     raise
                 await asyncio.sleep(RETRY_S)

@@ -76,7 +76,7 @@ class AuthService:
             name = token.removeprefix("Bearer ").partition(".")[0]
             try:
                 expected = self._tokens[bytes.fromhex(name).decode()]
-            except (ValueError, KeyError):
+            except ValueError, KeyError:
                 raise StatusError(statuses.INVALID_TOKEN) from None
             if not _constant_time_equal(token.removeprefix("Bearer "), expected):
                 raise StatusError(statuses.INVALID_TOKEN)

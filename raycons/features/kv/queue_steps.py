@@ -69,7 +69,7 @@ class TxnWithQueueSteps(NamedTuple):
         )
         try:
             answer: QueueTransactionDone = await client.submit(together, timeout)
-        except (OutcomeUnknown, asyncio.CancelledError):
+        except OutcomeUnknown, asyncio.CancelledError:
             for step in steps:
                 step.on_unknown_outcome()
             raise

@@ -158,7 +158,7 @@ class AsyncWatch(NotPicklable, Generic[V]):
                 errors.WrongEventLoop,
             ):
                 raise
-            except (errors.NotApplied, errors.OutcomeUnknown, errors.FutureRevision):
+            except errors.NotApplied, errors.OutcomeUnknown, errors.FutureRevision:
                 await asyncio.sleep(RETRY_S)  # there is no leader, or it is not up to date yet
                 continue
             except errors.Compacted:

@@ -295,7 +295,7 @@ class AsyncLock(LoopBound):
             elif error is None:
                 await self._resume(holder)
                 await self.give_up(holder)
-        except (errors.LockLost, errors.OutcomeUnknown):
+        except errors.LockLost, errors.OutcomeUnknown:
             if error is None:
                 raise
         finally:

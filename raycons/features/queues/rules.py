@@ -119,7 +119,7 @@ class ScheduleRule(msgspec.Struct, frozen=True):
 
         try:
             ZoneInfo(self.zone)
-        except (KeyError, ValueError, TypeError, OSError):
+        except KeyError, ValueError, TypeError, OSError:
             raise BadArgument(
                 f'there is no time zone {brief(self.zone)}; expected a name such as "Europe/Berlin"'
             ) from None

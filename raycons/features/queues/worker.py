@@ -167,7 +167,7 @@ class QueueWorker(Generic[V]):
                     slot.batches.append(await self._waiting.run(self._take(client, is_alone)))
                 except errors.QueueEmpty:
                     self.stop()
-                except (Aborted, errors.LockLost):
+                except Aborted, errors.LockLost:
                     continue
                 else:
                     if self.admits(slot.batches[0], is_alone=is_alone):

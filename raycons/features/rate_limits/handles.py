@@ -207,7 +207,7 @@ class _Reservation(NotPicklable):
         self._permits -= removed
         try:
             await limits.correct(self._terms, self._receipt, added - removed, timeout)
-        except (NotApplied, Unsupported, BadArgument):
+        except NotApplied, Unsupported, BadArgument:
             self._permits += removed
             raise
         self._permits += added

@@ -114,7 +114,7 @@ async def await_condition(
         with client.outside_window(asked), long_waits.awaiting():
             outcome: CallOutcome = await client.ask(asked, timeout_s)
         return outcome
-    except (asyncio.CancelledError, TimeoutError):
+    except asyncio.CancelledError, TimeoutError:
         with contextlib.suppress(RayconsError):
             client.begin_question(AwaitCondition(asked.id), 1.0).done.add_done_callback(_ignore)
         raise

@@ -145,7 +145,7 @@ async def _resolves(host: str, address: str) -> bool:
     try:
         async with asyncio.timeout(RESOLVE_S):
             found = await asyncio.get_running_loop().getaddrinfo(host, None)
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return False
     return any(at[0] == address for *_, at in found)
 

@@ -92,7 +92,7 @@ async def left_open(cluster: str) -> tuple[TransactionInfo, ...]:
                 survey = await rounds.list_open()
                 owners = await rounds.records.coordinators()
             return tuple(_info(each, owners) for each in survey.transactions())
-        except (TimeoutError, RayconsError):  # a cluster without a majority is often destroyed
+        except TimeoutError, RayconsError:  # a cluster without a majority is often destroyed
             return await decided(rounds.records.kv, timeout_s=RESOLVER_S)
         finally:
             await rounds.close()

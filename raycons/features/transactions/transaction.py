@@ -180,7 +180,7 @@ class Transaction(_Transaction):
         with self._opened:
             try:
                 self._end(failed)
-            except (Closed, ClusterLost):  # the next transaction connects again
+            except Closed, ClusterLost:  # the next transaction connects again
                 _forget(self._cluster)
                 if failed is None:
                     raise

@@ -161,7 +161,7 @@ class EtcdClient:
             await call.write(method.request(create_request=wanted).SerializeToString())
             async for answer in call:
                 yield method.response.FromString(answer)
-        except (grpc.aio.AioRpcError, asyncio.InvalidStateError):  # the latter: before the write
+        except grpc.aio.AioRpcError, asyncio.InvalidStateError:  # the latter: before the write
             return
         finally:
             call.cancel()

@@ -97,7 +97,7 @@ class RecordedClients:
             try:
                 kv = self._recorder.wrap(handle())
                 await self._run_operation(kv, rng, b"%d/%d" % (client, number))
-            except (NotApplied, OutcomeUnknown):
+            except NotApplied, OutcomeUnknown:
                 await asyncio.sleep(PAUSE_S)
             if self._pace_s:
                 await asyncio.sleep(self._pace_s)

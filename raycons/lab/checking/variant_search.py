@@ -124,7 +124,7 @@ class VariantSearch:
             trial = _Trial(self.protocol, found._options)
             trial.execute(steps)
             again = trial.counterexample(self.protocol)
-        except (TimeoutError, _TransferFailed):
+        except TimeoutError, _TransferFailed:
             return None
         return again if again and again.invariant == found.invariant else None
 

@@ -213,7 +213,7 @@ class MeasuredNodes(MeasuredExperiment):
         actors = [self.actor(id) for id in self._running()]
         try:
             return await probe_actors(actors, here=not uses_ray_client())
-        except (ray.exceptions.RayError, TimeoutError):  # the measurement shows what became of it
+        except ray.exceptions.RayError, TimeoutError:  # the measurement shows what became of it
             return []
 
     def _stalled(self, details: str) -> Exception:

@@ -40,7 +40,7 @@ def differ(one: Any, other: Any) -> bool:
     """Like `!=`, also if one of them has gained an item that cannot be compared, as an array."""
     try:
         return bool(one != other)
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return True
 
 

@@ -150,7 +150,7 @@ class Journal:
         else:
             try:
                 call(container.saved, *arguments)
-            except (LookupError, ValueError):  # and so would the recovery
+            except LookupError, ValueError:  # and so would the recovery
                 self._remark_on_bypassed([container])
                 container.saved = plain(container)
         self._changes.append((key, method, recorded))
@@ -294,7 +294,7 @@ class Journal:
                 continue
             try:
                 _replay(values[key], method, arguments)
-            except (LookupError, ValueError):
+            except LookupError, ValueError:
                 raise _bypassed(key) from None
         for field in self._fields:
             self._install(field, values[field])

@@ -87,7 +87,7 @@ def _fingerprint(value: Any) -> bytes | None:
         value = class_attributes(value)
     try:
         _StatePickler(file := io.BytesIO()).dump(value)
-    except (RecursionError, pickle.PicklingError):
+    except RecursionError, pickle.PicklingError:
         return None
     return file.getvalue()
 

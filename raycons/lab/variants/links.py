@@ -112,7 +112,7 @@ def _read_table(table: Any) -> tuple[list[Any], list[list[Any]]]:
         rows = _square([[*map(_read_cell, row)] for row in getattr(table, "values", table)])
     except BadArgument:
         raise
-    except (TypeError, ValueError, AttributeError):
+    except TypeError, ValueError, AttributeError:
         raise BadArgument(
             f"rtt_ms={table!r}: expected a number, a matrix with a row and a column for each "
             "member, or a triangle of one with zeros on its diagonal"

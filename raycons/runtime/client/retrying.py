@@ -23,5 +23,5 @@ async def retry_until_served(call: Callable[[], Awaitable[T]]) -> T:
             return await call()
         except errors.Unreachable:
             raise
-        except (errors.Unavailable, errors.Overloaded, errors.OutcomeUnknown):
+        except errors.Unavailable, errors.Overloaded, errors.OutcomeUnknown:
             await asyncio.sleep(RETRY_S)

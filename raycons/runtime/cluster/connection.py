@@ -344,7 +344,7 @@ async def _accepts_connections(at: Address) -> bool:
         # Python 3.11's `wait_for` ignores a cancellation that arrives as the probe ends.
         async with asyncio.timeout(CONNECT_S):
             await probe(at.host, at.port)
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return False
     return True
 

@@ -54,7 +54,7 @@ def read_marker(name: str) -> ClusterMarker | None:
         if os.path.isdir(file.parent):  # in a root that several users share
             return ClusterMarker(name=name, problem=f"it is another user's cluster ({error})")
         return None  # where reading is forbidden, nothing was written either
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except (OSError, msgspec.MsgspecError) as error:
         return ClusterMarker(name=name, problem=f"{file}: {error}")

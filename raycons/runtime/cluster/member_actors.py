@@ -274,7 +274,7 @@ class MemberActors:
             )
         except ray.exceptions.ActorUnavailableError:
             return {"id": id, "state": "unreachable", "reason": "its process is being restarted"}
-        except (ray.exceptions.ActorDiedError, ray.exceptions.ActorUnschedulableError):
+        except ray.exceptions.ActorDiedError, ray.exceptions.ActorUnschedulableError:
             # Unschedulable: pinned to a node that no longer exists. Ray ends such actors as well.
             if self._handles.get(id) is handle:
                 del self._handles[id]

@@ -119,7 +119,7 @@ def holding_ray_address(cluster: str, path: str | None = None) -> str:
                 pid, raylet, _ = _locked_by(locked)
                 if not _is_gone(raylet, pid):
                     return _raylet_options(raylet)["gcs-address"]
-    except (OSError, BadArgument):  # it cannot have run here
+    except OSError, BadArgument:  # it cannot have run here
         pass
     return ""
 
@@ -134,7 +134,7 @@ def lock_holder_of(store: Path) -> LockHolder | None:
     """
     try:
         pid, raylet, since = _locked_by(store)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     if _is_gone(raylet, pid):
         return LockHolder(pid=pid, since=since, orphaned=True)

@@ -116,7 +116,7 @@ def dump(
     with code.running(), _naming_failure(value, code):
         try:
             return attempt(changed, completes=True)
-        except (SnapshotError, MemoryError):
+        except SnapshotError, MemoryError:
             raise
         except Exception:  # noqa: BLE001  what pickle alone would leave out must prevent no snapshot
             needed, fails = code.changed_data(code.by_key), failing(code.dumps)
@@ -259,7 +259,7 @@ def _set_attributes(value: Any, attributes: dict[str, Any]) -> None:
 def _naming_failure(value: Any, code: MemberCode) -> Iterator[None]:
     try:
         yield
-    except (SnapshotError, MemoryError):
+    except SnapshotError, MemoryError:
         raise
     except Exception as error:
         raise SnapshotError(

@@ -238,7 +238,7 @@ class MemberDirectory:
         file = self.path / SETTINGS
         try:
             msgspec.json.decode(file.read_bytes())
-        except (OSError, msgspec.MsgspecError):
+        except OSError, msgspec.MsgspecError:
             try:
                 replace_file(file, settings)
             except OSError as error:
@@ -266,7 +266,7 @@ class MemberDirectory:
         """What `save_gateways` has written; "" if nothing, or if it is unreadable."""
         try:
             return (self.path / GATEWAYS).read_text("utf-8")
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             return ""
 
     def save_gateways(self, order: str) -> None:
@@ -322,7 +322,7 @@ def read_duty(path: Path) -> str:
     """What `save_duty` has written; "" if nothing, or if it is unreadable."""
     try:
         return (path / DUTY).read_text("utf-8")
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return ""
 
 

@@ -62,7 +62,7 @@ def _manifest_version(path: Path) -> tuple[Path, int] | None:
     try:
         file = _manifest(path)
         return file, file.stat().st_size
-    except (OSError, StoreCorrupt):
+    except OSError, StoreCorrupt:
         return None
 
 

@@ -19,7 +19,7 @@ def missing_table_file(db: Rdict, path: Path) -> Path | None:
         missing = _live_files(db, path).difference(os.listdir(path))
         if missing:  # RocksDB itself may have replaced them since they were listed
             missing &= _live_files(db, path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return path / CURRENT
     return path / min(missing) if missing else None
 

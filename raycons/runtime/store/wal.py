@@ -256,7 +256,7 @@ class _Segment:
     def is_missing(self) -> bool:
         try:
             return not os.path.samestat(self.path.stat(), os.fstat(self.descriptor))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return True
 
     def close(self) -> None:

@@ -82,7 +82,7 @@ def runnable_s(schedstat: str = "/proc/thread-self/schedstat") -> float:
     try:
         with io.FileIO(schedstat) as file:
             waited_ns = int(file.read(128).split()[1])
-    except (OSError, IndexError, ValueError):
+    except OSError, IndexError, ValueError:
         waited_ns = 0
     return time.thread_time() + waited_ns / 1e9
 

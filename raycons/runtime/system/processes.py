@@ -178,7 +178,7 @@ def bound(command: Sequence[str]) -> list[str]:
 def _ask(pid: int, question: Callable[[Any], T], otherwise: T) -> T:
     try:
         return question(psutil.Process(pid))
-    except (psutil.Error, OSError, ValueError):  # ValueError: a negative number
+    except psutil.Error, OSError, ValueError:  # ValueError: a negative number
         return otherwise
 
 

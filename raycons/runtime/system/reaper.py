@@ -65,7 +65,7 @@ class _LinuxTree:
             try:
                 with open(f"/proc/{name}/stat", "rb") as file:
                     parent = int(file.read().rpartition(b")")[2].split()[1])
-            except (OSError, IndexError):  # it has ended
+            except OSError, IndexError:  # it has ended
                 continue
             children.setdefault(parent, []).append(int(name))
         found = children.pop(os.getpid(), [])

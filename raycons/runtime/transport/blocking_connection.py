@@ -148,7 +148,7 @@ async def dial(
             await loop.sock_sendall(sock, handshake.data_to_send())
         sock.settimeout(timeout_s)
         connection, sock = BlockingConnection(sock, common, group, handshake), None
-    except (OSError, HandshakeRejected, Malformed):
+    except OSError, HandshakeRejected, Malformed:
         return None
     finally:
         if sock is not None:

@@ -54,7 +54,7 @@ def dumps_bundle(value: Any, code: Any, modules: Collection[str]) -> bytes:
         pickled, _ = _dumps(
             value, lambda name: is_named(name) or (can_be_copied(name) and name not in texts)
         )
-    except (TypeError, pickle.PicklingError):
+    except TypeError, pickle.PicklingError:
         pickled, imports = _dumps(value, is_named)
         if not _namesakes().isdisjoint(others := imported_modules(imports)):
             raise  # their text would import the wrong one

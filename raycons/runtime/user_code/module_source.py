@@ -149,7 +149,7 @@ def parsed(text: bytes) -> ast.Module:
     """The syntax tree of a text; an empty one if it has an error."""
     try:
         return ast.parse(text)
-    except (SyntaxError, ValueError):  # somebody is editing it
+    except SyntaxError, ValueError:  # somebody is editing it
         return ast.Module([], [])
 
 

@@ -46,7 +46,7 @@ def transfer_until(cluster: str, servers: Servers, folder: str, ends: float) -> 
             id = uuid.uuid4().hex
             try:
                 transfer(cluster, servers, id, random.randrange(ACCOUNTS), random.choice((-1, 1)))
-            except (raycons.RayconsError, psycopg.Error):
+            except raycons.RayconsError, psycopg.Error:
                 time.sleep(0.05)
             else:
                 acknowledged.write(f"{id}\n")

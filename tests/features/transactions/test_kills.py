@@ -95,7 +95,7 @@ def test_anybody_dies_after_any_step(
                 expected.add(id)
             except raycons.errors.CommitUnfinished:
                 expected.add(id)
-            except (raycons.NotApplied, raycons.Refused):
+            except raycons.NotApplied, raycons.Refused:
                 pass  # nothing of it is committed
     assert settled(bank)[0] == expected
 

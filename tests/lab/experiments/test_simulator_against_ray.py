@@ -84,7 +84,7 @@ def longest_writes(form: str, script: Script, **where: Any) -> dict[str, float]:
             now_s = x.now
             try:
                 step(x)
-            except (raycons.BadArgument, raycons.Unsupported):
+            except raycons.BadArgument, raycons.Unsupported:
                 assert script is PLANNED and form not in ("raft", "multipaxos")
                 continue
             began_s[name] = now_s

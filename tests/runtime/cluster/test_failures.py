@@ -268,7 +268,7 @@ def test_the_supervisor_can_be_lost(
     def added() -> bool:
         try:
             return cluster.add_member() > 0
-        except (errors.Unavailable, errors.OutcomeUnknown):  # it ended with the call in hand
+        except errors.Unavailable, errors.OutcomeUnknown:  # it ended with the call in hand
             return len(cluster.members()) == 4
 
     eventually(added, within_s=30, what="it is back, and knows its cluster")

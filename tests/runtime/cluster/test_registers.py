@@ -70,7 +70,7 @@ def _work(kv: object, writer: int, stop: threading.Event, failures: list[BaseExc
                     kv.compare_and_swap(key, expect=None, value=value)  # type: ignore[attr-defined]
                 case _:
                     kv.put(key, value)  # type: ignore[attr-defined]
-        except (OutcomeUnknown, Unavailable):
+        except OutcomeUnknown, Unavailable:
             pass  # a member is being killed
         except BaseException as error:  # noqa: BLE001  told by the test
             failures.append(error)

@@ -162,7 +162,7 @@ async def read_heartbeat(bucket: Bucket, claim: Claim) -> Heartbeat:
     stored = await bucket.get(format.heartbeat_name(claim.run))
     try:
         return msgspec.json.decode(stored or b"", type=Heartbeat)
-    except (msgspec.MsgspecError, UnicodeError):
+    except msgspec.MsgspecError, UnicodeError:
         return Heartbeat(0.0)
 
 

@@ -28,6 +28,6 @@ def is_housekeeping(entry: Entry) -> bool:
         command = _decode_command(entry.data)
         if isinstance(command, Execute | InternalCommand):
             _decode_renewals(command.body)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return False
     return True

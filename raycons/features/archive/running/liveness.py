@@ -38,7 +38,7 @@ def has_died_here(token: str) -> bool:
     try:
         with _file(token).open("rb") as file:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return True
 

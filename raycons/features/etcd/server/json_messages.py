@@ -80,7 +80,7 @@ def _check_field(field: Any, item: Any) -> None:
             text = item.replace("\n", "").replace("\r", "").translate(_URL_SAFE)
             padding = "" if text.endswith("=") else "=" * (-len(text) % 4)
             base64.b64decode(text + padding, validate=True)
-        except (ValueError, AttributeError):
+        except ValueError, AttributeError:
             raise BadJson(f"illegal base64 data in {field.name}") from None
     elif field.type == FieldDescriptor.TYPE_ENUM and type(item) is not int:
         if not isinstance(item, str) or item not in field.enum_type.values_by_name:

@@ -66,7 +66,7 @@ def _walk(
     with _errors(folder):
         try:
             status, entries = os.stat(folder), list(os.scandir(folder))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return
         identity = status.st_dev, status.st_ino
         if identity in parents:  # a link that leads back up

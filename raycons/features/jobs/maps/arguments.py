@@ -272,7 +272,7 @@ def _source_hash(code: Any) -> str:
         code = code.func
     try:
         text = inspect.getsource(code)
-    except (OSError, TypeError):
+    except OSError, TypeError:
         methods = vars(code).values() if isinstance(code, type) else [code]
         text = "".join(_instructions(getattr(each, "__code__", None)) for each in methods)
     return sha256(text.encode(errors="replace")).hexdigest()[:16]

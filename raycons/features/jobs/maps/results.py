@@ -185,5 +185,5 @@ async def retry_until_leader(call: Callable[[], Awaitable[T]]) -> T:
             return await call()
         except Unreachable:
             raise
-        except (Unavailable, Overloaded):
+        except Unavailable, Overloaded:
             await asyncio.sleep(RETRY_S)

@@ -90,5 +90,5 @@ def _serves(port: int) -> bool:
         try:
             connection.request("GET", "/minio/health/cluster")
             return connection.getresponse().status == http.HTTPStatus.OK
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False

@@ -85,7 +85,7 @@ class PostgresServer:
     def _accepts_connections(self, pid: int) -> bool:
         try:
             first, *_, state = (self._data / "postmaster.pid").read_text().split()
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return False
         return (first, state) == (str(pid), "ready")
 
@@ -147,7 +147,7 @@ class PostgresServer:
         try:
             command = [str(found / "postgres"), "--version"]
             subprocess.run(command, user=user.pw_uid, capture_output=True, check=True)
-        except (PermissionError, subprocess.CalledProcessError):
+        except PermissionError, subprocess.CalledProcessError:
             copy = self.folder / "programs"
             shutil.copytree(found.parent, copy, symlinks=True)
             return copy / found.name

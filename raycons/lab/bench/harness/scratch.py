@@ -57,7 +57,7 @@ def store_root() -> Path:
             return temporary
         check_local_file_system(root)
         root.mkdir(DIRECTORY, parents=True, exist_ok=True)
-    except (OSError, BadArgument, StoreError):
+    except OSError, BadArgument, StoreError:
         return temporary
     return root if os.access(root, os.W_OK | os.X_OK) else temporary
 

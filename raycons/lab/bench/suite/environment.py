@@ -101,6 +101,6 @@ def _git(directory: Path, *arguments: str) -> str:
             timeout=GIT_TIMEOUT_S,
             check=False,
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
     return done.stdout.strip() if done.returncode == 0 else ""

@@ -130,7 +130,7 @@ class Commit:
     async def _vote(self, address: str, action: Callable[[], Vote]) -> Vote:
         try:
             return await self._calls.call(self._databases[address], action, self._timeout_s)
-        except (NoAnswer, NotSent):
+        except NoAnswer, NotSent:
             return Vote.LOST
 
     async def _retry_until_answered(self, address: str, action: Callable[[], T]) -> T | None:
@@ -140,7 +140,7 @@ class Commit:
         while world.now < until:
             try:
                 return await self._calls.call(self._databases[address], action, until - world.now)
-            except (NoAnswer, NotSent):
+            except NoAnswer, NotSent:
                 await Pause(RETRY_S)
         return None
 

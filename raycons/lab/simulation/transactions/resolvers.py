@@ -69,7 +69,7 @@ class ResolverProcess(Process):
                 survey.listed(
                     address, await call(database, database.list_prepared, ANSWER_TIMEOUT_S)
                 )
-            except (NoAnswer, NotSent):
+            except NoAnswer, NotSent:
                 self._events["databases that did not list"] += 1
         undecided = survey.undecided()
         if undecided:

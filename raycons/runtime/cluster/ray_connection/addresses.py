@@ -68,7 +68,7 @@ def is_node_gone() -> bool:
     with socket.socket(socket.AF_UNIX) as raylet:
         try:
             raylet.connect(path)
-        except (ConnectionRefusedError, FileNotFoundError):
+        except ConnectionRefusedError, FileNotFoundError:
             return True
     return False
 

@@ -373,7 +373,7 @@ def _ensure_stderr_fileno() -> None:
     """
     try:
         sys.stderr.fileno()
-    except (AttributeError, OSError, ValueError):  # replaced, missing, or closed
+    except AttributeError, OSError, ValueError:  # replaced, missing, or closed
         if not faulthandler.is_enabled():
             faulthandler.enable(os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC), all_threads=False)
 

@@ -27,7 +27,7 @@ def read_ray_record() -> LocalRay | None:
     """The Ray that `raycons up` started and that still runs, or None."""
     try:
         record = msgspec.json.decode((default_root() / RECORD).read_bytes(), type=LocalRay)
-    except (OSError, msgspec.MsgspecError):
+    except OSError, msgspec.MsgspecError:
         return None
     if start_time(record.pid) == record.started:
         return record

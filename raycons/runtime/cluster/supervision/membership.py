@@ -235,7 +235,7 @@ class MemberManager:
             # If the outcome of an addition is unknown, the next configuration shows it.
             with contextlib.suppress(OutcomeUnknown):
                 await self._change_members(add, reserved.configuration_index)
-        except (ClusterError, NotApplied, Refused):
+        except ClusterError, NotApplied, Refused:
             # It certainly did not join. Its id is used up; the next attempt takes another one.
             self._nodes = frozenset()  # check the hosts again, because this one may have failed
             await actors.close([id])

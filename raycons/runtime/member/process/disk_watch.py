@@ -28,7 +28,7 @@ async def monitor_files(shell: EngineRunner, folder: Path, store: RocksStore) ->
     def missing_file() -> Path | None:
         try:
             (folder / IDENTITY).stat()
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return folder / IDENTITY
         return store.missing_file()
 

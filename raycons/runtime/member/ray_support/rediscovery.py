@@ -56,7 +56,7 @@ async def _find(cluster: str, uuid: str, id: PeerId) -> FoundMember | None:
         if handle is None:
             return None
         introduction = await asyncio.wait_for(_fetch_info(handle), REPLY_TIMEOUT_S)
-    except (Unavailable, ConnectionError, TimeoutError, ray.exceptions.RayError):
+    except Unavailable, ConnectionError, TimeoutError, ray.exceptions.RayError:
         return None
     is_wanted = uuid in ("", introduction.uuid, without_run(introduction.uuid))
     return FoundMember(handle, introduction) if is_wanted else None

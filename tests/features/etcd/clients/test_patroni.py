@@ -107,7 +107,7 @@ class Node:
             with psycopg.connect(**where, autocommit=True, connect_timeout=10) as connection:
                 cursor = connection.execute(statement)
                 return cursor.fetchall() if cursor.description else True
-        except (psycopg.OperationalError, psycopg.errors.ReadOnlySqlTransaction):
+        except psycopg.OperationalError, psycopg.errors.ReadOnlySqlTransaction:
             return None
 
 

@@ -321,7 +321,7 @@ class Model:
         opened = self._slots(streak).open(shard, lambda: None)
         try:
             end: UnitEnd | None = self._attempt(opened, run, began, worker, streak)
-        except (Overtaken, CallStuck, Undecided):
+        except Overtaken, CallStuck, Undecided:
             end = None
         except (FileUnreachable, OutputUnreachable) as error:
             end, time = None, self.services.now

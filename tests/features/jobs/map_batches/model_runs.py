@@ -173,7 +173,7 @@ class OverlapModel(Model):
         try:
             with closing(opened):
                 end = self._attempt(opened, live.run.number, self.cluster, live.worker, live.streak)
-        except (Recalled, CallStuck):
+        except Recalled, CallStuck:
             execution.postponed(call, 0.0, services.now)
         except Undecided:
             execution.undecided(call, services.now)

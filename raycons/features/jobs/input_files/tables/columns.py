@@ -78,7 +78,7 @@ def given_types(column_types: Mapping[str, Any]) -> Types:
             else pa.field(name, python.get(kind, kind), metadata=_GIVEN)
             for name, kind in column_types.items()
         }
-    except (AttributeError, TypeError, ValueError):
+    except AttributeError, TypeError, ValueError:
         raise BadArgument(
             f"column_types={brief(column_types)}: expected a dict that maps column names to str, "
             'int, float, bool, object or a pyarrow type, such as {"id": str}'
@@ -155,5 +155,5 @@ def _cast(values: pa.ChunkedArray, kind: pa.DataType, *, is_strict: bool) -> Any
             return None
     try:
         return values.cast(kind)
-    except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+    except pa.ArrowInvalid, pa.ArrowNotImplementedError:
         return None

@@ -49,7 +49,7 @@ def _element(data: str, at: int) -> tuple[str, int, bool] | None:
     begin = space.end()
     try:
         end = begin if data.startswith("]", begin) else _DECODER.raw_decode(data, begin)[1]
-    except (RecursionError, ValueError):
+    except RecursionError, ValueError:
         return None
     after = _AFTER_ELEMENT.match(data, end)
     return (data[begin:end], after.end(), after[1] == "]") if after else None

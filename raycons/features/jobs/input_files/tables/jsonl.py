@@ -272,7 +272,7 @@ class ArrowParser:
             if name in self._known:
                 try:
                     self._read(json.dumps({name: value}).encode(), pa.schema([self._known[name]]))
-                except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+                except pa.ArrowInvalid, pa.ArrowNotImplementedError:
                     return misfit(self._known[name], value)
         return None
 

@@ -77,7 +77,7 @@ def _are_current(files: Iterable[File], root: str, log: Sequence[File]) -> bool:
             if action.get("remove") or add.get("deletionVector") or is_renamed:
                 return False
             added.add(f"{root}/{unquote(add.get('path', ''))}")
-    except (FileUnreachable, ValueError, AttributeError):
+    except FileUnreachable, ValueError, AttributeError:
         return False
     return all(it.path in added for it in files if it.path.startswith(f"{root}/"))
 
@@ -102,7 +102,7 @@ def _is_append_only(table: str, versions: Sequence[File]) -> bool:
             and int(current["total-data-files"]) == len(sizes)
             and int(current.get("total-files-size", sum(sizes))) == sum(sizes)
         )
-    except (FileUnreachable, OSError, EOFError, zlib.error, ValueError, KeyError, TypeError):
+    except FileUnreachable, OSError, EOFError, zlib.error, ValueError, KeyError, TypeError:
         return False
 
 

@@ -150,7 +150,7 @@ class ShardAttempt:
             self._compute(wanted)
             self._report_usage(is_publishing=True)
             footer = self._retry_write(partial(self._publish, before))
-        except (Undecided, FileChanged, FileUnreachable):
+        except Undecided, FileChanged, FileUnreachable:
             self._suspend()
             raise
         finally:  # the attempt is in a reference cycle, which the collector may free much later

@@ -51,7 +51,7 @@ class ParquetCodec:
         try:
             file = pq.ParquetFile(stream)
             return _footer(file.metadata, where), _schema_of(file)
-        except (pa.ArrowInvalid, msgspec.DecodeError, binascii.Error, zlib.error):
+        except pa.ArrowInvalid, msgspec.DecodeError, binascii.Error, zlib.error:
             return None
 
     def calls(self, stream: IO[bytes]) -> Segments:

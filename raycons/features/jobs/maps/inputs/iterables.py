@@ -97,7 +97,7 @@ def key_function(key: Key, count: int, files: Sequence[int] = ()) -> Callable[[A
 def _field(name: str, value: Any) -> object:
     try:
         return value[name]  # first: the attributes of a row of pandas hide some of its fields
-    except (TypeError, LookupError, ValueError):
+    except TypeError, LookupError, ValueError:
         found = getattr(value, name, _field)
     if callable(found):  # also a method, such as a dictionary's `items`
         raise BadArgument(f"key is {name!r}, but the input {brief(value)} has no such field")

@@ -343,7 +343,7 @@ class RayExecutor:
         method = actor.__call__.options(name=worker_name(spec))
         try:
             report: RunReport = await await_result(method.remote(*self._arguments(spec), run))
-        except (WorkerDied, RayError):
+        except WorkerDied, RayError:
             instances.kill(actor)
             raise
         finally:

@@ -93,7 +93,7 @@ def _run(pipes: list[Connection], load: Load) -> list[Any]:
             if not pipe.poll(deadline - time.monotonic()):
                 raise ClusterError(f"a call took more than {PATIENCE_S:.0f} s; use fewer processes")
             answers.append(pipe.recv())
-    except (EOFError, OSError):
+    except EOFError, OSError:
         raise ClusterError(
             "a calling process died: use fewer processes if the host lacks memory"
         ) from None

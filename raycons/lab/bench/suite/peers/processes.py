@@ -89,7 +89,7 @@ class ProcessGroup:
             self.check()
             try:
                 found = await look()
-            except (OSError, EOFError, LookupError, ValueError):
+            except OSError, EOFError, LookupError, ValueError:
                 found = None
             if found is not None:
                 return found
