@@ -17,7 +17,7 @@ import asyncio
 import importlib
 import os
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal
 
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
@@ -79,7 +79,6 @@ if TYPE_CHECKING:
     from raycons.features.jobs.maps.running.checkpoints import AsyncUnit
     from raycons.features.transactions.transaction import AsyncTransaction as AsyncTransaction  # noqa: PLC0414
 
-T = TypeVar("T")
 
 # `AsyncTransaction` needs psycopg, which `from raycons.aio import *` must not.
 __all__ = [
@@ -295,7 +294,7 @@ async def synod(
     return await start_synod(settings, used, timeout)
 
 
-async def transact(
+async def transact[T](
     function: Callable[[AsyncTransaction], Awaitable[T]],
     cluster: AsyncCluster,
     /,

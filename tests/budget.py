@@ -19,7 +19,7 @@ ALWAYS_ALLOWED_S = 1.0
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     modules, collections, begin = len(sys.modules), _full_collections(), time.process_time()
     yield
     used_s = time.process_time() - begin

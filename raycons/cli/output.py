@@ -10,7 +10,7 @@ import json
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import click
 import msgspec
@@ -22,7 +22,6 @@ from raycons.errors import BadArgument
 from raycons.util.formatting import printable_lines
 
 Format = Literal["table", "json"]
-F = TypeVar("F", bound=Callable[..., Any])
 
 MAX_WIDTH = 10_000
 

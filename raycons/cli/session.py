@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from raycons.features.api.blocking import Cluster
     from raycons.features.api.without_ray import LocalCluster
 
-F = TypeVar("F", bound=Callable[..., Any])
 
 DEFAULT_NAME = "default"
 CONNECT_TIMEOUT_S = 60.0  # for a member to answer, in commands without `timeout_option`
@@ -33,7 +32,7 @@ running_option = click.option(
 )
 
 
-def timeout_option(default_s: float) -> Callable[[F], F]:
+def timeout_option[F: Callable[..., Any]](default_s: float) -> Callable[[F], F]:
     """The option for how long a command may wait; also for its connection, see `connected`."""
 
     def remember(context: click.Context, option: click.Parameter, seconds: float) -> float:

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
-
-Class = TypeVar("Class", bound=type)
+from typing import Any
 
 
 class LateConstructor:
@@ -39,7 +37,7 @@ def former_class(path: str) -> LateConstructor:
     return LateConstructor(pkgutil.resolve_name, path)
 
 
-def formerly_named_tuple(struct: Class) -> Class:
+def formerly_named_tuple[Class: type](struct: Class) -> Class:
     """Let a msgspec struct load the pickles of a named tuple, which pass the fields to `__new__`.
 
     Calling a struct's class bypasses `__new__`, so this neither recurses nor costs any time.

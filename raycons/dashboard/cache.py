@@ -8,14 +8,13 @@ import math
 import time
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from raycons.dashboard.parameters import Missing
 from raycons.errors import RayconsError
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 FRESH_S = 0.8  # a page asks every second, so that it shows a change within two
 MAX_READINGS = 200
@@ -25,7 +24,7 @@ MAX_AGE_S = 30.0  # then it is read again, although nothing shows a change
 LATER_S = 0.05  # a page that has an earlier value waits no longer for the next one
 
 
-class Reading(Generic[T]):
+class Reading[T]:
     """The last value of something that is read again and again."""
 
     def __init__(self, read: Callable[[], Awaitable[T]]) -> None:
@@ -69,7 +68,7 @@ class Reading(Generic[T]):
             self._task = None
 
 
-class CostlyReading(Reading[T]):
+class CostlyReading[T](Reading[T]):
     """A reading that may take long. It is repeated after a change, and rests in between."""
 
     def __init__(
@@ -117,7 +116,7 @@ class Cache:
     def __init__(self) -> None:
         self._readings: OrderedDict[Hashable, Reading[Any]] = OrderedDict()
 
-    def reading(self, key: Hashable, read: Callable[[], Awaitable[T]]) -> Reading[T]:
+    def reading[T](self, key: Hashable, read: Callable[[], Awaitable[T]]) -> Reading[T]:
         """The reading with this key, which `read` makes if it is new."""
         if key not in self._readings:
             self._readings[key] = Reading(read)

@@ -5,11 +5,9 @@ Names are exact, and may be any text. Values, inputs and errors are for reading:
 
 from __future__ import annotations
 
-from typing import Generic, Literal, TypeVar
+from typing import Literal
 
 import msgspec
-
-D = TypeVar("D")
 
 State = Literal["serving", "electing", "no quorum", "stopped", "unreachable"]
 Level = Literal["error", "warning"]
@@ -28,7 +26,7 @@ class Health(Document, frozen=True, kw_only=True):
     reason: str = ""
 
 
-class Page(Document, Generic[D], frozen=True, kw_only=True):
+class Page[D](Document, frozen=True, kw_only=True):
     """A view with the state of its cluster."""
 
     cluster: Health

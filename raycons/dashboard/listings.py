@@ -7,7 +7,7 @@ import contextlib
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -34,7 +34,6 @@ from raycons.runtime.cluster.deadline import with_deadline
 from raycons.util.error_groups import ErrorGroup
 from raycons.util.formatting import shortened
 
-D = TypeVar("D")
 Read = Callable[[Connection, Query], Awaitable[Any]]
 
 TIMEOUT_S = 2.5
@@ -48,7 +47,7 @@ LOCK_KINDS = ("election", "lock", "rwlock", "semaphore")
 _AFTER_INTERNAL = INTERNAL[:-1] + b"0"  # "0" comes after "/"
 
 
-def converted(values: Iterable[Any], kind: type[D]) -> list[D]:
+def converted[D](values: Iterable[Any], kind: type[D]) -> list[D]:
     """Documents with the attributes of the same names."""
     names = kind.__struct_fields__  # type: ignore[attr-defined]
     return [kind(**{name: getattr(each, name) for name in names}) for each in values]

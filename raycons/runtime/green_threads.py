@@ -14,11 +14,9 @@ from _queue import Empty, SimpleQueue  # gevent replaces the one in `queue`
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from raycons.errors import ClusterError
-
-L = TypeVar("L", bound=threading.local)
 
 _POLL_S = 0.005
 
@@ -79,7 +77,7 @@ def when_free(lock: threading.Lock) -> threading.Lock:
     return lock
 
 
-def per_greenlet(local: L) -> L:
+def per_greenlet[L: threading.local](local: L) -> L:
     """`local`, or under gevent a new object with its defaults, which greenlets do not share."""
     if not has_gevent():
         return local

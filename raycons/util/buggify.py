@@ -12,12 +12,10 @@ the simulator. The simulator replaces the marked methods on the objects of its o
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
-
-Method = TypeVar("Method", bound=Callable[..., Any])
+from typing import Any
 
 
-def buggify(*points: str) -> Callable[[Method], Method]:
+def buggify[Method: Callable[..., Any]](*points: str) -> Callable[[Method], Method]:
     """Mark a method whose behaviour the simulator may vary, at the named points.
 
     >>> @buggify("smallest-batch")

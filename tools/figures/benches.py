@@ -10,15 +10,13 @@ import subprocess
 import sys
 import sysconfig
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import cast
 
 import msgspec
 
 from raycons.lab.bench.suite.peers.etcd import ETCD
 from raycons.lab.bench.suite.plan import NotInstalled
 from tools.figures.cells import command
-
-T = TypeVar("T")
 
 ROOT = Path(__file__).parents[2]
 MEASURED = ("raycons", "benchmarks")  # the folders that the figures depend on
@@ -36,7 +34,7 @@ class Benches:
         self.origin = f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d}, commit {commit}, {python}"
         self._folder = ROOT / "build" / "figures" / _file_name(f"{commit} {python} {etcd}")
 
-    def __call__(self, kind: type[T], arguments: str, turn: int = 1) -> T:
+    def __call__[T](self, kind: type[T], arguments: str, turn: int = 1) -> T:
         """See Bench."""
         file = self._folder / _file_name(f"{arguments} {turn}")
         if not file.exists():

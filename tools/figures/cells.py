@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from raycons.lab.bench.runs import Spread
-
-T = TypeVar("T")
 
 Rows = Iterator[Sequence[str]]
 
@@ -16,7 +14,7 @@ Rows = Iterator[Sequence[str]]
 class Bench(Protocol):
     """Runs `raycons bench`, unless the arguments begin with pytest or a module of benchmarks."""
 
-    def __call__(self, kind: type[T], arguments: str, turn: int = 1) -> T:
+    def __call__[T](self, kind: type[T], arguments: str, turn: int = 1) -> T:
         """The command's report, or with `str` its output; each `turn` is a run of its own."""
 
 

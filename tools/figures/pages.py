@@ -5,13 +5,10 @@ from __future__ import annotations
 import re
 import textwrap
 from pathlib import Path
-from typing import TypeVar
 
 from tools.figures.benches import ROOT
 from tools.figures.cells import Bench, Rows, command
 from tools.figures.tables import TABLES
-
-T = TypeVar("T")
 
 LINE_CHARACTERS = 120
 MAX_COMMANDS = 5  # the text beside a table of more commands describes them
@@ -29,7 +26,7 @@ def table_text(name: str, bench: Bench, origin: str) -> str:
     """A table in Markdown, and below it the commands that it does not name, and its origin."""
     commands: dict[str, None] = {}
 
-    def noted(kind: type[T], arguments: str, turn: int = 1) -> T:
+    def noted[T](kind: type[T], arguments: str, turn: int = 1) -> T:
         commands[command(arguments)] = None
         return bench(kind, arguments, turn)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, cast
 
 import click
 
@@ -15,8 +15,6 @@ from raycons.lab.bench.options import STORAGES, TRANSPORTS
 if TYPE_CHECKING:
     from raycons.lab.bench.harness.arena import Shape
     from raycons.lab.grids.files import GridFile
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 _SHAPE = ("replicas", "storage", "protocol", "roles", "transport")
@@ -29,7 +27,7 @@ class BenchTarget(NamedTuple):
     shape: Shape
 
 
-def _options(*options: Callable[[F], F]) -> Callable[[F], F]:
+def _options[F: Callable[..., Any]](*options: Callable[[F], F]) -> Callable[[F], F]:
     def decorate(command: F) -> F:
         for option in reversed(options):
             command = option(command)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
@@ -19,10 +19,8 @@ if TYPE_CHECKING:
     from raycons.lab.bench.suite.plan import Plan
     from raycons.lab.bench.suite.records import ResultStore
 
-T = TypeVar("T")
 
-
-def on_cluster(place: BenchTarget, measure: Callable[[AsyncCluster], Awaitable[T]]) -> T:
+def on_cluster[T](place: BenchTarget, measure: Callable[[AsyncCluster], Awaitable[T]]) -> T:
     """Measure the selected cluster."""
     from raycons.lab.bench.harness.arena import running_cluster, throwaway_cluster
     from raycons.lab.bench.harness.connections import open_session
@@ -40,7 +38,7 @@ def on_cluster(place: BenchTarget, measure: Callable[[AsyncCluster], Awaitable[T
     return run(main, name)
 
 
-def run(main: Callable[[], Coroutine[Any, Any, T]], name: str | None) -> T:
+def run[T](main: Callable[[], Coroutine[Any, Any, T]], name: str | None) -> T:
     """Run `main` on uvloop: in the Ray of the cluster `name`, the chosen Ray, or a new one."""
     import uvloop
 

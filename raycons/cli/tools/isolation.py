@@ -6,16 +6,12 @@ import functools
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import ParamSpec, TypeVar
 
 import click
 
 from raycons.cli.output import note
 from raycons.dashboard.access import TOKEN_VARIABLE
 from raycons.lab.bench.suite.bare_hosts import JOB_CONFIG_VARIABLE
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 ADDRESS = "RAY_ADDRESS"
 _CHOSEN = f"{__name__}.ray"  # a key in the context of a command
@@ -45,7 +41,7 @@ def has_chosen_ray() -> bool:
     return ADDRESS in os.environ
 
 
-def isolated_command(command: Callable[P, T]) -> Callable[P, T]:
+def isolated_command[**P, T](command: Callable[P, T]) -> Callable[P, T]:
     """Run a command without the variables that name the user's places.
 
     With `--name`, the command needs them to find that cluster, and only the archive is hidden.

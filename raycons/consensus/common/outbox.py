@@ -7,7 +7,7 @@ stored state names the write that must be on disk before the message leaves.
 from __future__ import annotations
 
 from collections import deque
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -23,10 +23,8 @@ from raycons.consensus.contract import (
 from raycons.consensus.health import SyncTimes
 from raycons.consensus.quorum import ReplicaId
 
-T = TypeVar("T")
 
-
-class Write(msgspec.Struct, Generic[T], frozen=True, gc=False):
+class Write[T](msgspec.Struct, frozen=True, gc=False):
     """A write that is not durable yet."""
 
     number: WriteNumber
@@ -34,7 +32,7 @@ class Write(msgspec.Struct, Generic[T], frozen=True, gc=False):
     at: float
 
 
-class Outbox(Generic[T]):
+class Outbox[T]:
     """Orders effects, and tracks writes until they are durable."""
 
     __slots__ = (

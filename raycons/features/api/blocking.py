@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable, Coroutine
 from functools import partial
 from types import TracebackType
-from typing import Any, Literal, Self, TypeVar, overload
+from typing import Any, Literal, Self, overload
 
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
@@ -69,11 +69,6 @@ from raycons.runtime.serialization.unreadable import TolerantCodec
 from raycons.runtime.store.host import absolute_root
 from raycons.runtime.transport.contract import PeerId  # noqa: F401 - see `forward`
 
-T = TypeVar("T")
-V = TypeVar("V")
-
-Replicated = TypeVar("Replicated")
-
 
 class Cluster(Coordination, FileBatches, Limiters):
     """A thread-safe handle to a cluster, returned by `raycons.start` or `raycons.connect`."""
@@ -102,7 +97,7 @@ class Cluster(Coordination, FileBatches, Limiters):
     @overload
     def kv(self) -> Kv[bytes]: ...
     @overload
-    def kv(self, codec: ValueCodec[V]) -> Kv[V]: ...
+    def kv[V](self, codec: ValueCodec[V]) -> Kv[V]: ...
     @overload
     def kv(self, codec: str | ValueCodec[Any], *, strict: bool = ...) -> Kv[Any]: ...
     def kv(self, codec: Any = "bytes", *, strict: bool = True) -> Kv[Any]:
@@ -118,7 +113,7 @@ class Cluster(Coordination, FileBatches, Limiters):
         return Kv(self._client, codec if strict else TolerantCodec(codec))
 
     @overload
-    def state_machine(
+    def state_machine[Replicated](
         self,
         cls: type[Replicated],
         *,
@@ -200,7 +195,7 @@ class Cluster(Coordination, FileBatches, Limiters):
     def _check_open(self) -> None:
         self._cluster.check_open()
 
-    def _wait(self, call: Callable[[AsyncCluster], Coroutine[Any, Any, T]]) -> T:
+    def _wait[T](self, call: Callable[[AsyncCluster], Coroutine[Any, Any, T]]) -> T:
         return background().run(call(self._cluster))
 
     def __enter__(self) -> Self:

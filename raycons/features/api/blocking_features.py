@@ -5,7 +5,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, overload
 
 from raycons.features.api.features import AsyncCoordination
 from raycons.features.locks.blocking import Election, Lease, Lock, RwLock
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
     from raycons.features.jobs.maps.blocking import Job
     from raycons.features.jobs.maps.provenance import IfChanged
     from raycons.features.jobs.maps.results import Errors
-
-V = TypeVar("V")
 
 
 @inherit_docstrings(AsyncCoordination)
@@ -100,7 +98,7 @@ class Coordination:
         keep: float = ...,
     ) -> Queue[Any]: ...
     @overload
-    def queue(
+    def queue[V](
         self,
         name: str,
         codec: ValueCodec[V],

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterable, Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, cast, overload
 
 from raycons.features.locks.claimants import Claimant, decode_claimants
 from raycons.features.locks.handles import (
@@ -36,9 +36,6 @@ if TYPE_CHECKING:
     from raycons.runtime.client.not_picklable import HandleOrigin
     from raycons.runtime.client.shell import AsyncClient
     from raycons.runtime.cluster.member_actors import ClusterSpec
-
-V = TypeVar("V")
-H = TypeVar("H", AsyncLock, AsyncElection, AsyncLease)
 
 
 class AsyncCoordination:
@@ -130,7 +127,7 @@ class AsyncCoordination:
         keep: float = ...,
     ) -> AsyncQueue[Any]: ...
     @overload
-    def queue(
+    def queue[V](
         self,
         name: str,
         codec: ValueCodec[V],
@@ -406,7 +403,7 @@ class AsyncCoordination:
             AsyncLock(self.client.coordinator.claim_session, name, wants, on_lost)
         )
 
-    def _keep_alive_with(self, made: H) -> H:
+    def _keep_alive_with[H: (AsyncLock, AsyncElection, AsyncLease)](self, made: H) -> H:
         """Let `made` reference this handle, so that the client stays open while it is used."""
         made.holder = self
         return made

@@ -11,7 +11,7 @@ import weakref
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Self, overload
 
 from raycons.features.api.features import AsyncCoordination
 from raycons.features.api.file_batches import AsyncFileBatches
@@ -35,8 +35,6 @@ from raycons.runtime.transport.contract import PeerId
 if TYPE_CHECKING:
     from raycons.features.backups.saving import Backup, Progress
 
-
-V = TypeVar("V")
 
 _open: weakref.WeakSet[AsyncCluster] = weakref.WeakSet()
 
@@ -146,7 +144,7 @@ class AsyncCluster(
     @overload
     def kv(self) -> AsyncKv[bytes]: ...
     @overload
-    def kv(self, codec: ValueCodec[V]) -> AsyncKv[V]: ...
+    def kv[V](self, codec: ValueCodec[V]) -> AsyncKv[V]: ...
     @overload
     def kv(self, codec: str | ValueCodec[Any], *, strict: bool = ...) -> AsyncKv[Any]: ...
     def kv(self, codec: Any = "bytes", *, strict: bool = True) -> AsyncKv[Any]:

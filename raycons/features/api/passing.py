@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 from raycons.errors import ClusterError
 from raycons.features.api.blocking import Cluster
@@ -42,8 +42,6 @@ from raycons.runtime.cluster.ray_connection.connecting import join_ray
 from raycons.runtime.forks import refuse_fork, without_ray
 from raycons.runtime.serialization.codecs import ValueCodec, codec_named
 from raycons.runtime.serialization.unreadable import TolerantCodec
-
-V = TypeVar("V")
 
 
 class UnpickledCluster(AsyncCluster):
@@ -177,7 +175,7 @@ def _holder(cluster: ClusterReference | UnpickledCluster) -> UnpickledCluster:
     return cluster if isinstance(cluster, UnpickledCluster) else UnpickledCluster(cluster)
 
 
-class UnpickledKv(AsyncKv[V]):
+class UnpickledKv[V](AsyncKv[V]):
     """A key-value handle for asyncio from another process."""
 
     def __init__(self, cluster: ClusterReference | UnpickledCluster, codec: ValueCodec[V]) -> None:
@@ -190,7 +188,7 @@ class UnpickledKv(AsyncKv[V]):
         return self.holder.client
 
 
-class UnpickledQueue(AsyncQueue[V]):
+class UnpickledQueue[V](AsyncQueue[V]):
     """A queue for asyncio from another process."""
 
     def __init__(

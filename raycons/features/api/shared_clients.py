@@ -116,7 +116,7 @@ class PooledClient:
             ) from error
 
 
-async def _closing(client: AsyncClient) -> AsyncGenerator[None, None]:
+async def _closing(client: AsyncClient) -> AsyncGenerator[None]:
     try:
         yield
     finally:

@@ -10,7 +10,7 @@ import tempfile
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -46,8 +46,6 @@ from raycons.runtime.member.serving.archiving import Link
 from raycons.runtime.ray_internals.process import session_directory
 from raycons.runtime.store import directory
 from raycons.runtime.store.host import make_directory
-
-T = TypeVar("T")
 
 LOOK_S = 0.2  # between two looks at the progress of a start
 INSPECT_S = 5.0
@@ -116,7 +114,7 @@ async def _ask_archiver(name: str, method: str, *arguments: Any) -> Any:
     return await _called(name, call)
 
 
-async def _called(name: str, call: Callable[[], Awaitable[T]]) -> T:
+async def _called[T](name: str, call: Callable[[], Awaitable[T]]) -> T:
     """The result of a call of an actor, which is repeated if the actor's process ends."""
     import ray
 

@@ -27,7 +27,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache, partial
 from types import MappingProxyType
-from typing import Any, Generic, NoReturn, TypeVar, overload
+from typing import Any, NoReturn, overload
 
 import raycons
 from raycons.errors import BadArgument
@@ -60,8 +60,6 @@ from raycons.runtime.user_code.class_code import note_statement
 from raycons.util.formatting import brief
 from raycons.util.numeric import whole_number
 
-T = TypeVar("T")
-
 # Options of Ray actors that raycons sets itself.
 _OURS = frozenset(
     {
@@ -81,7 +79,7 @@ MAX_NAME = 7000  # bytes, so that the keys of its fields have at most 8 KiB
 MAX_KEY = 1000  # characters of a call's key, which is stored with the answer
 
 
-class DurableClass(Generic[T]):
+class DurableClass[T]:
     """A durable actor class, returned by `raycons.durable`.
 
     It acts as the decorated class: it has the same attributes, works with `isinstance`, and can be
@@ -232,7 +230,7 @@ class DurableClass(Generic[T]):
         )
 
 
-async def _with_timeout(start: Callable[[], T], timeout_s: float) -> T:
+async def _with_timeout[T](start: Callable[[], T], timeout_s: float) -> T:
     async with with_deadline(
         timeout_s, "Ray did not start the actor: its head node may be down; try again"
     ):
@@ -433,9 +431,9 @@ class DurableMethod:
 
 
 @overload
-def durable(kind: type[T], /) -> DurableClass[T]: ...
+def durable[T](kind: type[T], /) -> DurableClass[T]: ...
 @overload
-def durable(*, version: int = 0, **options: Any) -> Callable[[type[T]], DurableClass[T]]: ...
+def durable[T](*, version: int = 0, **options: Any) -> Callable[[type[T]], DurableClass[T]]: ...
 def durable(kind: Any = None, /, *, version: int = 0, **options: Any) -> Any:
     """Make a class a Ray actor whose fields outlive its process, its node and the Ray cluster.
 

@@ -25,15 +25,12 @@ import secrets
 import threading
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 import msgspec
 
 from raycons.errors import BadArgument, RayconsError
 from raycons.features.durable_actors.codec import FIXED, StateCodec, is_pickling_state
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 Changes = dict[bytes, bytes | None]  # new values by the stored key of the entry; None: deleted
 
@@ -210,7 +207,7 @@ def install_cache(cache: MapCache) -> None:
     _cache = cache
 
 
-class Map(MutableMapping[K, V], Generic[K, V]):
+class Map[K, V](MutableMapping[K, V]):
     """A dictionary for a durable actor's state that scales to any number of keys.
 
     Keys are strings, bytes, integers, or tuples of these. Iteration is in sorted order, except for

@@ -23,7 +23,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import uvloop
 
@@ -34,7 +34,6 @@ from raycons.features.once.wait_warnings import actor
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 SWEEP_S = 1.0  # how often changes by threads and tasks of the actor are looked for
 _INTERNAL = ("raycons", "uvloop", "asyncio", "AsyncIO")  # begin the names of threads
@@ -63,7 +62,7 @@ class MethodThread:
         self._quiet = threading.active_count()  # the number of threads without those
         self._has_company = False  # whether the user's code may have run between calls
 
-    async def run_setup(self, code: Callable[[], T]) -> T:
+    async def run_setup[T](self, code: Callable[[], T]) -> T:
         """Run the code that loads or creates the object, before any method."""
         done: Future[T] = Future()
 
@@ -177,7 +176,7 @@ class MethodThread:
             self._end = partial(self._actor.finish, call, result)
 
 
-def _outside_of_loop(call: Callable[[], T]) -> T:
+def _outside_of_loop[T](call: Callable[[], T]) -> T:
     """Call a user's function as if no event loop ran in this thread, so that it can run its own."""
     loop = events._get_running_loop()
     events._set_running_loop(None)

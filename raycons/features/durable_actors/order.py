@@ -8,11 +8,9 @@ cancelled, or have ended before the actor restarted.
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from raycons.features.durable_actors.results import CallId
-
-C = TypeVar("C")
 
 # How long a call waits for the caller's previous one:
 UNKNOWN_CALLER_S = 0.1  # if the actor has restarted, and no call of this caller has run since
@@ -21,12 +19,12 @@ MISSING_S = 2.0  # otherwise, because the previous call was sent to this process
 _MAX_CALLERS = 10_000
 
 
-class _EarlyCall(NamedTuple, Generic[C]):
+class _EarlyCall[C](NamedTuple):
     number: int
     call: C
 
 
-class CallSequencer(Generic[C]):
+class CallSequencer[C]:
     """Puts arriving calls in order."""
 
     def __init__(self, *, restarted: bool = False) -> None:

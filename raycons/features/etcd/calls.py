@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.message import DecodeError
 
@@ -17,7 +17,6 @@ from raycons.features.etcd.server.contract import Call, Code, Status, StatusErro
 _MAX_WAITING = 1000  # requests of one stream
 _MAX_WAITING_BYTES = 256 * 1024
 
-T = TypeVar("T")
 
 _log = logging.getLogger(__name__)
 
@@ -31,7 +30,7 @@ def parse_message(kind: Any, data: bytes) -> Message:
         raise StatusError(Status(Code.INTERNAL, text)) from None
 
 
-async def first_completed(*works: Coroutine[Any, Any, T]) -> T:
+async def first_completed[T](*works: Coroutine[Any, Any, T]) -> T:
     """The outcome of the work that ends first; the others are cancelled."""
     tasks = [*map(asyncio.create_task, works)]
     try:
@@ -49,7 +48,7 @@ class GatewayTasks:
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
 
-    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def start[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run `work` until it ends, or the gateway closes."""
         task = asyncio.create_task(work)
         self._tasks.add(task)

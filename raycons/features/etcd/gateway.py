@@ -11,7 +11,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from raycons.errors import BadArgument, RayconsError
 from raycons.features.etcd import statuses
@@ -44,7 +44,6 @@ _ALTERNATIVES = {  # of the methods that are not supported; the others concern u
     "Downgrade": "a cluster cannot return to an older release",
 }
 
-T = TypeVar("T")
 _Unary = Callable[[Call, Message], Coroutine[Any, Any, bytes | None]]
 _Streaming = Callable[[Call, RequestStream], Coroutine[Any, Any, None]]
 
@@ -182,7 +181,7 @@ class Gateway:
             HttpEndpoints(store, identity, self._monitor, self._hub, self._started).by_path(),
         )
 
-    def _with_checks(self, name: str, handle: Callable[..., T]) -> Callable[..., T]:
+    def _with_checks[T](self, name: str, handle: Callable[..., T]) -> Callable[..., T]:
         count = self._started[METHODS[name].path] = [0]
         admit = self._users.admit if self._users.enabled and name != "Authenticate" else None
         is_leaderless = self._store.leaderless.is_set

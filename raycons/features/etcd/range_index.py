@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import Generic, TypeVar
 
 from raycons.runtime.state_machines.kv.keys import after_prefix
 from raycons.runtime.state_machines.kv.mvcc.history_details import Span, in_span
 
-T = TypeVar("T")
-
 KeyRange = tuple[bytes, bytes]  # a key, and the end; b"": there is none
 
 
-class RangeIndex(Generic[T]):
+class RangeIndex[T]:
     """Things under keys, prefixes and other ranges.
 
     >>> things = RangeIndex()

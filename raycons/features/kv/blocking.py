@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Iterator  # noqa: F401 - see `forward`
 from functools import partial
-from typing import Any, Generic, Literal, Self, TypeVar, overload
+from typing import Any, Literal, Self, overload
 
 from raycons.compatibility.classes import Relocated
 from raycons.features.kv.builder import OperationBuilder, read_level, timeout_seconds
@@ -38,13 +38,9 @@ from raycons.runtime.serialization.unreadable import decode_value
 from raycons.runtime.state_machines.kv.commands import DeleteDone, PutDone, SwapDone
 from raycons.runtime.state_machines.kv.coordination import Incremented
 
-R = TypeVar("R")
-T = TypeVar("T")
-V = TypeVar("V")
-
 
 @inherit_docstrings(AsyncTxn)
-class Txn(NotPicklable, TxnBuilder[V], metaclass=Relocated):
+class Txn[V](NotPicklable, TxnBuilder[V], metaclass=Relocated):
     """A transaction; see `Kv.txn`."""
 
     def __init__(self, client: BlockingClient, builder: OperationBuilder[V]) -> None:
@@ -57,7 +53,7 @@ class Txn(NotPicklable, TxnBuilder[V], metaclass=Relocated):
         return self._outcome(_write(self._client, self._operation(), holding, timeout))
 
 
-class Watch(NotPicklable, Generic[V], metaclass=Relocated):
+class Watch[V](NotPicklable, metaclass=Relocated):
     """An infinite iterator over changes, returned by `Kv.watch`.
 
     All changes up to `revision` have been returned, so a watch that begins after it misses nothing.
@@ -87,7 +83,7 @@ class Watch(NotPicklable, Generic[V], metaclass=Relocated):
 
 
 @inherit_docstrings(AsyncKv)
-class Kv(Generic[V], metaclass=Relocated):
+class Kv[V](metaclass=Relocated):
     """A linearizable, durable key-value store. It is thread-safe.
 
     Args:
@@ -114,7 +110,7 @@ class Kv(Generic[V], metaclass=Relocated):
             raise not_picklable_error(self, BY_NAME)
         return self._client.origin.reduce_kv(self._codec, blocking=True)
 
-    def _wait(self, call: Callable[[AsyncKv[V]], Coroutine[Any, Any, T]]) -> T:
+    def _wait[T](self, call: Callable[[AsyncKv[V]], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(lambda client: call(AsyncKv(client, self._codec)))
 
     # --- writing ----------------------------------------------------------------------------------
@@ -200,7 +196,7 @@ class Kv(Generic[V], metaclass=Relocated):
         timeout: float | None = None,
     ) -> V | None: ...
     @overload
-    def get(
+    def get[R](
         self,
         key: Key,
         *,

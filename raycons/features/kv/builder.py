@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from raycons.errors import BadArgument
 from raycons.features.kv.entries import Entry, Key
@@ -21,8 +21,6 @@ from raycons.runtime.state_machines.kv.coordination import Increment
 from raycons.runtime.state_machines.kv.keys import after_prefix
 from raycons.util.formatting import brief
 from raycons.util.numeric import real_number, whole_number
-
-V = TypeVar("V")
 
 _LEVELS: dict[str, ReadLevel | StalenessBound] = {
     "linearizable": ReadLevel.LINEARIZABLE,
@@ -79,7 +77,7 @@ def check_whole_number(name: str, value: Any, least: int = 0) -> int:
 
 
 @dataclass(frozen=True)
-class OperationBuilder(Generic[V]):
+class OperationBuilder[V]:
     """Builds the operations of one handle, with its codec."""
 
     codec: ValueCodec[V]

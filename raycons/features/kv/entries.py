@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Generic, NoReturn, TypeVar, overload
-
-V = TypeVar("V")
+from typing import Any, NoReturn, overload
 
 Key = str | bytes  # a str stands for its UTF-8 bytes
 
 
 @dataclass(frozen=True, slots=True)
-class Entry(Generic[V]):
+class Entry[V]:
     """One key, as it is now or was at the requested revision."""
 
     key: bytes
@@ -27,7 +25,7 @@ class Entry(Generic[V]):
         return self.key.decode("utf-8", "backslashreplace")
 
 
-class UnreadableEntry(Entry[V]):
+class UnreadableEntry[V](Entry[V]):
     """An entry whose value the codec could not decode; reading `value` raises the codec's error."""
 
     __slots__ = ("_error",)
@@ -65,7 +63,7 @@ class _LazyCount:
 
 
 @dataclass(frozen=True, slots=True)
-class Entries(_LazyCount, Generic[V]):
+class Entries[V](_LazyCount):
     """The entries of a range, in key order, or in reverse if requested."""
 
     entries: tuple[Entry[V], ...]
@@ -106,7 +104,7 @@ class Entries(_LazyCount, Generic[V]):
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome(Generic[V]):
+class Outcome[V]:
     """The result of a transaction."""
 
     succeeded: bool  # True: all conditions held, and `then` was carried out; False: `otherwise` was

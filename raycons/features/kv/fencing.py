@@ -8,7 +8,7 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
@@ -25,8 +25,6 @@ from raycons.runtime.state_machines.kv.coordination import (
     WriteWithTtl,
 )
 from raycons.util.numeric import real_number
-
-T = TypeVar("T")
 
 Change = Increment | Append | CompareAndSwap
 Fenced = Put | Append | Delete | CompareAndSwap | Txn | PutAttached | Increment | WriteWithTtl
@@ -178,7 +176,7 @@ class LoopBound:
         self._loop.call_exception_handler(context)
 
 
-async def await_outcome(answer: Awaitable[T], timeout: float | None, what: str) -> T:
+async def await_outcome[T](answer: Awaitable[T], timeout: float | None, what: str) -> T:
     """Await the answer; raises OutcomeUnknown if that takes longer than `timeout` seconds.
 
     `what` is what the cluster has not confirmed.

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
 from math import inf
-from typing import Any, Generic, Literal, TypeVar, overload
+from typing import Any, Literal, overload
 
 from raycons.errors import BadArgument, OutcomeUnknown, Unsupported
 from raycons.features.kv.builder import (
@@ -56,13 +56,10 @@ from raycons.runtime.state_machines.kv import commands
 from raycons.runtime.state_machines.kv.coordination import DeferredWrite, Incremented
 from raycons.runtime.state_machines.kv.stats.messages import MAX_ROWS, GetTtls
 
-V = TypeVar("V")
-R = TypeVar("R")
-
 Level = Literal["linearizable", "session", "stale"]
 
 
-class AsyncTxn(NotPicklable, TxnBuilder[V]):
+class AsyncTxn[V](NotPicklable, TxnBuilder[V]):
     """A transaction; see `AsyncKv.txn`."""
 
     def __init__(
@@ -87,7 +84,7 @@ class AsyncTxn(NotPicklable, TxnBuilder[V]):
         return self._outcome(await write(self._client, self._operation(), holding, timeout))
 
 
-class AsyncKv(Generic[V]):
+class AsyncKv[V]:
     """A linearizable, durable key-value store for asyncio.
 
     Args:
@@ -285,7 +282,7 @@ class AsyncKv(Generic[V]):
         timeout: float | None = None,
     ) -> V | None: ...
     @overload
-    async def get(
+    async def get[R](
         self,
         key: Key,
         *,
@@ -527,7 +524,7 @@ async def count_beyond_limit(
     return counted
 
 
-def expect_result(done: Any, kind: type[R]) -> R:
+def expect_result[R](done: Any, kind: type[R]) -> R:
     """`done`, if it has this type; raises the error of a refusal."""
     if isinstance(done, kind):
         return done

@@ -16,7 +16,7 @@ import reprlib
 import warnings
 from collections.abc import Callable, Iterable
 from itertools import islice
-from typing import Any, Generic, NamedTuple, NoReturn, Self, TypeVar
+from typing import Any, NamedTuple, NoReturn, Self
 
 from raycons.errors import BadArgument, OutcomeUnknown
 from raycons.features.kv.builder import OperationBuilder
@@ -29,8 +29,6 @@ from raycons.runtime.state_machines.kv.commands import Relation, Target
 from raycons.runtime.state_machines.kv.queues.messages import QueueTransactionDone
 from raycons.util.formatting import brief
 from raycons.util.numeric import whole_number
-
-V = TypeVar("V")
 
 
 class Condition(NamedTuple):
@@ -78,7 +76,7 @@ class NumberOperand:
         return Condition(commands.Compare(self._key, self._target, relation, number))
 
 
-class ValueOperand(Generic[V]):
+class ValueOperand[V]:
     """The value of a key, to compare with == or !=, and for bytes also with < or >.
 
     None stands for an absent key.
@@ -116,7 +114,7 @@ class ValueOperand(Generic[V]):
         return Condition(commands.Compare(self._key, Target.VALUE, relation, operand))
 
 
-class KeyOf(Generic[V]):
+class KeyOf[V]:
     """A reference to a key, for building conditions."""
 
     def __init__(self, key: bytes, builder: OperationBuilder[V]) -> None:
@@ -133,7 +131,7 @@ class Step(NamedTuple):
     others: tuple[commands.Delete, ...] = ()  # the rest of a range; see `builder.delete_range`
 
 
-class Steps(Generic[V]):
+class Steps[V]:
     """Builds transaction operations, which take the same arguments as the handle's methods."""
 
     def __init__(self, builder: OperationBuilder[V]) -> None:
@@ -180,7 +178,7 @@ class Steps(Generic[V]):
         return Step(asked)
 
 
-class TxnBuilder(Generic[V]):
+class TxnBuilder[V]:
     """A transaction before its commit; the handle's `txn()` returns one with a `commit` method."""
 
     _awaits_commit = False  # whether to warn if the draft is destroyed
@@ -282,7 +280,7 @@ def _only_reads(step: Step | QueueTxnStep) -> bool:
     return isinstance(step, Step) and type(step.operation) is commands.Range
 
 
-def _result(
+def _result[V](
     step: Step, done: Any, entry: Callable[[commands.KeyValue], Entry[V]]
 ) -> int | Entry[V] | Entries[V] | None:
     match done:

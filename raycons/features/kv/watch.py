@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 from raycons import errors
 from raycons.features.kv.watch_feed import WatchFeed
@@ -28,13 +28,11 @@ from raycons.runtime.serialization.unreadable import decode_value
 from raycons.runtime.state_machines.kv.commands import Range
 from raycons.util.numeric import real_number
 
-V = TypeVar("V")
-
 RETRY_S = 0.1  # the pause after a failed question
 
 
 @dataclass(frozen=True, slots=True)
-class Change(Generic[V]):
+class Change[V]:
     """A key that was set, or deleted."""
 
     key: bytes
@@ -55,7 +53,7 @@ class Change(Generic[V]):
         return self.key.decode("utf-8", "backslashreplace")
 
 
-class AsyncWatch(NotPicklable, Generic[V]):
+class AsyncWatch[V](NotPicklable):
     """An infinite iterator over changes, returned by `AsyncKv.watch`.
 
     All changes up to `revision` have been returned, so a watch that begins after it misses nothing.

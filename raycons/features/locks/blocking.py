@@ -16,7 +16,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from functools import partial
 from types import TracebackType
-from typing import Any, Generic, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple, Self
 
 from msgspec.structs import astuple
 
@@ -49,10 +49,9 @@ from raycons.runtime.client.not_picklable import BY_NAME, NotPicklable, not_pick
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.green_threads import per_greenlet, start_thread
 
-M = TypeVar("M", bound=AsyncLock | AsyncLease)
-T = TypeVar("T")
-
-Make = Callable[[AsyncClient, OnLost], M]  # creates the asyncio object
+type Make[M: AsyncLock | AsyncLease] = Callable[
+    [AsyncClient, OnLost], M
+]  # creates the asyncio object
 
 
 class _EnteredBlocks(threading.local):
@@ -69,7 +68,7 @@ class _WithBlock(NamedTuple):
     outer: _WithBlock | None
 
 
-class _LeaseBacked(NotPicklable, Generic[M]):
+class _LeaseBacked[M: AsyncLock | AsyncLease](NotPicklable):
     """A lock or lease of this process; `lost` is set if the process loses it."""
 
     lost = LostEvent[threading.Event]()
@@ -87,18 +86,18 @@ class _LeaseBacked(NotPicklable, Generic[M]):
         inner = self._local_handle
         return inner._claims if isinstance(inner, AsyncLock) else None
 
-    def _wait(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
+    def _wait[T](self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(partial(self._call, call))
 
-    def _wait_detachable(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
+    def _wait_detachable[T](self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
         """Like `_wait`, for calls that go on if the thread is interrupted."""
         return self._client.run_detachable(partial(self._call, call))
 
-    async def _awaited(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
+    async def _awaited[T](self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
         """Like `_wait_detachable`, for a coroutine on any event loop."""
         return await self._client.run_awaited(partial(self._call, call))
 
-    def _acquisition(
+    def _acquisition[T](
         self,
         call: Callable[[M], Coroutine[Any, Any, T]],
         give_back: Callable[[M, T], Coroutine[Any, Any, object] | None],
@@ -117,7 +116,7 @@ class _LeaseBacked(NotPicklable, Generic[M]):
             lambda client, *how: self._call(lambda inner: call(inner, *how), client)
         )
 
-    async def _call(self, call: Callable[[M], Coroutine[Any, Any, T]], client: AsyncClient) -> T:
+    async def _call[T](self, call: Callable[[M], Coroutine[Any, Any, T]], client: AsyncClient) -> T:
         """Runs on the loop, where it also makes the asyncio object."""
         inner = self._local_handle or self._keep(self._make(client, self._lose))
         result = await call(inner)

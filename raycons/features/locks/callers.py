@@ -17,11 +17,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 from raycons.runtime.client.claims.claim_handle import ClaimHandle
-
-E = TypeVar("E", asyncio.Event, threading.Event)
 
 
 class Caller:
@@ -173,7 +171,7 @@ class ClaimsByCaller:
         return next((each for each in callers if each and holder in lost.get(each, ())), None)
 
 
-class LostEvent(Generic[E]):
+class LostEvent[E: (asyncio.Event, threading.Event)]:
     """A lock's `lost`: its event `_lost`, unless the next acquisition hides the caller's loss."""
 
     def __get__(self, lock: Any, kind: type | None = None) -> E:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import Any, ParamSpec, TypeVar, overload
+from typing import Any, overload
 
 from raycons.errors import BadArgument, RayconsError
 from raycons.features.locks.blocking import Lock
@@ -32,9 +32,6 @@ from raycons.runtime.cluster.task_clients import forget_client, with_client
 from raycons.runtime.forks import refuse_fork
 from raycons.runtime.serialization.classes import adopt_classes
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 
 class Once(NotPicklable):
     """Runs steps only once; returned by `cluster.once`."""
@@ -49,11 +46,11 @@ class Once(NotPicklable):
         self._options = options
 
     @overload
-    def __call__(
+    def __call__[**P, T](
         self, name: str, step: Callable[P, Awaitable[T]], /, *arguments: P.args, **named: P.kwargs
     ) -> T: ...
     @overload
-    def __call__(
+    def __call__[**P, T](
         self, name: str, step: Callable[P, T], /, *arguments: P.args, **named: P.kwargs
     ) -> T: ...
     def __call__(

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -47,8 +47,6 @@ from raycons.runtime.client.syncing import archived
 from raycons.runtime.serialization.classes import register_classes_of
 from raycons.runtime.serialization.origins import origin_of
 from raycons.runtime.serialization.pickles import dumps, loads
-
-T = TypeVar("T")
 
 LOST = LockLost, OutcomeUnknown  # another program may have run the step, too
 _ROOT = b"raycons/once/"

@@ -15,7 +15,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from datetime import timedelta  # noqa: F401 - see `forward`
 from functools import partial
 from types import TracebackType
-from typing import Any, Generic, Self, TypeVar, overload
+from typing import Any, Self, overload
 
 from raycons.errors import RayconsError, Unsupported
 from raycons.features.kv.fencing import HeldClaim
@@ -60,12 +60,9 @@ from raycons.runtime.green_threads import refuse_green_threads
 from raycons.runtime.serialization.codecs import ValueCodec, plain
 from raycons.util.error_groups import ErrorGroup  # noqa: F401 - see `forward`
 
-T = TypeVar("T")
-V = TypeVar("V")
-
 
 @inherit_docstrings(AsyncItem)
-class Item(NotPicklable, Generic[V]):
+class Item[V](NotPicklable):
     """An item that this program has taken, returned by `Queue.take`.
 
     Leaving its `with` block calls `done`, or `give_back` after an exception, unless the block
@@ -183,7 +180,7 @@ class Item(NotPicklable, Generic[V]):
         await self._client.run_awaited(lambda _: self.asynchronous.__aexit__(kind, outcome, at))
 
 
-class _BatchedItem(Item[V]):
+class _BatchedItem[V](Item[V]):
     """Few of these get a `with` block of their own, so its end is prepared when it begins.
 
     After an interrupt in between, the block of all the items returns this one.
@@ -198,7 +195,7 @@ class _BatchedItem(Item[V]):
 
 
 @inherit_docstrings(AsyncItems)
-class Items(NotPicklable, Sequence[Item[V]]):
+class Items[V](NotPicklable, Sequence[Item[V]]):
     """Items that this program has taken together, returned by `Queue.take_many`.
 
     Leaving its `with` block calls `done` for each item, or `give_back` after an exception, unless
@@ -263,7 +260,7 @@ class Items(NotPicklable, Sequence[Item[V]]):
             for each, result in zip(self._items, given, strict=True)
         ]
 
-    def _wait(self, call: Callable[[AsyncItems[V]], Coroutine[Any, Any, T]]) -> T:
+    def _wait[T](self, call: Callable[[AsyncItems[V]], Coroutine[Any, Any, T]]) -> T:
         """The call goes on if the thread is interrupted."""
         return self._client.run_detachable(lambda _: call(self._taken))
 
@@ -316,14 +313,14 @@ class Ticket(BaseTicket):
 
     state = forward(AsyncTicket.state)
 
-    def _wait(self, call: Callable[[AsyncTicket], Coroutine[Any, Any, T]]) -> T:
+    def _wait[T](self, call: Callable[[AsyncTicket], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(
             lambda client: call(AsyncTicket(lambda: client, self.queue, self.id, plain()))
         )
 
 
 @inherit_docstrings(AsyncQueue)
-class Queue(Generic[V]):
+class Queue[V]:
     """A queue shared between programs, returned by `cluster.queue(name)`.
 
     You can pass it to tasks and actors, where it keeps its options.
@@ -442,5 +439,5 @@ class Queue(Generic[V]):
             return self._wait(AsyncQueue._html_table)
         return None
 
-    def _wait(self, call: Callable[[AsyncQueue[V]], Coroutine[Any, Any, T]]) -> T:
+    def _wait[T](self, call: Callable[[AsyncQueue[V]], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(lambda client: call(AsyncQueue(client, self._builder)))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from raycons.errors import BadArgument
 from raycons.features.locks.handles import checked_at_most, label_of
@@ -27,8 +27,6 @@ from raycons.runtime.state_machines.kv.queues.messages import (
 from raycons.util.formatting import brief, shortened
 from raycons.util.numeric import real_number, whole_number
 
-V = TypeVar("V")
-
 KEEP_S = 3600.0  # how long the result of an item is kept, unless the queue's handle says otherwise
 
 Delay = float | Sequence[float]
@@ -42,7 +40,7 @@ class HasItemId(Protocol):
         """The number of the item."""
 
 
-class QueueOperationBuilder(Generic[V]):
+class QueueOperationBuilder[V]:
     """The options of a queue's handle; see `cluster.queue`. `cluster` is its uuid, if known."""
 
     def __init__(

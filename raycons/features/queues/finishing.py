@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from raycons import errors
 from raycons.features.kv.fencing import await_outcome
@@ -29,7 +29,6 @@ from raycons.runtime.state_machines.kv.queues.messages import MAX_US, Dispositio
 if TYPE_CHECKING:
     from raycons.features.queues.items import AsyncItem
 
-V = TypeVar("V")
 
 _RESULTS_BYTES = 512 * 1024  # an operation ends with the result that reaches this
 
@@ -49,7 +48,7 @@ def failure_outcome(error: BaseException | str | ItemDisposition | None) -> Item
     return ItemDisposition(Disposition.FAILED, error_text(error), isinstance(error, errors.GiveUp))
 
 
-def stored_result(
+def stored_result[V](
     item: AsyncItem[V], result: Any, builder: QueueOperationBuilder[Any]
 ) -> bytes | None:
     """The bytes of a result, with the codec of the values; None if the queue keeps none."""
@@ -60,12 +59,12 @@ def stored_result(
     )
 
 
-def is_open(item: AsyncItem[V]) -> bool:
+def is_open[V](item: AsyncItem[V]) -> bool:
     """Whether its end is not known."""
     return item.in_doubt or not item.finished
 
 
-def finished_elsewhere(item: AsyncItem[V]) -> None:
+def finished_elsewhere[V](item: AsyncItem[V]) -> None:
     """A transaction has ended the item's claim."""
     item.finished, item._may_resume = True, False
     if item._is_held:
@@ -73,7 +72,7 @@ def finished_elsewhere(item: AsyncItem[V]) -> None:
         item._claim_session.forget(item._claim)
 
 
-async def finish(
+async def finish[V](
     items: Sequence[AsyncItem[V]],
     end: ItemDisposition,
     results: Sequence[Any],
@@ -87,7 +86,7 @@ async def finish(
     await await_finish(items, timeout)
 
 
-def begin_finish(
+def begin_finish[V](
     items: Sequence[AsyncItem[V]], end: ItemDisposition, results: Sequence[Any] = ()
 ) -> None:
     """Begin to `finish` items, unless that has begun; none, if a result cannot be encoded.
@@ -117,7 +116,7 @@ def begin_finish(
     first._claim_session.release_all(releases)
 
 
-async def await_finish(items: Sequence[AsyncItem[V]], timeout: float | None) -> None:
+async def await_finish[V](items: Sequence[AsyncItem[V]], timeout: float | None) -> None:
     """Wait for all that `begin_finish` has begun, and then raise the first error."""
     if not items:
         return
@@ -141,7 +140,7 @@ async def _all_of(endings: Sequence[asyncio.Future[Any]]) -> None:
             await asyncio.shield(ending)
 
 
-async def exit_block(items: Sequence[AsyncItem[V]], error: BaseException | None) -> None:
+async def exit_block[V](items: Sequence[AsyncItem[V]], error: BaseException | None) -> None:
     """Finish the items of a `with` block; raises only if the block did not: `error`."""
     unfinished = [item for item in items if not item.finished]
     if error is None:

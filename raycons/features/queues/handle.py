@@ -9,7 +9,7 @@ import warnings
 from collections.abc import Callable, Iterable
 from datetime import timedelta
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from raycons import errors
 from raycons.errors import RayconsError
@@ -55,10 +55,8 @@ from raycons.util.error_groups import ErrorGroup, grouped
 from raycons.util.formatting import DISPLAY_S, brief, html_table
 from raycons.util.numeric import whole_number
 
-V = TypeVar("V")
 
-
-class AsyncQueue(Generic[V]):
+class AsyncQueue[V]:
     """A queue shared between programs, returned by `cluster.queue(name)`.
 
     You can pass it to tasks and actors, where it keeps its options.

@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, NamedTuple, Self, overload
 
 from raycons import errors
 from raycons.errors import BadArgument
@@ -48,10 +48,8 @@ from raycons.runtime.serialization.codecs import ValueCodec
 if TYPE_CHECKING:
     from datetime import datetime
 
-V = TypeVar("V")
 
-
-class ItemSource(NamedTuple, Generic[V]):
+class ItemSource[V](NamedTuple):
     """The queue that items are taken from."""
 
     client: AsyncClient
@@ -59,7 +57,7 @@ class ItemSource(NamedTuple, Generic[V]):
     holder: object = None  # the cluster's handle, which must live as long as the items do
 
 
-class AsyncItem(NotPicklable, LoopBound, Generic[V]):
+class AsyncItem[V](NotPicklable, LoopBound):
     """An item that this program has taken, returned by `AsyncQueue.take`.
 
     Leaving its `async with` block calls `done`, or `give_back` after an exception, unless the block
@@ -231,7 +229,7 @@ class AsyncItem(NotPicklable, LoopBound, Generic[V]):
         return await acquiring.release(self._claim_session, claim)
 
 
-class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
+class AsyncItems[V](NotPicklable, Sequence[AsyncItem[V]]):
     """Items that this program has taken together, returned by `AsyncQueue.take_many`.
 
     Leaving its `async with` block calls `done` for each item, or `give_back` after an exception,
@@ -322,20 +320,22 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         await exit_block(self._items, error)
 
 
-Unreadables = dict[AsyncItem[V], tuple[Exception, ItemDisposition]]  # and how each one returns
+type Unreadables[V] = dict[
+    AsyncItem[V], tuple[Exception, ItemDisposition]
+]  # and how each one returns
 
 
-def is_suspect(item: AsyncItem[V]) -> bool:
+def is_suspect[V](item: AsyncItem[V]) -> bool:
     """Whether its workers have died so often that it has to run alone; see `TakeShared`."""
     return item._claim.item.is_suspect
 
 
-def is_from(item: object, builder: QueueOperationBuilder[V]) -> bool:
+def is_from[V](item: object, builder: QueueOperationBuilder[V]) -> bool:
     """Whether this is an item of the builder's queue."""
     return isinstance(item, AsyncItem) and item._source.builder.label == builder.label
 
 
-def cluster_of(item: AsyncItem[V]) -> str:
+def cluster_of[V](item: AsyncItem[V]) -> str:
     """The uuid of the cluster that an item is from, if it is known."""
     return item._source.builder.cluster
 
@@ -343,7 +343,7 @@ def cluster_of(item: AsyncItem[V]) -> str:
 # --- taking ---------------------------------------------------------------------------------------
 
 
-async def take(
+async def take[V](
     source: ItemSource[V],
     most: int,
     blocking: bool,
@@ -369,7 +369,7 @@ async def take(
     return await without_unreadable(items, unreadable) if unreadable else items
 
 
-async def _claim(
+async def _claim[V](
     claim_session: ClaimSession,
     builder: QueueOperationBuilder[V],
     most: int,
@@ -384,7 +384,7 @@ async def _claim(
     return claims
 
 
-async def _claim_one_by_one(
+async def _claim_one_by_one[V](
     claim_session: ClaimSession,
     builder: QueueOperationBuilder[V],
     claims: list[ItemClaim],
@@ -407,7 +407,7 @@ async def _claim_one_by_one(
         raise
 
 
-def decode_values(items: Sequence[AsyncItem[V]], codec: ValueCodec[V]) -> Unreadables[V]:
+def decode_values[V](items: Sequence[AsyncItem[V]], codec: ValueCodec[V]) -> Unreadables[V]:
     """Give each item its `value`; returns those that the codec cannot decode."""
     unreadable: Unreadables[V] = {}
     for item in items:
@@ -418,7 +418,7 @@ def decode_values(items: Sequence[AsyncItem[V]], codec: ValueCodec[V]) -> Unread
     return unreadable
 
 
-async def without_unreadable(
+async def without_unreadable[V](
     items: Sequence[AsyncItem[V]], unreadable: Unreadables[V]
 ) -> list[AsyncItem[V]]:
     """The other items; the unreadable ones return. Without others, it raises the first error."""
@@ -430,7 +430,7 @@ async def without_unreadable(
     return [item for item in items if item not in unreadable]
 
 
-async def finish_and_take(
+async def finish_and_take[V](
     source: ItemSource[V],
     items: Sequence[AsyncItem[V]],
     results: Sequence[Any],

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from raycons import errors
 from raycons.compatibility.constructors import former_class
@@ -38,8 +38,6 @@ from raycons.runtime.state_machines.kv.queues.messages import (
 )
 from raycons.util.error_groups import group_id
 from raycons.util.numeric import whole_number
-
-V = TypeVar("V")
 
 _MAX_MOVED = 256  # failed items per log entry, as in `RetryOrDiscardAll`: their values may be large
 
@@ -74,12 +72,12 @@ class Length(_Length):
         return f"Length(name={self.name!r}, {counts}{delayed}{paused})"
 
 
-class _FailedItem(NamedTuple, Generic[V]):
+class _FailedItem[V](NamedTuple):
     value: V
     deliveries: int
 
 
-class FailedItem(_FailedItem[V]):
+class FailedItem[V](_FailedItem[V]):
     """An item with no attempts left (a dead letter): the tuple `value`, `deliveries`.
 
     The `error` attribute holds the error from its last attempt, and `id` matches its ticket.
@@ -98,7 +96,7 @@ class FailedItem(_FailedItem[V]):
 SetAside = FailedItem  # the former name
 
 
-class Queued(NamedTuple, Generic[V]):
+class Queued[V](NamedTuple):
     """An item in a queue."""
 
     id: int
@@ -135,7 +133,7 @@ async def list_items(
     timeout: float | None,
     after: int = 0,
     with_values: bool = True,
-) -> AsyncGenerator[ItemRow, None]:
+) -> AsyncGenerator[ItemRow]:
     """The items of a queue in the order in which they were put, read a part at a time."""
     last_id = 0
     while not 0 < last_id <= after:
@@ -156,7 +154,7 @@ async def list_failed(
     after: int = 0,
     *,
     with_values: bool = True,
-) -> AsyncGenerator[ItemRow, None]:
+) -> AsyncGenerator[ItemRow]:
     """The failed items, or those whose error is in a group."""
     id = checked_group(group)
     items = list_items(
@@ -203,7 +201,7 @@ async def retry_or_discard(
     return total
 
 
-async def first_of(items: AsyncGenerator[ItemRow, None], limit: int) -> list[ItemRow]:
+async def first_of(items: AsyncGenerator[ItemRow], limit: int) -> list[ItemRow]:
     """The first `limit` items of a listing; 0: all."""
     most = whole_number(limit)
     if most is None or most < 0:
@@ -233,14 +231,14 @@ async def _read_page(client: AsyncClient, asked: ListItems, timeout: float | Non
     return ItemsListed(tuple(rows))
 
 
-def decode_failed_item(item: ItemRow, codec: ValueCodec[V]) -> FailedItem[V]:
+def decode_failed_item[V](item: ItemRow, codec: ValueCodec[V]) -> FailedItem[V]:
     """A failed item in readable form."""
     made = FailedItem(codec.decode(item.value), item.deliveries)
     made.id, made.error = item.item_id, item.error
     return made
 
 
-def decode_queued_item(item: ItemRow, codec: ValueCodec[V]) -> Queued[V]:
+def decode_queued_item[V](item: ItemRow, codec: ValueCodec[V]) -> Queued[V]:
     """An item in readable form."""
     state, value, key = (
         item.stage.label,

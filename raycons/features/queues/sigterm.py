@@ -15,12 +15,9 @@ import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from types import FrameType
-from typing import Any, TypeVar
+from typing import Any
 
 from raycons.runtime.exit_hooks import exit_on_sigterm, has_sigterm_handler
-
-T = TypeVar("T")
-V = TypeVar("V")
 
 
 class Aborted(KeyboardInterrupt):
@@ -51,7 +48,7 @@ class SigtermStop:
         """Undo `listen`, also if that was interrupted; raises what the program's handler raised."""
         _handler.remove(self)
 
-    def call(self, function: Callable[[V], T], value: V) -> T:
+    def call[V, T](self, function: Callable[[V], T], value: V) -> T:
         """Call a function; raises Aborted at a second signal."""
         try:
             self.is_calling = self.in_main_thread
@@ -80,7 +77,7 @@ class CancellableWait:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._scope: asyncio.Timeout | None = None
 
-    async def run(self, awaitable: Awaitable[T]) -> T:
+    async def run[T](self, awaitable: Awaitable[T]) -> T:
         """The result; raises Aborted after `cancel` or `interrupt`."""
         self._loop = asyncio.get_running_loop()
         scope = self._scope = asyncio.timeout(0 if self._is_cancelled else None)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from raycons.errors import BadArgument
 from raycons.features.kv.queue_steps import QueueTxnStep
@@ -26,10 +26,8 @@ from raycons.util.formatting import brief
 if TYPE_CHECKING:
     from raycons.features.queues.blocking import Item
 
-V = TypeVar("V")
 
-
-class QueueSteps(Generic[V]):
+class QueueSteps[V]:
     """Builds steps for `kv.txn()`, which take the same arguments as the queue and item methods."""
 
     def __init__(self, builder: QueueOperationBuilder[V]) -> None:

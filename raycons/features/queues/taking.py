@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from raycons.features.queues.builder import QueueOperationBuilder
 from raycons.features.queues.claims import ItemClaim
@@ -22,12 +22,8 @@ from raycons.runtime.client.claims.acquiring import OnLost
 from raycons.runtime.client.interrupts import Acquisition, DirectAcquisition
 from raycons.runtime.client.shell import AsyncClient
 
-A = TypeVar("A", bound=AsyncItem[Any] | AsyncItems[Any])
-T = TypeVar("T")
-V = TypeVar("V")
 
-
-class BlockingSource(NamedTuple, Generic[V]):
+class BlockingSource[V](NamedTuple):
     """The queue that items are taken from."""
 
     client: BlockingClient
@@ -35,7 +31,7 @@ class BlockingSource(NamedTuple, Generic[V]):
     undecoded: QueueOperationBuilder[Any]
 
 
-def acquire_items(
+def acquire_items[V, A: AsyncItem[Any] | AsyncItems[Any], T](
     source: BlockingSource[V],
     take: Callable[[AsyncClient, OnLost], Coroutine[Any, Any, A]],
     face: Callable[[BlockingSource[V], A, threading.Event], T],
@@ -45,7 +41,7 @@ def acquire_items(
     return _with_face(source, _taking(source, take, lambda _: lost.set()), lost, face)
 
 
-def acquire_item(
+def acquire_item[V, T](
     source: BlockingSource[V],
     claim: ItemClaim,
     timeout: float | None,
@@ -70,7 +66,7 @@ def acquire_item(
     return _with_face(source, taking, lost, face)
 
 
-def _taking(
+def _taking[V, A: AsyncItem[Any] | AsyncItems[Any]](
     source: BlockingSource[V],
     take: Callable[[AsyncClient, OnLost], Coroutine[Any, Any, A]],
     lost: OnLost,
@@ -78,7 +74,7 @@ def _taking(
     return source.client.acquisition(lambda client: take(client, lost), lambda got: got.decline())
 
 
-def _with_face(
+def _with_face[V, A: AsyncItem[Any] | AsyncItems[Any], T](
     source: BlockingSource[V],
     taking: Acquisition[A] | DirectAcquisition[A],
     lost: threading.Event,

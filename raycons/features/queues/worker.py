@@ -18,7 +18,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from raycons import errors
 from raycons.features.queues import listings
@@ -54,8 +54,6 @@ from raycons.runtime.state_machines.kv.queues.messages import ItemState
 from raycons.util.formatting import brief
 from raycons.util.numeric import whole_number
 
-V = TypeVar("V")
-
 # Items pass as bytes, so that errors of the codec are distinct from those of the cluster.
 Items = Sequence[AsyncItem[bytes]]
 Call = Callable[[Any, Deadline | None], Awaitable[Any]]
@@ -66,7 +64,7 @@ MAX_CONCURRENCY = 10_000
 MAX_SAMPLED = 100  # items that are decoded to learn whether the codec is wrong
 
 
-class QueueWorker(Generic[V]):
+class QueueWorker[V]:
     """One call of `work`; see there for the arguments."""
 
     def __init__(
@@ -203,7 +201,7 @@ class QueueWorker(Generic[V]):
             return await take(source, self.most, True, timeout, None)
 
 
-class WorkerSlot(Generic[V]):
+class WorkerSlot[V]:
     """Makes one call after the other."""
 
     def __init__(self, worker: QueueWorker[V]) -> None:

@@ -7,7 +7,6 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import chain
-from typing import TypeVar
 
 from raycons import errors
 from raycons.consensus.commitment.coordinator import (
@@ -36,8 +35,6 @@ from raycons.features.transactions.participants import (
 from raycons.features.transactions.registration import CoordinatorRegistration
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 class TwoPhaseCommit:
@@ -199,7 +196,7 @@ class TwoPhaseCommit:
             return False  # the resolver tries again
         return True
 
-    async def _retry_until_answered(self, name: str, call: Callable[[], Awaitable[T]]) -> T:
+    async def _retry_until_answered[T](self, name: str, call: Callable[[], Awaitable[T]]) -> T:
         """Repeat a call until it is answered; raises TimeoutError if it is not."""
 
         def unanswered(away: Away) -> None:

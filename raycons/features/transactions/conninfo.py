@@ -17,14 +17,14 @@ import re
 from collections.abc import Mapping
 from itertools import cycle
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 from weakref import WeakKeyDictionary
 
 import psycopg
 from psycopg import pq
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-Connection: TypeAlias = psycopg.Connection[Any] | psycopg.AsyncConnection[Any]
+type Connection = psycopg.Connection[Any] | psycopg.AsyncConnection[Any]
 
 HOSTS = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT"}
 ALWAYS = {"dbname", "user", "sslmode", "options"}  # or a variable would replace the default

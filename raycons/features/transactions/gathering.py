@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Iterable
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-async def gather(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+async def gather[T](calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """The results of all calls, which begin in this order; the first runs in the caller's task.
 
     A transaction does this in four phases, and each task costs it more turns of the loop. An

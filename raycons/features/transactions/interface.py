@@ -6,7 +6,7 @@ import random
 import time
 from collections.abc import Callable, Iterator
 from itertools import count
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from raycons.errors import BadArgument, Conflict
 from raycons.features.api.blocking import Cluster
@@ -17,8 +17,6 @@ if TYPE_CHECKING:
 
 TIMEOUT_S = 10.0
 MAX_BACKOFF_S = 1.0  # before a transaction runs again
-
-T = TypeVar("T")
 
 
 def transaction(
@@ -61,7 +59,7 @@ def transaction(
     return Transaction(cluster, databases, timeout)
 
 
-def transact(
+def transact[T](
     function: Callable[[Transaction], T],
     cluster: str | Cluster,
     /,

@@ -20,13 +20,10 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 from raycons.consensus.commitment.recovery import Prepared
 
 RETRY_S = 0.1  # between attempts
-
-T = TypeVar("T")
 
 
 class Away(Exception):
@@ -37,7 +34,7 @@ class HeuristicOutcome(Exception):
     """The database no longer holds the work, and did not end it as the transaction was decided."""
 
 
-async def retry_until_answered(
+async def retry_until_answered[T](
     call: Callable[[], Awaitable[T]], unanswered: Callable[[Away], None] = lambda away: None
 ) -> T:
     """Repeat a participant's method until it answers; reports each attempt without an answer."""

@@ -8,13 +8,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 from raycons.consensus.commitment.recovery import Prepared
 from raycons.features.transactions.participants import Away, Participant
 from raycons.runtime.client.background import background
-
-T = TypeVar("T")
 
 _ATTRIBUTES = ("address", "identity", "precedence", "commits_alone", "commit_validates_reads")
 
@@ -49,7 +46,7 @@ class OnSecondLoop(Participant):
         """See Participant."""
         await self.call(lambda it: it.commit_alone())
 
-    async def call(self, method: Callable[[Participant], Awaitable[T]]) -> T:
+    async def call[T](self, method: Callable[[Participant], Awaitable[T]]) -> T:
         """Await the method on the second loop.
 
         A cancellation is passed on, and the method's end is awaited: after a timeout, `roll_back`
@@ -82,7 +79,7 @@ class OnSecondLoop(Participant):
                 raise asyncio.CancelledError from None
             raise
 
-    async def _call_there(self, method: Callable[[Participant], Awaitable[T]]) -> T:
+    async def _call_there[T](self, method: Callable[[Participant], Awaitable[T]]) -> T:
         participant = self._participant
         try:
             return await method(participant)
@@ -92,7 +89,7 @@ class OnSecondLoop(Participant):
                     setattr(self, name, getattr(participant, name))
 
 
-async def apply(function: Callable[[Participant], T], participant: Participant) -> T:
+async def apply[T](function: Callable[[Participant], T], participant: Participant) -> T:
     """Call a function that runs the participant's code, as pickling does, where its methods run."""
     if not isinstance(participant, OnSecondLoop):
         return function(participant)

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from raycons.errors import GiveUp
-
-T = TypeVar("T")
 
 
 def results_of(returned: Any, count: int) -> list[Any]:
@@ -38,7 +36,7 @@ in the same order; it returned 2 for 3
     return [row.clone() for row in results] if hasattr(returned, "untyped_storage") else results
 
 
-def halves(inputs: Sequence[T]) -> list[list[T]]:
+def halves[T](inputs: Sequence[T]) -> list[list[T]]:
     """The lists to call after these inputs have raised; the last is next, as on a stack.
 
     >>> halves([1, 2, 3])
@@ -48,7 +46,7 @@ def halves(inputs: Sequence[T]) -> list[list[T]]:
     return [[*inputs[half:]], [*inputs[:half]]]
 
 
-def singles(inputs: Sequence[T]) -> list[list[T]]:
+def singles[T](inputs: Sequence[T]) -> list[list[T]]:
     """As `halves`, after `results_of` has raised: a result of a fixed length could fit a half.
 
     >>> singles([1, 2, 3])

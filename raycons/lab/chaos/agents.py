@@ -6,7 +6,7 @@ import asyncio
 import os
 from collections.abc import Callable
 from signal import SIGKILL, SIGSTOP, Signals
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakValueDictionary
 
 import psutil
@@ -16,8 +16,6 @@ from raycons.runtime.cluster.ray_connection.connecting import unwrap_ray_error
 from raycons.runtime.cluster.ray_connection.shipping import worker_runtime_env
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.system import processes
-
-T = TypeVar("T")
 
 CALL_TIMEOUT_S = 60.0  # includes the start of the agent's process
 POLL_S = 0.002
@@ -34,7 +32,7 @@ class NodeAgent:
         if node is not None:
             self._actor = ray.remote(_Agent).options(**pinned_to(node)).remote()
 
-    async def call(self, function: Callable[..., T], *arguments: Any) -> T:
+    async def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a short function on the node. Raises its exception, or ClusterError."""
         import ray
 
@@ -63,7 +61,7 @@ class NodeAgent:
 
 
 class _Agent:
-    def call(self, function: Callable[..., T], *arguments: Any) -> T:
+    def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
         return function(*arguments)
 
 

@@ -19,7 +19,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from raycons.aio import AsyncCluster
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
@@ -43,7 +43,6 @@ from raycons.runtime.cluster.status import configuration_of
 CONCURRENT_READS = 256  # the number of concurrent reads
 CLAIM = "replicas agree on every register"
 
-T = TypeVar("T")
 Accepted = tuple[Ballot, bool, bytes]  # accepted ballot, whether deleted, digest of the bytes
 
 
@@ -124,7 +123,7 @@ async def _put(cluster: AsyncCluster, key: str, value: bytes, outcomes: list[int
     return outcomes[-1] > 0
 
 
-async def _gather_limited(asked: list[Awaitable[T]]) -> list[T]:
+async def _gather_limited[T](asked: list[Awaitable[T]]) -> list[T]:
     """The results of all awaitables, with limited concurrency."""
     results: list[T] = []
     for first in range(0, len(asked), CONCURRENT_READS):

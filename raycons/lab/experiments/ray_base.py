@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from itertools import cycle
 from signal import SIGCONT, SIGKILL, SIGSTOP, Signals
-from typing import Any, TypeVar
+from typing import Any
 
 import ray
 from ray.actor import ActorHandle
@@ -61,8 +61,6 @@ from raycons.runtime.member.clock import boottime
 from raycons.runtime.member.ray_support.lookup import call_in_thread
 from raycons.runtime.transport.contract import Address, ClientHandler, ClientTransport
 from raycons.trace.pairing import merge_histories
-
-T = TypeVar("T")
 
 POLL_S = 0.01  # between two tests of a condition
 OBSERVE_S = 1.0  # between two observations, which also find members that have failed
@@ -270,7 +268,7 @@ class RayBase(ABC):
 
     # --- steps ------------------------------------------------------------------------------------
 
-    def _wait(self, work: Callable[[], Awaitable[T]]) -> T:
+    def _wait[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Run this on the loop, and finish it even after Ctrl-C, so that no state is lost."""
 
         async def alone() -> T:
@@ -457,7 +455,7 @@ class RayBase(ABC):
         return {id: member.log for id, member in self._members.items() if member.log}
 
 
-async def gather_all(calls: Iterable[Awaitable[T]]) -> list[T]:
+async def gather_all[T](calls: Iterable[Awaitable[T]]) -> list[T]:
     """The results of concurrent calls. An exception is raised only once all have ended."""
     tasks = [asyncio.ensure_future(call) for call in calls]
     await asyncio.gather(*tasks, return_exceptions=True)

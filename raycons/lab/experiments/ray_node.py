@@ -5,15 +5,13 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import ray
 
 from raycons.errors import ClusterError
 from raycons.lab.chaos.agents import NodeAgent
 from raycons.runtime.member.clock import boottime
-
-T = TypeVar("T")
 
 PING_S = 0.25
 # Silence is counted in intervals, so that a stall of the driver adds only one.
@@ -35,14 +33,14 @@ class WatchedAgent(NodeAgent):
         self.death: asyncio.Future[float] = asyncio.get_running_loop().create_future()
         self._watcher: asyncio.Task[None] | None = None
 
-    async def call(self, function: Callable[..., T], *arguments: Any) -> T:
+    async def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """See NodeAgent."""
         result = await self.unless_dead(super().call(function, *arguments))
         if self._node and not self._watcher:
             self._watcher = asyncio.create_task(self._watch())
         return result
 
-    async def unless_dead(self, call: Awaitable[T]) -> T:
+    async def unless_dead[T](self, call: Awaitable[T]) -> T:
         """The result of a call to this node. Raises ClusterError as soon as the node is dead."""
         if not self._watcher:
             return await call

@@ -11,7 +11,7 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import Closed, ClusterError
@@ -60,10 +60,7 @@ class Process(Protocol):
         """Unfreeze."""
 
 
-P = TypeVar("P", bound=Process)
-
-
-class SimulatedBase(ABC, Generic[P]):
+class SimulatedBase[P: Process](ABC):
     """Implements `workload.Scheduler`, and the part of `contract.Backend` for any protocol."""
 
     poll_s = WAIT_S
@@ -196,7 +193,7 @@ class SimulatedBase(ABC, Generic[P]):
         """See Backend."""
         return self.sent.copy()
 
-    def close(self) -> None:
+    def close(self) -> None:  # noqa: B027 - only some have something to close
         """See Backend: there is nothing to release."""
 
 

@@ -11,7 +11,7 @@ import warnings
 from collections.abc import Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import uvloop
 from rich.console import Console
@@ -31,8 +31,6 @@ from raycons.lab.grids.experiments import simulate_rounds
 from raycons.lab.grids.planning import plan_grid
 from raycons.lab.grids.results import Results
 from raycons.runtime.cluster.ray_connection.connecting import check_not_in_worker, join_or_start_ray
-
-T = TypeVar("T")
 
 
 def sweep(
@@ -197,7 +195,7 @@ def _violations(records: ResultStore) -> Iterator[str]:
             yield f"{protocol} is not safe in {result.case.name}. {result.violation.explanation}"
 
 
-def _run(work: Coroutine[Any, Any, T]) -> T:
+def _run[T](work: Coroutine[Any, Any, T]) -> T:
     """Run `work` in a thread, because a notebook's own thread already has an event loop.
 
     An interrupt cancels it, and waits until it has removed its clusters.

@@ -18,7 +18,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from queue import Empty
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import uvloop
 
@@ -27,15 +27,13 @@ from raycons.runtime.client import long_waits
 from raycons.runtime.green_threads import Executor, new_mailbox, refuse_eventlet, start_thread
 from raycons.runtime.objects.calls import refuse_inside_method
 
-T = TypeVar("T")
-
 TICK_S = 0.001  # at the end of the program
 # A thread sleeps no longer at a time. A signal that arrives just before it sleeps, or in another
 # thread, does not wake it, and Python runs the handler only when it is awake.
 MAX_SLEEP_S = 0.5
 
 
-class ThreadWaiter(Generic[T]):
+class ThreadWaiter[T]:
     """A thread that waits for a task of the loop."""
 
     __slots__ = ("_error", "_gate", "_has_ended", "_result", "takes_calls")
@@ -81,7 +79,7 @@ class ThreadWaiter(Generic[T]):
         return self._result  # type: ignore[return-value]  # set where there is no error
 
 
-class BlockingCall(ThreadWaiter[T]):
+class BlockingCall[T](ThreadWaiter[T]):
     """A thread that waits for a coroutine, which `BackgroundLoop.start` runs on the loop."""
 
     __slots__ = ("abandoned", "context", "coroutine", "task")
@@ -94,7 +92,7 @@ class BlockingCall(ThreadWaiter[T]):
         self.abandoned = False  # before the loop has made the task
 
 
-class AwaitedCall(BlockingCall[T]):
+class AwaitedCall[T](BlockingCall[T]):
     """The same for a coroutine on another event loop, which runs on meanwhile."""
 
     __slots__ = ("_ended",)
@@ -137,7 +135,7 @@ class BackgroundLoop:
             self._for_user = BackgroundLoop("raycons-user-coroutines")
         return self._for_user
 
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run the coroutine on the loop and wait for it, from any thread but the loop's own.
 
         An interrupt of the waiting thread (Ctrl-C) cancels the coroutine. Raises Closed while the
@@ -153,14 +151,14 @@ class BackgroundLoop:
             raise
         return call.outcome()
 
-    def run_detachable(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run_detachable[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Like `run`, but an interrupt only ends the wait: the coroutine goes on."""
         call = BlockingCall(coroutine)
         self.start(call)
         call.wait()
         return call.outcome()
 
-    def run_uninterruptible(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run_uninterruptible[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Like `run`, but an interrupt is raised only after the coroutine has ended."""
         call = BlockingCall(coroutine)
         self.start(call)
@@ -208,7 +206,7 @@ class BackgroundLoop:
             call.task = call.context.run(self.spawn, call.coroutine, call)
             call.task.add_done_callback(call.finished)
 
-    def spawn(
+    def spawn[T](
         self, coroutine: Coroutine[Any, Any, T], waiter: ThreadWaiter[Any] | None = None
     ) -> asyncio.Task[T]:
         """Run the coroutine; call this on the loop."""

@@ -16,7 +16,7 @@ import threading
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from raycons.errors import Closed, RayconsError
 from raycons.runtime.client.background import AwaitedCall, BackgroundLoop, background
@@ -37,11 +37,8 @@ from raycons.runtime.state_machines.kv.commands import Failed, Range, RangeDone
 from raycons.runtime.state_machines.kv.formats import AnyOperation
 from raycons.util.numeric import real_number
 
-C = TypeVar("C", bound=type)
-T = TypeVar("T")
 
-
-def inherit_docstrings(model: type) -> Callable[[C], C]:
+def inherit_docstrings[C: type](model: type) -> Callable[[C], C]:
     """Class decorator: copy missing docstrings from the methods of `model` with the same names."""
 
     def decorate(cls: C) -> C:
@@ -106,7 +103,7 @@ class BlockingClient(NotPicklable):
         self._client: AsyncClient | None = None
         self._background: BackgroundLoop | None = None
 
-    def run(self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
+    def run[T](self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
         """Run `call` with the client and wait for it; raises its exceptions, and Closed."""
         client, loop = self._connected()
         return loop.run(call(client))
@@ -162,7 +159,7 @@ class BlockingClient(NotPicklable):
         loop.check_wait()
         return client.direct_claims
 
-    def acquisition(
+    def acquisition[T](
         self,
         call: Callable[[AsyncClient], Coroutine[Any, Any, T]],
         give_back: ReleaseCallback[T],
@@ -176,19 +173,19 @@ class BlockingClient(NotPicklable):
         client, loop = self._connected()
         return PreparedRelease(loop, partial(call, client))
 
-    def run_detachable(self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
+    def run_detachable[T](self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
         """Like `run`, but an interrupt only ends the wait: the call goes on."""
         client, loop = self._connected()
         return loop.run_detachable(call(client))
 
-    async def run_awaited(self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
+    async def run_awaited[T](self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
         """Like `run_detachable`, for a coroutine on any event loop."""
         client, loop = self._connected()
         if asyncio.get_running_loop() is loop.loop:
             return await call(client)
         return await AwaitedCall(call(client)).run(loop)
 
-    def run_uninterruptible(self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
+    def run_uninterruptible[T](self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
         """Like `run`, but an interrupt is raised only after the call has ended."""
         client, loop = self._connected()
         return loop.run_uninterruptible(call(client))
@@ -230,6 +227,6 @@ async def _awaited(connect: Callable[[], Awaitable[AsyncClient]]) -> AsyncClient
     return await connect()
 
 
-async def _missed(client: AsyncClient, call: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+async def _missed[T](client: AsyncClient, call: Callable[..., Awaitable[T]], *arguments: Any) -> T:
     client.direct.note_missed_call()
     return await call(*arguments)

@@ -15,16 +15,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from raycons.runtime.client.background import running_background
 from raycons.runtime.green_threads import start_thread
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-async def in_calling_thread(
+async def in_calling_thread[**P, T](
     function: Callable[P, T], /, *arguments: P.args, **named: P.kwargs
 ) -> T:
     """What the function returns or raises. On the user's own event loop, it is simply called.
@@ -60,7 +57,7 @@ async def in_calling_thread(
     return result  # type: ignore[no-any-return]
 
 
-def create_subtask(coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+def create_subtask[T](coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """A task with the calling thread of the present one; cancel it if that one ends first."""
     background = running_background()
     if background is None:

@@ -1,6 +1,6 @@
 """Blocking methods that only pass their arguments to the asyncio method of the same name.
 
-    class Kv(Generic[V]):
+    class Kv[V]:
         put = forward(AsyncKv[V].put)
 
         def _wait(self, call: Callable[[AsyncKv[V]], Coroutine[Any, Any, T]]) -> T: ...
@@ -21,13 +21,10 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from operator import methodcaller
 from types import FunctionType
-from typing import Any, Concatenate, ParamSpec, TypeVar, cast
-
-P = ParamSpec("P")
-R = TypeVar("R")
+from typing import Any, Concatenate, cast
 
 
-def forward(
+def forward[**P, R](
     model: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]],
 ) -> Callable[Concatenate[Any, P], R]:
     """The blocking form of the asyncio method `model`; assign it in the body of a class."""

@@ -16,7 +16,7 @@ import contextlib
 from collections.abc import Callable, Coroutine
 from functools import partial
 from opcode import opmap
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from raycons.errors import NotHeld, RayconsError
 from raycons.runtime.client.background import (
@@ -26,10 +26,7 @@ from raycons.runtime.client.background import (
     ThreadWaiter,
 )
 
-F = TypeVar("F", bound=Callable[..., Any])
-T = TypeVar("T")
-
-ReleaseCallback = Callable[
+type ReleaseCallback[T] = Callable[
     [T], Coroutine[Any, Any, object] | None
 ]  # None: there is nothing to give back
 
@@ -38,7 +35,7 @@ ReleaseCallback = Callable[
 _AT_START, _AFTER_YIELD = 0, 2
 
 
-def starts_uninterrupted(function: F) -> F:
+def starts_uninterrupted[F: Callable[..., Any]](function: F) -> F:
     """Decorator: CPython handles signals in `function` only after the first call there."""
     code = function.__code__
     instructions = bytearray(code.co_code)
@@ -51,7 +48,7 @@ def starts_uninterrupted(function: F) -> F:
     return function
 
 
-class Acquisition(Generic[T]):
+class Acquisition[T]:
     """A call that acquires something for a thread.
 
         try:
@@ -98,7 +95,7 @@ class Acquisition(Generic[T]):
                 self._background.spawn(_ignore_errors(giving_back))
 
 
-class DirectAcquisition(Generic[T]):
+class DirectAcquisition[T]:
     """An `Acquisition` whose first attempt the thread makes by itself; it is used the same way.
 
     attempt    returns the result, or None if the loop must go on
@@ -127,7 +124,7 @@ class DirectAcquisition(Generic[T]):
         return self._begun[0].run()
 
 
-def _undo(begun: list[Acquisition[T]], withdraw: Callable[[], object]) -> None:
+def _undo[T](begun: list[Acquisition[T]], withdraw: Callable[[], object]) -> None:
     for acquisition in begun:
         acquisition._undo()
     withdraw()

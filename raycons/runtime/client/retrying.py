@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from raycons import errors
-
-T = TypeVar("T")
 
 RETRY_S = 0.5
 
 
-async def retry_until_served(call: Callable[[], Awaitable[T]]) -> T:
+async def retry_until_served[T](call: Callable[[], Awaitable[T]]) -> T:
     """Repeat `call` until the cluster answers: a result must not be lost with the network.
 
     Raises Unreachable if no member can answer any more.

@@ -12,12 +12,10 @@ from __future__ import annotations
 import asyncio
 from asyncio import Future, Task
 from collections.abc import Callable, Coroutine
-from typing import Any, Generic, TypeVar
-
-Q = TypeVar("Q")
+from typing import Any
 
 
-class SharedLongPolls(Generic[Q]):
+class SharedLongPolls[Q]:
     """Asks equal questions once while they are open."""
 
     def __init__(self, ask: Callable[[Q], Coroutine[Any, Any, Any]]) -> None:

@@ -13,7 +13,7 @@ import os
 import warnings
 from collections.abc import Awaitable, Callable, Collection, Coroutine
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from raycons.errors import (
     ClusterError,
@@ -71,7 +71,6 @@ from raycons.runtime.store.host import expanded
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 NOTES_S = 1.0  # how long a start waits for the supervisor's warnings
 HALT_S = 30.0  # a supervisor finishes a change in progress first
@@ -133,7 +132,7 @@ async def start(
     return await with_raycons(attempt)
 
 
-async def shutdown_ray_on_failure(starting: Coroutine[Any, Any, T]) -> T:
+async def shutdown_ray_on_failure[T](starting: Coroutine[Any, Any, T]) -> T:
     """The result of `starting`; if it fails, no Ray goes on that was started for it."""
     try:
         return await starting
@@ -142,7 +141,7 @@ async def shutdown_ray_on_failure(starting: Coroutine[Any, Any, T]) -> T:
         raise
 
 
-async def with_raycons(attempt: Callable[[], Awaitable[T]]) -> T:
+async def with_raycons[T](attempt: Callable[[], Awaitable[T]]) -> T:
     """The result of `attempt`, in a Ray whose workers may lack raycons at first."""
     try:
         return await attempt()

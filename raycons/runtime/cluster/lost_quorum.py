@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import shlex
 from collections.abc import Coroutine, Mapping, Sequence, Set
-from typing import Any, TypeVar
+from typing import Any
 
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration
@@ -24,7 +24,6 @@ from raycons.runtime.member.ray_support.lookup import call_in_thread
 from raycons.runtime.member.spec import MemberState
 from raycons.runtime.transport.contract import PeerId
 
-T = TypeVar("T")
 Statuses = Mapping[PeerId, Mapping[str, Any]]
 
 WITHOUT_STORE = (MemberState.VACANT, MemberState.RETIRED)
@@ -179,7 +178,7 @@ def _may_be_newer(said: Mapping[str, Any], best: Mapping[str, Any]) -> bool:
     return said is not best and "newest_entry" not in said
 
 
-async def unless_quorum_lost(cluster_spec: ClusterSpec, waiting: Coroutine[Any, Any, T]) -> T:
+async def unless_quorum_lost[T](cluster_spec: ClusterSpec, waiting: Coroutine[Any, Any, T]) -> T:
     """The result of `waiting`, which needs a quorum; raises MembersMissing if that is lost."""
     result = asyncio.ensure_future(waiting)
     loss = asyncio.ensure_future(_wait_for_loss(cluster_spec))

@@ -5,12 +5,10 @@ from __future__ import annotations
 import random
 from collections.abc import Awaitable, Callable, Hashable
 from time import monotonic
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from raycons.errors import Unavailable
 from raycons.util.backoff import doubled
-
-T = TypeVar("T")
 
 FIRST_PAUSE_S = 0.1
 LAST_PAUSE_S = 2.0
@@ -36,7 +34,7 @@ class SearchBackoff:
     def __init__(self) -> None:
         self._outages: dict[Hashable, _Outage] = {}
 
-    async def run(self, key: Hashable, search: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, key: Hashable, search: Callable[[], Awaitable[T]]) -> T:
         """The result of `search`; raises Unavailable at once during a pause."""
         now = monotonic()
         for other, outage in self._outages.copy().items():  # loops in other threads share it

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import warnings
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 
@@ -18,8 +18,6 @@ from raycons.runtime.cluster.eligibility import Selector
 from raycons.runtime.state_machines.kv.settings import KeyValueSettings
 from raycons.runtime.transport.settings import TransportSettings
 from raycons.util.numeric import real_number, whole_number
-
-S = TypeVar("S", bound=msgspec.Struct)
 
 Storage = Literal["disk", "memory"]
 TransportKind = Literal["tcp", "actor"]
@@ -234,7 +232,7 @@ def check_seconds(name: str, value: object) -> float:
     return seconds
 
 
-def check_numbers(name: str, settings: object, kind: type[S]) -> S:
+def check_numbers[S: msgspec.Struct](name: str, settings: object, kind: type[S]) -> S:
     """Return `settings` with its times as `float`, and its sizes and counts as `int`.
 
     Raises BadArgument unless it is a `kind` in which all of them are valid.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 from raycons.errors import ClusterLost
 from raycons.runtime.client.background import background
@@ -13,13 +12,11 @@ from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.joining import Connection, open_connection
 from raycons.runtime.cluster.ray_connection.connecting import join_ray
 
-T = TypeVar("T")
-
 _lock = threading.Lock()
 _connected: dict[str, tuple[Connection, BlockingClient]] = {}  # by the cluster's name
 
 
-def with_client(cluster: str, call: Callable[[BlockingClient], T]) -> T:
+def with_client[T](cluster: str, call: Callable[[BlockingClient], T]) -> T:
     """The result of `call` with this process's client. Raises as `open_connection` does, too."""
     while True:
         with _lock:

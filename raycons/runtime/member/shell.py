@@ -17,7 +17,7 @@ import logging
 import os
 import random
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -63,7 +63,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 LATE_S = 0.05  # if a timer is this late, the loop was blocked or the process was paused
 NEVER = float("inf")
@@ -464,7 +463,7 @@ class EngineRunner:
             self._call_engine(event, boottime())
             self._end_turn()
 
-    def _call_engine(self, event: Callable[..., T], *arguments: Any) -> T | None:
+    def _call_engine[T](self, event: Callable[..., T], *arguments: Any) -> T | None:
         """Call the engine; returns None after an error, which ends the replica."""
         try:
             return event(*arguments)

@@ -9,7 +9,7 @@ from datetime import timedelta
 from functools import cached_property
 from inspect import isfunction
 from random import Random
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from raycons.errors import BadArgument, Unsupported
 from raycons.runtime.objects.recursion import raise_limit, restore_limit
@@ -19,13 +19,12 @@ from raycons.util.numeric import real_number
 if TYPE_CHECKING:
     from raycons.runtime.objects.timers import Timers
 
-F = TypeVar("F", bound=Callable[..., Any])
 
 QUERY_MARK = "__raycons_query__"
 MAX_DELAY_S = 10**10
 
 
-def query(method: F) -> F:
+def query[F: Callable[..., Any]](method: F) -> F:
     """Mark a method of a replicated class that only reads.
 
     One member answers a query from its copy of the object, without writing to the log. A query must

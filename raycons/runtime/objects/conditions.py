@@ -5,17 +5,15 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from functools import cached_property, partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from raycons.errors import BadArgument
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 WHEN_MARK = "_raycons_conditions"  # a fingerprint would ignore a name with two underscores
 DECORATOR_MARK = "__raycons_decorator__"  # a class has such a method after `@when` without a call
 
 
-def when(condition: Callable[..., object]) -> Callable[[F], F]:
+def when[F: Callable[..., Any]](condition: Callable[..., object]) -> Callable[[F], F]:
     """Make calls of a replicated class's method wait until `condition` is true.
 
     The check and the method are one atomic step. Waiting calls have no order, and a call on `self`

@@ -8,27 +8,25 @@ from __future__ import annotations
 import functools
 import logging
 from collections.abc import Callable
-from typing import Any, NoReturn, ParamSpec, TypeVar
+from typing import Any, NoReturn
 
 from raycons.errors import ClusterError
 from raycons.version import __version__
 
 log = logging.getLogger(__name__)
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
 OLDEST_RAY, NEWEST_RAY = "2.49", "2.61"  # that the tests run with
 
 _CHANGED = (ImportError, AttributeError, TypeError, NotImplementedError)  # the last: Ray Client
 
 
-def required(function: Callable[P, T]) -> Callable[P, T]:
+def required[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """If Ray has changed, the function raises a ClusterError that names the tested versions."""
     return _guarded(function, _refuse)
 
 
-def optional(default: Any = None) -> Callable[[Callable[P, T]], Callable[P, T]]:
+def optional[**P, T](default: Any = None) -> Callable[[Callable[P, T]], Callable[P, T]]:
     """If Ray has changed, the function returns `default`, and raycons works without it."""
 
     def fall_back(error: Exception) -> Any:
@@ -38,7 +36,9 @@ def optional(default: Any = None) -> Callable[[Callable[P, T]], Callable[P, T]]:
     return lambda function: _guarded(function, fall_back)
 
 
-def _guarded(function: Callable[P, T], otherwise: Callable[[Exception], T]) -> Callable[P, T]:
+def _guarded[**P, T](
+    function: Callable[P, T], otherwise: Callable[[Exception], T]
+) -> Callable[P, T]:
     @functools.wraps(function)
     def guarded(*arguments: P.args, **named: P.kwargs) -> T:
         try:

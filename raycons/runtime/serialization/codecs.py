@@ -23,7 +23,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from typing import Any, Generic, Literal, Protocol, TypeVar, overload
+from typing import Any, Literal, Protocol, overload
 
 import msgspec
 
@@ -37,14 +37,12 @@ from raycons.runtime.serialization.round_trip import (
 )
 from raycons.util.formatting import brief
 
-V = TypeVar("V")
-
 # Types whose values survive encoding and decoding. In JSON, only finite floats do.
 _JSON_TYPES = frozenset({type(None), bool, int, str})
 _MSGPACK_TYPES = _JSON_TYPES | {float, bytes}
 
 
-class ValueCodec(Protocol[V]):
+class ValueCodec[V](Protocol):
     """Converts values to and from bytes."""
 
     @property
@@ -84,7 +82,7 @@ class BytesCodec:
         return data
 
 
-class FunctionCodec(Generic[V]):
+class FunctionCodec[V]:
     """A codec made of two functions."""
 
     # Makes the same codec in another process, where msgspec's encoders cannot be sent.
@@ -158,7 +156,7 @@ class PickleCodec(FunctionCodec[Any]):
             raise self._encode_error(value, error) from error
 
 
-class LosslessCodec(FunctionCodec[V]):
+class LosslessCodec[V](FunctionCodec[V]):
     """A canonical codec that refuses a value that it would change.
 
     Args:
@@ -216,7 +214,7 @@ class LosslessCodec(FunctionCodec[V]):
             )
 
 
-class MessagePackCodec(LosslessCodec[V]):
+class MessagePackCodec[V](LosslessCodec[V]):
     """The codec for MessagePack, whose times have no zone: they all come back in UTC."""
 
     _TIMES = (b"\xd6\xff", b"\xd7\xff", b"\xc7\x0c\xff")  # how they begin
@@ -239,7 +237,7 @@ def plain() -> ValueCodec[bytes]:
 @overload
 def msgpack() -> ValueCodec[Any]: ...
 @overload
-def msgpack(type: type[V]) -> ValueCodec[V]: ...
+def msgpack[V](type: type[V]) -> ValueCodec[V]: ...
 def msgpack(type: Any = Any) -> ValueCodec[Any]:
     """The codec for MessagePack; with a `type`, it decodes to this type and checks it.
 
@@ -259,7 +257,7 @@ def msgpack(type: Any = Any) -> ValueCodec[Any]:
 @overload
 def json() -> ValueCodec[Any]: ...
 @overload
-def json(type: type[V]) -> ValueCodec[V]: ...
+def json[V](type: type[V]) -> ValueCodec[V]: ...
 def json(type: Any = Any) -> ValueCodec[Any]:
     """The codec for JSON; with a `type`, it decodes to this type and checks it."""
     encoder = msgspec.json.Encoder(order="deterministic")
@@ -283,7 +281,7 @@ def pickled() -> ValueCodec[Any]:
     return codec
 
 
-def encode_within(codec: ValueCodec[V], value: V, most_bytes: int) -> bytes:
+def encode_within[V](codec: ValueCodec[V], value: V, most_bytes: int) -> bytes:
     """The value's bytes; raises BadArgument if they are more than `most_bytes`."""
     data = (
         codec.encode(value, most_bytes) if isinstance(codec, FunctionCodec) else codec.encode(value)
@@ -305,7 +303,7 @@ def codec_named(codec: Literal["bytes"]) -> ValueCodec[bytes]: ...
 @overload
 def codec_named(codec: str) -> ValueCodec[Any]: ...
 @overload
-def codec_named(codec: ValueCodec[V]) -> ValueCodec[V]: ...
+def codec_named[V](codec: ValueCodec[V]) -> ValueCodec[V]: ...
 def codec_named(codec: str | ValueCodec[Any]) -> ValueCodec[Any]:
     """The codec with this name; returns a codec object as it is."""
     if not isinstance(codec, str):

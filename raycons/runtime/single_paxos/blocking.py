@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Coroutine
 from types import TracebackType
-from typing import Any, Generic, Literal, Self, TypeVar, overload
+from typing import Any, Literal, Self, overload
 
 from raycons.charts.chart import Chart  # noqa: F401 - see `forward`
 from raycons.consensus.quorum import QuorumSystem
@@ -30,9 +30,6 @@ from raycons.runtime.single_paxos.handle import (
 from raycons.runtime.single_paxos.lifecycle import start_synod
 from raycons.runtime.single_paxos.spec import AcceptorStatus  # noqa: F401 - see `forward`
 
-T = TypeVar("T")
-V = TypeVar("V")
-
 
 class _Handle(NotPicklable):
     def __init__(self, handle: Any) -> None:
@@ -43,7 +40,7 @@ class _Handle(NotPicklable):
     crash = forward(AsyncHandle.crash)
     end = forward(AsyncHandle.end)
 
-    def _wait(self, call: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
+    def _wait[T](self, call: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
         return background().run(call(self._handle))
 
     def _display_name(self) -> str:
@@ -59,19 +56,19 @@ class Acceptor(_Handle):
     status = forward(AsyncAcceptor.status)
 
 
-class Proposer(_Handle, Generic[V]):
+class Proposer[V](_Handle):
     """A proposer. It is thread-safe, and runs one proposal at a time."""
 
     propose = forward(AsyncProposer[V].propose)
 
 
-class Learner(_Handle, Generic[V]):
+class Learner[V](_Handle):
     """A learner, which discovers the chosen value without proposing one."""
 
     learn = forward(AsyncLearner[V].learn)
 
 
-class Synod(NotPicklable, Generic[V]):
+class Synod[V](NotPicklable):
     """Acceptors, proposers and learners that choose one value; returned by `raycons.synod`."""
 
     def __init__(self, synod: AsyncSynod[V]) -> None:
@@ -88,7 +85,7 @@ class Synod(NotPicklable, Generic[V]):
     chart = forward(AsyncSynod[V].chart)
     stop = forward(AsyncSynod[V].stop)
 
-    def _wait(self, call: Callable[[AsyncSynod[V]], Coroutine[Any, Any, T]]) -> T:
+    def _wait[T](self, call: Callable[[AsyncSynod[V]], Coroutine[Any, Any, T]]) -> T:
         return background().run(call(self._synod))
 
     def __enter__(self) -> Self:

@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from types import TracebackType
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 from raycons.charts.chart import Chart
 from raycons.charts.events import ordered
@@ -30,9 +30,6 @@ from raycons.runtime.single_paxos.arguments import check_timeout
 from raycons.runtime.single_paxos.hosts import recordings_everywhere, remove_everywhere
 from raycons.runtime.single_paxos.recording import histories
 from raycons.runtime.single_paxos.spec import AcceptorStatus, Nonces, SynodSpec, acceptor_name
-
-V = TypeVar("V")
-T = TypeVar("T")
 
 # Completes the error of NotPicklable, "give the task or actor ...".
 PICKLE_ADVICE = "the value that it needs, and use the synod where it was made"
@@ -123,7 +120,7 @@ class AsyncHandle(NotPicklable):
                 has_died = False
                 await asyncio.sleep(RETRY_S)
 
-    async def _call(
+    async def _call[T](
         self, submit: Callable[[float], Awaitable[T]], timeout: float, margin_s: float = MARGIN_S
     ) -> T:
         """Make a call that is safe to repeat, and repeat it whenever the actor restarts.
@@ -175,7 +172,7 @@ class AsyncAcceptor(AsyncHandle):
         return status
 
 
-class AsyncProposer(AsyncHandle, Generic[V]):
+class AsyncProposer[V](AsyncHandle):
     """A proposer. Multiple tasks can share it, and it runs one proposal at a time."""
 
     def __init__(self, synod: AsyncSynod[V], id: ProposerId, actor: Any) -> None:
@@ -240,7 +237,7 @@ class AsyncProposer(AsyncHandle, Generic[V]):
         ) from cause
 
 
-class AsyncLearner(AsyncHandle, Generic[V]):
+class AsyncLearner[V](AsyncHandle):
     """A learner, which discovers the chosen value without proposing one."""
 
     def __init__(self, synod: AsyncSynod[V], id: LearnerId, actor: Any) -> None:
@@ -268,7 +265,7 @@ class AsyncLearner(AsyncHandle, Generic[V]):
         return await in_calling_thread(self._codec.decode, chosen)
 
 
-class AsyncSynod(NotPicklable, Generic[V]):
+class AsyncSynod[V](NotPicklable):
     """Acceptors, proposers and learners that choose one value; returned by `raycons.aio.synod`."""
 
     def __init__(

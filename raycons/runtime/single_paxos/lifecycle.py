@@ -8,7 +8,7 @@ import secrets
 import uuid
 from collections.abc import Callable
 from itertools import cycle
-from typing import Any, TypeVar
+from typing import Any
 
 from raycons.errors import ClusterError
 from raycons.runtime.cluster.hosts import install_raycons
@@ -30,11 +30,8 @@ from raycons.runtime.single_paxos.spec import SynodSpec, acceptor_name
 
 CLEANUP_TIMEOUT_S = 10.0  # additional time to clean up after a failed start
 
-V = TypeVar("V")
-T = TypeVar("T")
 
-
-async def start_synod(
+async def start_synod[V](
     settings: SynodSettings, codec: ValueCodec[V], timeout_s: float
 ) -> AsyncSynod[V]:
     """Start the actors and create the acceptors' stores; see `raycons.synod`."""
@@ -55,7 +52,7 @@ async def start_synod(
     return await start_synod(settings, codec, timeout_s)
 
 
-async def _start(spec: SynodSpec, codec: ValueCodec[V], made: list[Any]) -> AsyncSynod[V]:
+async def _start[V](spec: SynodSpec, codec: ValueCodec[V], made: list[Any]) -> AsyncSynod[V]:
     acceptors, learners = await _in_thread(_start_acceptors_and_learners, spec, made)
     nonces = await _gather({id: actor.make.remote() for id, actor in acceptors.items()})
     proposers = await _in_thread(_start_proposers, spec, nonces, made)
@@ -64,7 +61,7 @@ async def _start(spec: SynodSpec, codec: ValueCodec[V], made: list[Any]) -> Asyn
     return AsyncSynod(spec, codec, nonces, acceptors, proposers, learners)
 
 
-async def _in_thread(make: Callable[..., T], *arguments: Any) -> T:
+async def _in_thread[T](make: Callable[..., T], *arguments: Any) -> T:
     """Start actors in a thread.
 
     After a cancellation, wait for the thread, so that the caller can end all actors it started.

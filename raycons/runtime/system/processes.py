@@ -10,13 +10,11 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import psutil
 
 from raycons.runtime.system import LINUX, reaper
-
-T = TypeVar("T")
 
 POLL_S = 0.1  # where the kernel does not report the end of a process
 
@@ -175,7 +173,7 @@ def bound(command: Sequence[str]) -> list[str]:
     return [sys.executable, *options, reaper.__file__, sys.platform, str(os.getpid()), *command]
 
 
-def _ask(pid: int, question: Callable[[Any], T], otherwise: T) -> T:
+def _ask[T](pid: int, question: Callable[[Any], T], otherwise: T) -> T:
     try:
         return question(psutil.Process(pid))
     except psutil.Error, OSError, ValueError:  # ValueError: a negative number

@@ -194,7 +194,7 @@ class Handshake:
             raise HandshakeRejected("rejected_malformed", reason)
         return magic + sizes + encoded + nonce, peer
 
-    def _read_reason(self, verdict: bytes) -> Generator[int, bytes, None]:
+    def _read_reason(self, verdict: bytes) -> Generator[int, bytes]:
         if verdict == _WELCOME:
             return
         if verdict != _REFUSED:

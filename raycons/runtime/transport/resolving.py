@@ -12,12 +12,9 @@ import ipaddress
 import socket
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-async def connect(host: str, port: int, attempt: Callable[[str, int], Awaitable[T]]) -> T:
+async def connect[T](host: str, port: int, attempt: Callable[[str, int], Awaitable[T]]) -> T:
     """The result of the first `attempt` that reaches an IP address of `host`. Raises OSError."""
     *others, last = await _ip_addresses(host, port)
     for address in others:

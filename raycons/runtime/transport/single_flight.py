@@ -5,12 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine, Hashable
-from typing import Any, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-class SingleFlight(Generic[T]):
+class SingleFlight[T]:
     """Runs at most one call per key and event loop at a time. It caches no results."""
 
     def __init__(self) -> None:

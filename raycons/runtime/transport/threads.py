@@ -9,18 +9,16 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 from collections.abc import Callable
-from typing import ParamSpec, TypeVar
 
 from raycons.runtime.green_threads import start_thread
 from raycons.runtime.ray_internals.process import ray_connection_id
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 CHECK_S = 1.0  # between two checks that a pending call still has its connection to Ray
 
 
-async def call_in_thread(question: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
+async def call_in_thread[**P, T](
+    question: Callable[P, T], *arguments: P.args, **named: P.kwargs
+) -> T:
     """The result of a call, which gets a thread of its own."""
     answer: concurrent.futures.Future[T] = concurrent.futures.Future()
     answer.set_running_or_notify_cancel()
@@ -35,7 +33,7 @@ async def call_in_thread(question: Callable[P, T], *arguments: P.args, **named: 
     return await asyncio.wrap_future(answer)
 
 
-async def call_while_connected(
+async def call_while_connected[**P, T](
     question: Callable[P, T], *arguments: P.args, **named: P.kwargs
 ) -> T:
     """As `call_in_thread`, but raises ConnectionError if this process leaves its Ray meanwhile.

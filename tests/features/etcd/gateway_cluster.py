@@ -8,7 +8,7 @@ import queue
 import threading
 from collections.abc import Coroutine, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 import pytest
@@ -28,8 +28,6 @@ from tests.safety.local_cluster import (
 )
 from tests.waiting import wait_until
 
-T = TypeVar("T")
-
 
 class GatewayCluster:
     """A cluster; `run` executes coroutines on its loop."""
@@ -39,7 +37,7 @@ class GatewayCluster:
         self.local_cluster: LocalCluster
         self.gateways: list[Gateway] = []
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(work, self.loop).result(2 * DEADLINE_S)
 
     def gateway(self, timeout_s: float = DEADLINE_S, **settings: Any) -> Gateway:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import queue
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -19,8 +19,6 @@ from raycons.runtime.client.claims import acquiring
 from raycons.runtime.client.claims.claim_request import ClaimRequest
 from raycons.runtime.state_machines.kv.commands import Put
 from tests.runtime.client.test_claim_session import Client, World
-
-T = TypeVar("T")
 
 
 def on_a_loop(test: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], None]:
@@ -39,7 +37,7 @@ class LocalCluster(World):
         client = Client(self, len(self.clients) + 1)
         return AsyncLock(client.claim_session, "reindex", ClaimRequest(b"lock/reindex"), on_lost)
 
-    async def until(self, done: Awaitable[T], seconds: float = 5.0) -> T:
+    async def until[T](self, done: Awaitable[T], seconds: float = 5.0) -> T:
         """Let virtual time pass until `done` is."""
         task = asyncio.ensure_future(done)
         for _ in range(round(seconds / 0.05)):

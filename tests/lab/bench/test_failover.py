@@ -11,7 +11,7 @@ from raycons.lab.bench.availability.failover import RecoveryTimer, Writer
 class FaultAt:
     """A fault that takes time to take effect."""
 
-    def __init__(self, clock: "Clock", takes: float) -> None:
+    def __init__(self, clock: Clock, takes: float) -> None:
         self._clock = clock
         self._takes = takes
 

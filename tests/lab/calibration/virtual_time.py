@@ -4,10 +4,8 @@ import asyncio
 import selectors
 import time
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 from unittest import mock
-
-T = TypeVar("T")
 
 
 class _SkippingSelector(selectors.SelectSelector):
@@ -37,7 +35,7 @@ def now() -> float:
     return asyncio.get_running_loop().time()
 
 
-def run(main: Coroutine[Any, Any, T]) -> T:
+def run[T](main: Coroutine[Any, Any, T]) -> T:
     """Like `asyncio.run`. `time.perf_counter` follows the virtual time, too."""
     with (
         asyncio.Runner(loop_factory=_VirtualLoop) as runner,

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -34,8 +34,6 @@ from tests.safety.local_cluster import leave_ray_out, local_cluster
 from tests.waiting import eventually
 from tests.work import counted_calls
 
-T = TypeVar("T")
-
 
 class Stage:
     """Three members on a loop of their own, and a blocking client."""
@@ -53,10 +51,10 @@ class Stage:
     async def _connect(self) -> AsyncClient:
         return self.cluster.client()
 
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         return self.loop.run(coroutine)
 
-    def on_leader(self, call: Callable[[Any], T]) -> T:
+    def on_leader[T](self, call: Callable[[Any], T]) -> T:
         async def run() -> T:
             return call(self.cluster.members[self.cluster.leader()])
 

@@ -19,7 +19,7 @@ from __future__ import annotations
 import re
 import zlib
 from collections.abc import Iterable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -144,9 +144,6 @@ class Snapshot(Dated, frozen=True, kw_only=True):
         return LogBase(self.last.index, self.term or self.last.term, self.time_us)
 
 
-Content = TypeVar("Content", bound=_Object)
-
-
 def encode(content: _Object) -> bytes:
     """An object with data, as it is stored."""
     stored = bytearray(MAGIC)
@@ -155,7 +152,9 @@ def encode(content: _Object) -> bytes:
     return bytes(stored)
 
 
-def decode(stored: bytes, kind: type[Content], url: str, name: str, uuid: str) -> Content:
+def decode[Content: _Object](
+    stored: bytes, kind: type[Content], url: str, name: str, uuid: str
+) -> Content:
     """The content of the object `name` of cluster `uuid`. Raises ArchiveCorrupt."""
     checked, crc = memoryview(stored)[:-CRC_BYTES], int.from_bytes(stored[-CRC_BYTES:])
     if not stored.startswith(MAGIC) or zlib.crc32(checked) != crc:

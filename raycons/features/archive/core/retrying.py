@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 from raycons.errors import ArchiveError
 from raycons.features.archive.core.contract import Bucket, Listed, Runtime, Unreachable
 from raycons.util.backoff import doubled
-
-T = TypeVar("T")
 
 FIRST_PAUSE_S, MAX_PAUSE_S = 0.25, 2.0
 
@@ -59,7 +56,7 @@ class Retrying:
         """See Bucket."""
         self._bucket.prefetch(objects)
 
-    async def _repeat(self, request: Callable[[], Awaitable[T]]) -> T:
+    async def _repeat[T](self, request: Callable[[], Awaitable[T]]) -> T:
         began, pause_s = self._runtime.now(), FIRST_PAUSE_S
         if self._timeout_s is not None and began < self._gave_up_at + MAX_PAUSE_S:
             raise ArchiveError.timed_out(self._verdict)  # callers try again, and would wait again

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from collections import deque
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -26,8 +26,6 @@ from raycons.runtime.member.protocol import (
 from raycons.runtime.member.serving.archiving import Link
 from raycons.runtime.store.directory import FORMAT
 from raycons.runtime.transport.contract import PeerId
-
-S = TypeVar("S")
 
 REPORT_S = 1.5  # the longest time between two reports; a writer has news once a second
 ANSWER_S = 2.0  # for a member to confirm a report
@@ -162,7 +160,7 @@ class ClusterSource:
                 await asyncio.sleep(PAUSE_S)
 
 
-def _converted(said: dict[str, Any], kind: type[S]) -> S:
+def _converted[S](said: dict[str, Any], kind: type[S]) -> S:
     try:
         return msgspec.convert(said, kind)
     except msgspec.ValidationError:

@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from raycons.config import MIB
 from raycons.consensus.contract import Entry
@@ -23,8 +23,6 @@ from raycons.runtime.store.directory import FORMAT
 from raycons.runtime.store.failures import store_error
 from raycons.runtime.store.host import make_directory
 from raycons.runtime.store.rocks import RocksStore
-
-T = TypeVar("T")
 
 PREFIX = ".replay-"
 BUFFER_BYTES = 4 * MIB  # a member's buffers would be a third of the archiver's memory
@@ -49,7 +47,7 @@ class Scratch:
         self._directory: str | None = None
         self._store: RocksStore | None = None
 
-    async def run(self, work: Callable[..., T], *arguments: Any) -> T:
+    async def run[T](self, work: Callable[..., T], *arguments: Any) -> T:
         """Call `work` on the store's thread, so that heartbeats and downloads go on."""
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
 

@@ -8,7 +8,7 @@ import math
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import obstore
 from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
@@ -21,8 +21,6 @@ from raycons.features.archive.stores.prefetch import Prefetching
 from raycons.features.buckets import Environment
 from raycons.features.buckets.errors import cause_of, is_transient
 from raycons.features.buckets.stores import open_with
-
-T = TypeVar("T")
 
 STALL_S = 10.0  # a connection that is silent for this time counts as dead
 LOOK_S = 2.0  # after a vain search for other credentials, before the next
@@ -95,7 +93,7 @@ class Cloud(Prefetching):
         if names:
             await self._do("cleaned up", delete)
 
-    async def _do(self, what: str, request: Callable[[Any], Awaitable[T]]) -> T:
+    async def _do[T](self, what: str, request: Callable[[Any], Awaitable[T]]) -> T:
         try:
             return await request(self._store)
         except _FAILURES as error:
@@ -166,7 +164,7 @@ async def _upload(store: Any, name: str, content: bytes, mode: Any) -> None:
     await (_answer(writing) if len(content) <= SMALL_BYTES else writing)
 
 
-async def _answer(request: Awaitable[T]) -> T:
+async def _answer[T](request: Awaitable[T]) -> T:
     try:
         return await asyncio.wait_for(request, STALL_S)
     except TimeoutError:

@@ -20,7 +20,6 @@ import secrets
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 
 from raycons.errors import ArchiveError
 from raycons.features.archive.core.contract import Full, Listed, Unreachable
@@ -29,8 +28,6 @@ from raycons.features.buckets.addresses import MOUNTED_BUCKETS
 from raycons.runtime.store.host import replace_file, sync_directory, write_synced
 from raycons.runtime.store.permissions import DIRECTORY
 from raycons.runtime.system.disks import mount_of
-
-T = TypeVar("T")
 
 REQUEST_S = 30.0  # a mount whose server is away blocks for ever
 THREADS = 8
@@ -71,7 +68,7 @@ class Folder(Prefetching):
         """See Bucket."""
         await self._do("cleaned up", self._delete, [self._root / name for name in names])
 
-    async def _do(self, what: str, work: Callable[..., T], *arguments: object) -> T:
+    async def _do[T](self, what: str, work: Callable[..., T], *arguments: object) -> T:
         failure = f"the archive {self.url} cannot be {what} on {os.uname().nodename}"
         done = asyncio.get_running_loop().run_in_executor(self._threads, work, *arguments)
         try:

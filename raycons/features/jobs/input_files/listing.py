@@ -7,7 +7,7 @@ import pickle
 import threading
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from typing import Literal, TypeAlias, get_args, overload
+from typing import Literal, get_args, overload
 
 from raycons.errors import BadArgument, FileUnreachable
 from raycons.features.buckets.addresses import file_address, is_in_cloud
@@ -18,9 +18,9 @@ from raycons.features.jobs.input_files.versions import Version
 from raycons.runtime.cluster.settings import check_seconds
 from raycons.util.formatting import brief
 
-Source: TypeAlias = str | os.PathLike[str] | Iterable[str | os.PathLike[str]]
-Compare: TypeAlias = Literal["metadata", "content"]
-_Listing: TypeAlias = tuple[list[Version], Pattern | None]
+type Source = str | os.PathLike[str] | Iterable[str | os.PathLike[str]]
+Compare = Literal["metadata", "content"]
+type _Listing = tuple[list[Version], Pattern | None]
 
 _PARALLEL_REQUESTS = 32
 _MAX_STORED_PATTERNS = 1000  # workers read them with the spec of their job

@@ -8,7 +8,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import lru_cache, partial
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -26,8 +26,6 @@ from raycons.features.jobs.map_batches.running.conversion import to_batch
 from raycons.features.jobs.maps.tables.destinations import Destination
 from raycons.features.jobs.maps.tables.spool import MAX_CELLS
 from raycons.features.jobs.maps.tables.values import as_text, plain
-
-T = TypeVar("T")
 
 READ_TRIES = 5  # while a running job replaces files
 
@@ -114,7 +112,9 @@ class Results:
                     yield pa.table(copies, schema=rows.schema)
 
 
-def read_results(url: str, done: int, check: Callable[[], None], use: Callable[[Results], T]) -> T:
+def read_results[T](
+    url: str, done: int, check: Callable[[], None], use: Callable[[Results], T]
+) -> T:
     """Call `use` with the `Results`, and again if they change meanwhile. It blocks."""
     for _ in range(READ_TRIES):
         with suppress(Overtaken):

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from raycons.errors import BadArgument, OutputUnreachable, RowsFailed
 from raycons.features.jobs.input_files.tables.formats import require_pyarrow
@@ -36,8 +36,6 @@ if TYPE_CHECKING:
     from raycons.features.jobs.map_batches.exporting import Results
     from raycons.features.jobs.maps.tables.building import Counts
     from raycons.features.jobs.maps.tables.destinations import Destination
-
-T = TypeVar("T")
 
 
 class AsyncFileJob(AsyncJob[None]):
@@ -97,7 +95,7 @@ class AsyncFileJob(AsyncJob[None]):
         rows = await self._read_results(lambda results: results.export(to), wait, timeout_s)
         return Counts(rows, 0, 0, rows)
 
-    async def _read_results(
+    async def _read_results[T](
         self, use: Callable[[Results], T], wait: bool, timeout_s: float | None
     ) -> T:
         require_pyarrow()

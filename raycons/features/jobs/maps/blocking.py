@@ -9,7 +9,7 @@ import os
 import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from raycons.compatibility.classes import Relocated
 from raycons.errors import RayconsError
@@ -51,12 +51,9 @@ if TYPE_CHECKING:
     from raycons.features.jobs.maps.tables.building import Counts
     from raycons.features.jobs.maps.tables.destinations import Destination
 
-R = TypeVar("R")
-T = TypeVar("T")
-
 
 @inherit_docstrings(AsyncJob)
-class Job(HasLength, NotPicklable, Generic[R], metaclass=Relocated):
+class Job[R](HasLength, NotPicklable, metaclass=Relocated):
     """A parallel map that keeps running after its program exits.
 
     `cluster.map` and `cluster.job` return it. Iterate over it to get the results. Iteration raises
@@ -152,7 +149,7 @@ class Job(HasLength, NotPicklable, Generic[R], metaclass=Relocated):
     forget = forward(AsyncJob[R].delete)
     """@private The former name."""
 
-    def _wait(self, call: Callable[[AsyncJob[R]], Coroutine[Any, Any, T]]) -> T:
+    def _wait[T](self, call: Callable[[AsyncJob[R]], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(lambda client: call(self._with(client)))
 
     def _with(self, client: AsyncClient) -> AsyncJob[R]:
@@ -177,7 +174,7 @@ def _noticed(id: str) -> Iterator[None]:
         raise
 
 
-async def _results(batch: AsyncJob[R]) -> Results[R]:
+async def _results[R](batch: AsyncJob[R]) -> Results[R]:
     return aiter(batch)
 
 
@@ -191,7 +188,7 @@ async def _progress_poller(
     return ProgressPoller(batch, timeout_s, is_incidental=is_incidental)
 
 
-class BlockingResults(Iterator[R]):
+class BlockingResults[R](Iterator[R]):
     """See `Results`. The caller's thread draws the bar: notebooks assign output by its thread."""
 
     def __init__(self, client: BlockingClient, results: Results[R], id: str = "") -> None:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, wait
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from raycons.errors import JobDeleted, RayconsError
 from raycons.features.jobs.maps.running.jobs import this_job
@@ -27,8 +27,6 @@ from raycons.runtime.cluster.ray_connection.connecting import in_worker
 from raycons.runtime.exit_hooks import before_ray_ends, was_stopped
 from raycons.runtime.member.ray_support.lookup import started_ray_here
 from raycons.util.formatting import printable
-
-T = TypeVar("T")
 
 NOTICE_VARIABLE = "RAYCONS_EXIT_NOTICE"  # 0 in a script that ends Ray after the program
 MAX_BATCHES = 20  # the latest ones
@@ -121,7 +119,7 @@ def _print_all() -> None:
             _print(started.line)
 
 
-def _submit(
+def _submit[T](
     call: Callable[[BatchRecords], Coroutine[Any, Any, T]], id: str, started: _Started
 ) -> Future[T] | None:
     client = started.client()

@@ -19,7 +19,7 @@ from collections.abc import (
     Iterator,
 )
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
@@ -75,8 +75,6 @@ from raycons.util.formatting import DISPLAY_S, html_table
 if TYPE_CHECKING:
     from raycons.features.jobs.maps.tables.building import Source
 
-R = TypeVar("R")
-T = TypeVar("T")
 
 SEND_INSTEAD = "the cluster and the job's name, and call cluster.job(name) there"
 
@@ -106,7 +104,7 @@ class FailedUnit(NamedTuple):
     error: BaseException
 
 
-class AsyncJob(TableMethods, NotPicklable, Generic[R], metaclass=Relocated):
+class AsyncJob[R](TableMethods, NotPicklable, metaclass=Relocated):
     """A parallel map that keeps running after its program exits.
 
     `cluster.map` and `cluster.job` return it. Iterate over it to get the results. Iteration raises
@@ -323,7 +321,7 @@ class AsyncJob(TableMethods, NotPicklable, Generic[R], metaclass=Relocated):
         selection = await self._selection()
         return Source(self._records, self._spec, selection)
 
-    async def _read(
+    async def _read[T](
         self, read: Callable[..., Awaitable[T]], arguments: tuple[Any, ...], timeout_s: float | None
     ) -> T:
         async def once() -> T:
@@ -399,7 +397,7 @@ class AsyncJob(TableMethods, NotPicklable, Generic[R], metaclass=Relocated):
 AsyncBatch = AsyncJob  # the former name
 
 
-async def retry_until_timeout(
+async def retry_until_timeout[T](
     call: Callable[[], Awaitable[T]],
     timeout_s: float | None,
     error: type[RayconsError] = Unavailable,

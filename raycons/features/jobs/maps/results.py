@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Literal, TypeVar
+from typing import Literal
 
 from raycons.errors import JobDeleted, Overloaded, Unavailable, Unreachable
 from raycons.features.jobs.maps.bar import ProgressBar
@@ -30,15 +30,12 @@ from raycons.features.jobs.maps.waiting import Waiter
 from raycons.runtime.client import long_waits
 from raycons.runtime.serialization.arrays import RowLoader
 
-R = TypeVar("R")
-T = TypeVar("T")
-
 RETRY_S = 0.5
 
 Errors = Literal["raise", "return"]
 
 
-class Results(AsyncIterator[R]):
+class Results[R](AsyncIterator[R]):
     """The results of a batch. After the exception of a unit, the next result follows."""
 
     def __init__(
@@ -178,7 +175,7 @@ async def time_limit(
         ) from None
 
 
-async def retry_until_leader(call: Callable[[], Awaitable[T]]) -> T:
+async def retry_until_leader[T](call: Callable[[], Awaitable[T]]) -> T:
     """Repeat `call` while the cluster has no leader: a reader waits for hours in any case."""
     while True:
         try:

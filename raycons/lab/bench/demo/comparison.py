@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -40,8 +39,6 @@ from raycons.lab.bench.suite.runner import (
 from raycons.lab.bench.suite.setups import ClusterCase, Setup
 from raycons.lab.bench.suite.statistics import with_statistics
 from raycons.lab.chaos.recorded_clients import RECORDED_CLIENTS, HistoryResult, RecordedClients
-
-C = TypeVar("C", bound=ClusterCase)
 
 SETUPS = (
     Setup(Shape()),
@@ -152,7 +149,7 @@ def _faults(setup: Setup) -> list[ElectionCase]:
     ]
 
 
-def _on(setup: Setup, planned: C) -> C:
+def _on[C: ClusterCase](setup: Setup, planned: C) -> C:
     """Move a case from the default cluster to this one."""
     case = replace(
         planned.case,

@@ -14,7 +14,7 @@ import time
 import uuid
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from raycons.errors import BadArgument, ClusterError, Unavailable
 from raycons.runtime.cluster.eligibility import MARKET, SCALED, Selector, exclusion_notes
@@ -25,8 +25,6 @@ from raycons.runtime.member.ray_support.lookup import call_in_thread, ray_connec
 from raycons.runtime.ray_internals.gcs import implicit_resource
 from raycons.runtime.ray_internals.process import client_connection
 from raycons.util.numeric import whole_number
-
-T = TypeVar("T")
 
 DEATH_TIMEOUT_S = 90.0  # Ray can take a minute to notice the death of a node
 JOIN_TIMEOUT_S = 900.0  # a cloud has to boot the hosts and install Ray
@@ -168,7 +166,7 @@ def _demand_for(hosts: int) -> Iterator[None]:
             ray.kill(actor)
 
 
-async def despite_dying_nodes(step: Callable[[], Awaitable[T]]) -> T:
+async def despite_dying_nodes[T](step: Callable[[], Awaitable[T]]) -> T:
     """Run a step that needs an answer from every node, and repeat it if one died meanwhile."""
     while True:
         before = await _living_nodes()

@@ -26,7 +26,7 @@ import statistics
 import zipfile
 from collections.abc import Hashable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 import numpy as np
@@ -77,7 +77,6 @@ Samples = npt.NDArray[np.float64]
 OPERATION = np.dtype([("start_s", np.float32), ("is_read", np.bool_), ("location", np.int16)])
 NO_LOCATION = -1
 Operations = npt.NDArray[np.void]  # of `OPERATION`
-T = TypeVar("T")
 
 # The families of cases; a report has a section for each.
 Family = Literal[
@@ -420,7 +419,7 @@ class ResultStore:
         return self.path / "results" / f"{name}.json"
 
 
-def _read(file: Path, type: type[T], remedy: str) -> T:
+def _read[T](file: Path, type: type[T], remedy: str) -> T:
     try:
         return msgspec.json.decode(file.read_bytes(), type=type)
     except (OSError, ValueError, msgspec.MsgspecError) as error:

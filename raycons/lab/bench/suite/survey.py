@@ -8,7 +8,7 @@ import socket
 import statistics
 import time
 from collections.abc import Callable, Hashable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import ray
 from msgspec.structs import replace
@@ -19,8 +19,6 @@ from raycons.lab.bench.suite.records import NodeUse
 from raycons.lab.chaos.agents import pinned_to
 from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
 from raycons.runtime.member.ray_support.lookup import started_ray_here
-
-T = TypeVar("T")
 
 TASK_TIMEOUT_S = 60.0
 HANDSHAKES = 5
@@ -57,7 +55,9 @@ class NodeSurvey:
             described.append(replace(use, hardware=hardware, rtt_ms=rtt_ms))
         return tuple(described)
 
-    async def _once(self, node: str, function: Callable[..., T], *arguments: Hashable) -> T | None:
+    async def _once[T](
+        self, node: str, function: Callable[..., T], *arguments: Hashable
+    ) -> T | None:
         key = node, function, arguments
         if key not in self._known:
             with contextlib.suppress(ray.exceptions.RayError, OSError):

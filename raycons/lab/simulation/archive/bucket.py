@@ -5,14 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TypeVar
 
 from raycons.errors import ArchiveError
 from raycons.features.archive.core.contract import Listed
 from raycons.lab.simulation.transactions.tasks import Pause
 from raycons.lab.simulation.world import World
-
-T = TypeVar("T")
 
 URL = "sim://bucket"
 LATE_S = 40.0  # the longest that a write without an answer is on its way
@@ -113,7 +110,7 @@ class SimulatedBucket:
         listing = (each for each in self._objects.listing() if each.name.startswith(folder))
         return [each for each in listing if self._objects.get(each.name) is not None]
 
-    async def _request(self, work: Callable[[], T]) -> T:
+    async def _request[T](self, work: Callable[[], T]) -> T:
         random, world = self._random, self._world
         await Pause(self._delay_s())
         if world.now < max(self.away_until, self.unmounted_until):

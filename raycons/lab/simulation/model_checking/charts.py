@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from raycons.charts.events import Event, Kind
 
@@ -14,10 +14,8 @@ STEP_S = 0.001  # the explorer has no time, but a chart needs one
 RESTARTS = ", which crashes"  # in the text of an arrival: the receiver crashes, and restarts
 _KINDS = {"crashes": Kind.CRASHED, "is cut off": Kind.CUT, "is connected again": Kind.HEALED}
 
-State = TypeVar("State")
 
-
-class DrawableStateSpace(Protocol[State]):
+class DrawableStateSpace[State](Protocol):
     """A scope whose steps can be drawn.
 
     The text of an arrival is "p1 -> a1: what"; that of any other step begins with an actor's name.
@@ -33,7 +31,7 @@ class DrawableStateSpace(Protocol[State]):
         """The texts of the messages that were sent between two states."""
 
 
-def events_of(
+def events_of[State](
     story: Sequence[str],
     scope: DrawableStateSpace[State],
     decisions: Callable[[State, State], Iterable[tuple[str, str]]] = lambda before, after: (),

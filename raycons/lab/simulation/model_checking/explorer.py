@@ -8,16 +8,14 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Hashable, Iterable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
 from raycons.errors import BadArgument
 
-State = TypeVar("State")
 
-
-class StateSpace(Protocol[State]):
+class StateSpace[State](Protocol):
     """The state space to explore."""
 
     def initial(self) -> State:
@@ -43,7 +41,7 @@ class Exploration(msgspec.Struct, frozen=True):
     story: list[str]  # the shortest path to the broken state
 
 
-def explore(scope: StateSpace[State], most: int = 5_000_000) -> Exploration:
+def explore[State](scope: StateSpace[State], most: int = 5_000_000) -> Exploration:
     """Visit all states that can be reached.
 
     Raises BadArgument if there are more than `most`: the scope is too large.

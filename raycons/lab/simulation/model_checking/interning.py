@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Hashable
-from typing import Generic, TypeVar
-
-T = TypeVar("T", bound=Hashable)
 
 
-class Interner(Generic[T]):
+class Interner[T: Hashable]:
     """Numbers values in the order in which they first appear."""
 
     def __init__(self) -> None:

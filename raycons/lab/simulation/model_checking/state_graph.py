@@ -9,14 +9,12 @@ Both hand the explorer a scope that watches what it visits.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from raycons.lab.simulation.model_checking.explorer import Exploration, StateSpace, explore
 
-State = TypeVar("State")
 
-
-class StateGraph(NamedTuple, Generic[State]):
+class StateGraph[State](NamedTuple):
     """All states of a scope."""
 
     found: Exploration  # its counts
@@ -24,7 +22,7 @@ class StateGraph(NamedTuple, Generic[State]):
     dead_ends: list[State]  # those from which the goal cannot be reached, the nearest first
 
 
-def build_state_graph(
+def build_state_graph[State](
     scope: StateSpace[State], goal: Callable[[State], bool], most: int = 5_000_000
 ) -> StateGraph[State]:
     """Visit all states, also those behind a broken one.
@@ -46,14 +44,14 @@ def build_state_graph(
     )
 
 
-class StepPath(NamedTuple, Generic[State]):
+class StepPath[State](NamedTuple):
     """Steps that lead somewhere."""
 
     story: list[str]
     end: State
 
 
-def find_path(
+def find_path[State](
     scope: StateSpace[State], start: State, *moments: Callable[[State], bool]
 ) -> StepPath[State] | None:
     """The steps to the nearest state of the first moment, from there to the second, and so on.
@@ -71,7 +69,7 @@ def find_path(
     return StepPath(story, start)
 
 
-class _RecordingStateSpace(Generic[State]):
+class _RecordingStateSpace[State]:
     """A scope that records its states, and which of them leads to which."""
 
     def __init__(self, scope: StateSpace[State]) -> None:
@@ -98,7 +96,7 @@ class _RecordingStateSpace(Generic[State]):
         return None
 
 
-class _GoalStateSpace(Generic[State]):
+class _GoalStateSpace[State]:
     """A scope with another beginning, in which the state that is searched for counts as broken."""
 
     def __init__(

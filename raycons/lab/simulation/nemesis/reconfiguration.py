@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.quorum import Index, ReplicaId
@@ -50,10 +50,7 @@ class ManagedMember(ListedProcess, Protocol):
         """Crash the process."""
 
 
-M = TypeVar("M", bound=ManagedMember)
-
-
-class Reconfigurer(ClientProcess, Generic[M]):
+class Reconfigurer[M: ManagedMember](ClientProcess):
     """Sends one order at a time; `counts` counts how they ended."""
 
     order_timeout_s = 2.0

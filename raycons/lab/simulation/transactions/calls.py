@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from raycons.lab.simulation.environment.network import NetworkConditions
 from raycons.lab.simulation.transactions.tasks import Pause
 from raycons.lab.simulation.world import World
-
-T = TypeVar("T")
 
 LATE_S = 6.0  # the longest that a late request is under way
 
@@ -38,7 +36,7 @@ class FaultyRpc:
         self._world = world
         self._random: Random = world.random("calls")
 
-    async def call(self, place: Server, action: Callable[[], T], timeout_s: float) -> T:
+    async def call[T](self, place: Server, action: Callable[[], T], timeout_s: float) -> T:
         """Carry out `action` at `place`, and return its result.
 
         Raises NotSent or NoAnswer. The action can still happen after that, or after the crash of

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from raycons.consensus.commitment.coordinator import (
     Answer,
@@ -30,8 +30,6 @@ from raycons.lab.simulation.transactions.tasks import Pause, Process
 
 RETRY_S = 0.1
 REFUSAL_SHARE = 0.1  # the share of prepares, and of deciding entries with conditions
-
-T = TypeVar("T")
 
 
 class ReportedOutcome(NamedTuple):
@@ -133,7 +131,7 @@ class Commit:
         except NoAnswer, NotSent:
             return Vote.LOST
 
-    async def _retry_until_answered(self, address: str, action: Callable[[], T]) -> T | None:
+    async def _retry_until_answered[T](self, address: str, action: Callable[[], T]) -> T | None:
         """Call a database again until it answers; returns None if it does not."""
         world = self._process.world
         until = world.now + self._timeout_s

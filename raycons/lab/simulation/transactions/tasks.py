@@ -14,7 +14,7 @@ class Pause:
     def __init__(self, seconds: float) -> None:
         self.seconds = seconds
 
-    def __await__(self) -> Generator[Pause, None, None]:
+    def __await__(self) -> Generator[Pause]:
         yield self
 
 

@@ -15,7 +15,7 @@ Rules of this file
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from raycons.runtime.client.claims.claim_handle import ClaimHandle, ignore
 from raycons.runtime.client.claims.leases import Callback, ClientLease
@@ -29,8 +29,6 @@ if TYPE_CHECKING:
 
     from raycons.runtime.client.claims.lease_manager import LeaseManager
     from raycons.runtime.client.shell import AsyncClient
-
-T = TypeVar("T")
 
 
 class FirstAttempt:
@@ -70,7 +68,7 @@ class DirectClaims:
         self._manager = manager
         self._connection = client.direct
 
-    def claim(
+    def claim[T](
         self, holder: ClaimHandle, hold: Callable[[], T], ending: ClaimHandle | None = None
     ) -> T | None:
         """Make a single claim; returns the result of `hold` if it is granted at once.

@@ -8,14 +8,11 @@ from __future__ import annotations
 
 import heapq
 import math
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 NEVER = math.inf
 
 
-class DeadlineBuckets(Generic[T]):
+class DeadlineBuckets[T]:
     """Items with deadlines, in buckets of `grain_s` seconds.
 
     >>> due = DeadlineBuckets[str](0.01)

@@ -14,8 +14,6 @@ A caller that marks a query itself therefore reads `HARMLESS` first, which finds
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 import msgspec
 from msgspec.structs import replace
 
@@ -35,8 +33,6 @@ from raycons.runtime.state_machines.kv.objects import (
     Query,
 )
 from raycons.runtime.transport.contract import PeerId
-
-T = TypeVar("T")
 
 TRY_AGAIN = CallOutcome(0, 0, 0, RETRIED)
 HARMLESS = FetchResult(0)  # a read that runs none of the user's code
@@ -81,7 +77,7 @@ def mark_retries(call: ReadBatch) -> None:
         call.payload = _encode([each.operation or HARMLESS for each in call.operations])
 
 
-def as_retry(asked: T) -> T:
+def as_retry[T](asked: T) -> T:
     """A read for which an attempt may have begun."""
     return replace(asked, is_retry=True) if isinstance(asked, Query) else asked
 

@@ -11,7 +11,7 @@ import contextlib
 import logging
 import secrets
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from raycons.consensus import membership
 from raycons.consensus.configuration import Configuration, Role
@@ -59,7 +59,6 @@ from raycons.runtime.transport.tasks import start_task
 
 log = logging.getLogger(__name__)
 
-S = TypeVar("S", bound=Service)
 
 FULL_CHECK_S = 20.0  # between two checks of every member, while the leader reports no problem
 
@@ -76,7 +75,7 @@ class SupervisorLoop(MemberManager):
         self._services = {kind: kind(name, self._serving_actors) for kind in services}
         self._task = start_task(self._supervise(), f"supervise {name}")
 
-    def service(self, kind: type[S]) -> S:
+    def service[S: Service](self, kind: type[S]) -> S:
         """The service of this class."""
         return cast(S, self._services[kind])
 

@@ -13,7 +13,6 @@ All changes of a turn are written in one batch at its end, so one sync covers al
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TypeVar
 
 import msgspec
 
@@ -25,8 +24,6 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.errors import StoreCorrupt
 from raycons.runtime.member.storage.layout import GroupKeys, ReplicaIdentity
 from raycons.runtime.store.contract import Batch, Space, Store, StoreView, prefix_end
-
-T = TypeVar("T")
 
 CACHED_REGISTERS = 4096
 MAX_CACHED_BYTES = 64 * 1024  # of one value
@@ -90,14 +87,14 @@ class RegisterStorage:
         self._to_copy: StoreView | None = None  # open from the first listing to the epoch's end
         self.traffic_bytes = 0  # of all registers that were loaded or changed
 
-    def _read(self, key: bytes, kind: type[T]) -> T | None:
+    def _read[T](self, key: bytes, kind: type[T]) -> T | None:
         raw = self._store.get(Space.META, key)
         try:
             return None if raw is None else msgspec.msgpack.decode(raw, type=kind)
         except msgspec.MsgspecError as error:
             raise StoreCorrupt(f"record {key!r} cannot be read: {error}") from error
 
-    def _must_read(self, key: bytes, kind: type[T]) -> T:
+    def _must_read[T](self, key: bytes, kind: type[T]) -> T:
         record = self._read(key, kind)
         if record is None:
             raise StoreCorrupt(f"the store lacks its record {key!r}")

@@ -13,7 +13,7 @@ import os
 import secrets
 from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -33,8 +33,6 @@ from raycons.runtime.store.rocks import RocksStore
 from raycons.runtime.transport.contract import Address
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 class NoStoreReason(NamedTuple):
@@ -210,5 +208,5 @@ def _decode_link(stored: bytes | None, path: Path) -> Link | None:
         raise StoreCorrupt(f"{path / directory.LINK} cannot be read: {error}") from error
 
 
-async def _on_thread(work: Callable[[], T]) -> T:
+async def _on_thread[T](work: Callable[[], T]) -> T:
     return await asyncio.get_running_loop().run_in_executor(None, work)

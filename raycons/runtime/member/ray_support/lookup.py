@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from raycons.errors import Unavailable
 from raycons.runtime.member.ray_support.naming import NAMESPACE, member_name
@@ -28,7 +28,6 @@ __all__ = [
     "translate_ray_error",
 ]
 
-T = TypeVar("T")
 
 _ANOTHER = "WrongClusterID"  # part of Ray's error message after such a restart
 _REMEDY = (
@@ -38,7 +37,7 @@ _REMEDY = (
 )
 
 
-async def ask_ray(query: Callable[[str], T], name: str) -> T:
+async def ask_ray[T](query: Callable[[str], T], name: str) -> T:
     """Run a blocking lookup. Raises Unavailable if this process leaves its Ray meanwhile."""
     try:
         return await call_while_connected(query, name)

@@ -12,15 +12,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Generic, TypeVar
 
 from raycons.config import MIB
 from raycons.consensus.contract import NEVER
 from raycons.runtime.member.ports import EnginePorts
 from raycons.runtime.member.protocol import Answer, Read, RefusalCode, Refused, Submit
 from raycons.runtime.transport.contract import ClientId
-
-T = TypeVar("T")
 
 TURN_BYTES = 2 * MIB  # for the requests that have waited, and the same again for new ones
 CLIENT_BYTES = MIB  # buffered for one client
@@ -36,7 +33,7 @@ FIRST_PAUSE_S = 0.001  # before full buffers are checked again; doubles
 LAST_PAUSE_S = 0.05
 
 
-class AnswerPacer(Generic[T]):
+class AnswerPacer[T]:
     """Decides when to answer requests of type `T`."""
 
     def __init__(

@@ -15,7 +15,7 @@ crash the state is never ahead of the log.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -29,7 +29,6 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode_entry = msgspec.msgpack.Decoder(Entry).decode
 _decode_proposal = msgspec.msgpack.Decoder(Proposal).decode
 FIRST_GENERATION = 1
-T = TypeVar("T")
 
 
 class ReplicaIdentity(msgspec.Struct, frozen=True, array_like=True):
@@ -307,7 +306,7 @@ class _RecordReader:
         self._store = store
         self._group = group
 
-    def record(self, key: bytes, type: type[T]) -> T:
+    def record[T](self, key: bytes, type: type[T]) -> T:
         value = self._store.get(Space.META, key)
         if value is None:
             raise StoreCorrupt(f"the store lacks record {key!r} of group {self._group}")

@@ -13,13 +13,11 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
 from tests.safety.local_cluster import DEADLINE_S
-
-T = TypeVar("T")
 
 INSTALLS = {
     "curl": "`apt-get install curl`",
@@ -39,7 +37,7 @@ def find(name: str) -> str:
     return path
 
 
-def until(look: Callable[[], T], what: str, patience_s: float = DEADLINE_S) -> T:
+def until[T](look: Callable[[], T], what: str, patience_s: float = DEADLINE_S) -> T:
     """Call `look` until its result is true."""
     deadline = time.monotonic() + patience_s
     while not (found := look()):

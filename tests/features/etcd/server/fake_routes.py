@@ -7,7 +7,7 @@ import contextlib
 import queue
 import threading
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 import uvloop
 
@@ -15,7 +15,6 @@ from raycons.features.etcd.schema import METHODS, message_class
 from raycons.features.etcd.server.contract import Call, Code, HttpPage, Routes, Status, StatusError
 from raycons.features.etcd.server.listening import Server, listen
 
-T = TypeVar("T")
 DEADLINE_S = 30
 ECHO, HOLD, CHAT, WHO = "/toy/Echo", "/toy/Hold", "/toy/Chat", "/toy/Who"
 FAIL, CRASH, ZEROS = "/toy/Fail", "/toy/Crash", "/toy/Zeros"
@@ -131,7 +130,7 @@ class RunningServer(FakeHandlers):
     def wait(self, coroutine: Any) -> Any:
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(DEADLINE_S)
 
-    def do(self, action: Callable[[], T]) -> T:
+    def do[T](self, action: Callable[[], T]) -> T:
         """Call a function on the server's loop."""
 
         async def run() -> T:

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from typing import TypeVar
 
 from raycons.features.jobs.input_files.tables.shards import BadRow, Rows, Shard
-
-T = TypeVar("T")
 
 
 def read_span(
@@ -32,7 +29,7 @@ def read_span(
                 break
 
 
-def locate_in_span(
+def locate_in_span[T](
     shard: Shard, positions: Sequence[int], locate: Callable[[Shard, Sequence[int]], list[T]]
 ) -> list[T]:
     """Return the locations of the rows at these positions of any shard."""

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -64,8 +64,6 @@ from raycons.features.jobs.maps.core.retries import RetryCounts, common_errors
 from raycons.features.jobs.maps.core.streaks import Undecided
 from raycons.features.user_functions.masking import masked
 from raycons.util.backoff import doubled
-
-T = TypeVar("T")
 
 WRITE_RETRY_S, MAX_WRITE_RETRY_S = 1.0, 15.0  # doubles
 PROBE_ROWS = 100_000  # that are read at most, to find a probe far from the failed rows
@@ -468,7 +466,7 @@ class ShardAttempt:
             self._new_done = [*without(merged(self._new_done), odd)]
             self._odd, self._expected = merged((*self._odd, *odd)), schema
 
-    def _retry_write(self, write: Callable[[], T]) -> T:
+    def _retry_write[T](self, write: Callable[[], T]) -> T:
         """Repeat a step until the output is reachable, or the batch no longer wants it."""
         streak, delay_s, has_failed = self._unit.streak, WRITE_RETRY_S, False
         try:

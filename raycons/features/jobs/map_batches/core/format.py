@@ -22,7 +22,7 @@ import re
 from bisect import bisect_left
 from collections.abc import Iterable
 from hashlib import blake2b
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -32,8 +32,6 @@ from raycons.features.jobs.input_files.tables.shards import Cut, ReadPlan, Shard
 from raycons.features.jobs.map_batches.core.ranges import Ranges
 from raycons.features.jobs.maps.provenance import CodeVersion
 from raycons.util.error_groups import group_id
-
-T = TypeVar("T")
 
 FORMAT = 2
 
@@ -181,7 +179,7 @@ class _Versioned(msgspec.Struct):
     format: int
 
 
-def decode(data: bytes, kind: type[T], where: str) -> T:
+def decode[T](data: bytes, kind: type[T], where: str) -> T:
     """Read a record; raises StoreFormatMismatch for a newer one, and msgspec.DecodeError."""
     found = msgspec.json.decode(data, type=_Versioned).format
     if found > FORMAT:

@@ -6,7 +6,6 @@ import secrets
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
 
 from raycons.errors import OutputUnreachable, RowsFailed
 from raycons.features.jobs.input_files.tables.shards import Shard
@@ -27,8 +26,6 @@ from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.client.retrying import retry_until_served
 from raycons.runtime.serialization.pickles import loads
 
-T = TypeVar("T")
-
 PARALLEL_REWRITES = 8  # each holds a row group in memory
 
 
@@ -44,7 +41,7 @@ class LastStep:
     def __call__(self, client: BlockingClient, batch: str, spec: BatchSpec) -> Ending:
         """Raises CannotRun, and BadArgument for what only the user can mend."""
 
-        def ask(read: Callable[[BatchRecords], Awaitable[T]]) -> T:
+        def ask[T](read: Callable[[BatchRecords], Awaitable[T]]) -> T:
             return client.run(lambda it: retry_until_served(partial(read, BatchRecords(it, batch))))
 
         def check_batch() -> None:

@@ -16,7 +16,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -42,7 +42,6 @@ from raycons.runtime.client.retrying import retry_until_served
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 TICK_S = 0.2
 DISK_FULL_RETRY_S = 1.0  # before results are sent again to members whose disks were full
@@ -239,7 +238,7 @@ class Monitor:
             self.fail(error)
 
 
-async def retry_while_full(call: Callable[[], Awaitable[T]]) -> T:
+async def retry_while_full[T](call: Callable[[], Awaitable[T]]) -> T:
     """Repeat `call` until the cluster answers and has room: units must not run again for that."""
     while True:
         try:

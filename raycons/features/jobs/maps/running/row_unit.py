@@ -10,7 +10,6 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 from raycons.features.jobs.maps.core.blame import DeathCause
 from raycons.features.jobs.maps.core.retries import RetryCounts, count_retries
@@ -20,8 +19,6 @@ from raycons.features.jobs.maps.running.checkpoints import Unit, running
 from raycons.features.jobs.maps.running.monitor import retry_while_full
 from raycons.features.jobs.maps.storage.plans import read_plan
 from raycons.features.jobs.maps.storage.row_records import UnitRows
-
-T = TypeVar("T")
 
 ERROR_CHARS = 1000
 
@@ -138,5 +135,5 @@ class RowUnit(Unit):
         units &= (await records.scheduled(spec)).units_in(run.page) & ~page.bitmap.recorded
         return bool(units >> self._offset & 1)
 
-    def _wait(self, call: Callable[[], Awaitable[T]]) -> T:
+    def _wait[T](self, call: Callable[[], Awaitable[T]]) -> T:
         return self._client.run(lambda _: retry_while_full(call))

@@ -9,7 +9,7 @@ import pickle
 import socket
 import time
 from collections.abc import Callable, Collection, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from raycons.features.jobs.maps.core.planner import Run, RunReport
 from raycons.features.jobs.maps.running.contract import UnattributedDeath, WorkerDied
@@ -29,7 +29,6 @@ from raycons.runtime.cluster.ray_connection.connecting import unwrap_ray_error
 from raycons.runtime.cluster.ray_connection.shipping import lacks_raycons, worker_runtime_env
 from raycons.runtime.cluster.task_clients import with_client
 
-T = TypeVar("T")
 WorkerProcess = tuple[str, str, int]  # its Ray node, its host and its pid
 
 UNEXPLAINED = "its process has crashed or was killed, perhaps for lack of memory"
@@ -64,7 +63,7 @@ def _set_variables() -> None:
         raise CannotRun("the values of env= were lost when Ray stopped: run the program again")
 
 
-def _with_worker(
+def _with_worker[T](
     cluster: str, id: str, attempts: int, code: int, call: Callable[[BatchWorker], T]
 ) -> T:
     _set_variables()

@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -47,8 +47,6 @@ from raycons.features.user_functions.stacks import timeout_error
 from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.serialization.pickles import loads
-
-T = TypeVar("T")
 
 REASON_CHARS = 500  # of an error that becomes a part of the batch's spec
 ACTOR_S = 1.0  # a call of a dead actor fails sooner, if another call of this process has failed
@@ -219,7 +217,7 @@ class BatchWorker:
         except ImportError as error:
             raise CannotRun(f"an input cannot be loaded: {error}") from error
 
-    def _wait(self, call: Callable[[], Awaitable[T]]) -> T:
+    def _wait[T](self, call: Callable[[], Awaitable[T]]) -> T:
         return self._client.run(lambda _: retry_while_full(call))
 
 

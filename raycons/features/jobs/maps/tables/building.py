@@ -11,7 +11,7 @@ import warnings
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from functools import partial
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from raycons.errors import BadArgument
 from raycons.features.jobs.maps.results import retry_until_leader, time_limit
@@ -27,8 +27,6 @@ from raycons.runtime.client.calling_thread import in_calling_thread
 from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.serialization.unreadable import Unreadable
 from raycons.util.formatting import brief, html_table, shortened
-
-T = TypeVar("T")
 
 SHOWN_ROWS, SHOWN_CHARS = 5, 100
 
@@ -133,7 +131,7 @@ def _add(table: Table, stored: Sequence[StoredRow], parameters: tuple[str, ...])
     )
 
 
-async def off_the_loop(work: Callable[[], T]) -> T:
+async def off_the_loop[T](work: Callable[[], T]) -> T:
     """Long work: in the thread of a blocking call, which Ctrl-C interrupts, or in a new one."""
     if running_background() is None:
         return await asyncio.to_thread(work)

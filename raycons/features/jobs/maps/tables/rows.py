@@ -76,7 +76,7 @@ class RowReader:
         self._inputs: list[bytes] = []
         self._keys: list[Any] = []
 
-    async def chunks(self, max_rows: int = PAGE) -> AsyncGenerator[list[StoredRow], None]:
+    async def chunks(self, max_rows: int = PAGE) -> AsyncGenerator[list[StoredRow]]:
         """All rows, some at a time."""
         records = self._records
         provenance = await retry_until_leader(partial(Provenance.read, records))

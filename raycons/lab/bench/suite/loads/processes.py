@@ -10,7 +10,7 @@ import contextlib
 import itertools
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
-from typing import Any, Generic, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple, Self
 
 import numpy as np
 import ray
@@ -51,10 +51,8 @@ MAX_IN_FLIGHT_BYTES = 256 * MIB
 BACKGROUND_LOOP_S = 60.0  # an open loop is repeated until the trials end
 DRAIN_TIMEOUT_S = 60.0
 
-Loop = TypeVar("Loop", ClosedLoopResult, OpenLoopResult)
 
-
-class Measured(NamedTuple, Generic[Loop]):
+class Measured[Loop: (ClosedLoopResult, OpenLoopResult)](NamedTuple):
     """The result of one process."""
 
     loop: Loop
@@ -153,7 +151,7 @@ class ClientProcess:
         )
         return self._describe(loop)
 
-    def _describe(self, loop: Loop) -> Measured[Loop]:
+    def _describe[Loop: (ClosedLoopResult, OpenLoopResult)](self, loop: Loop) -> Measured[Loop]:
         assert loop.calls is not None
         operations = np.empty(len(loop.calls), OPERATION)
         operations["start_s"] = loop.calls["start_s"]

@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import Self
 
 from raycons.errors import ClusterError
 
@@ -19,8 +19,6 @@ LOOPBACK = "127.0.0.1"
 READY_TIMEOUT_S = 60.0  # Java takes ten on a busy laptop
 POLL_S = 0.05
 LINE_CHARACTERS = 300  # the most that is shown of a line
-
-T = TypeVar("T")
 
 
 class ProcessGroup:
@@ -79,7 +77,7 @@ class ProcessGroup:
         """Send a signal to one of the processes."""
         self._running[name].send_signal(number)
 
-    async def wait_until_ready(self, look: Callable[[], Awaitable[T | None]]) -> T:
+    async def wait_until_ready[T](self, look: Callable[[], Awaitable[T | None]]) -> T:
         """Call `look` until it returns a value; it may also fail until then.
 
         Raises ClusterError if a process ends, or if there is no value in time.
