@@ -162,7 +162,7 @@ class BackupReader:
         magic = self._in.read(len(MAGIC))
         if magic == MAGIC:
             return
-        is_similar = sum(map(operator.eq, magic, MAGIC)) > len(MAGIC) // 2
+        is_similar = sum(map(operator.eq, magic, MAGIC, strict=False)) > len(MAGIC) // 2
         if is_similar and (MAGIC.startswith(magic) or self._matches_digest()):
             raise self._corrupt_error()
         raise BadArgument(f"{self._file} is not a backup of this or an earlier version of raycons")

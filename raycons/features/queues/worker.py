@@ -329,7 +329,7 @@ class WorkerSlot[V]:
             self._is_mismatch = True
             results = results_of(result, len(items))
             self._is_mismatch = False
-        self._outcome = [*map(self._encode, items, results)]
+        self._outcome = [*map(self._encode, items, results, strict=False)]
 
     def _encode(self, item: AsyncItem[bytes], result: Any) -> bytes | errors.GiveUp | None:
         if result is not None and close_unstarted(result):

@@ -151,7 +151,7 @@ class AgainstReference(RuleBasedStateMachine):
             self.deleted[result.deletion] = expected.deleted
             return DeleteDone(result.revision, expected.deleted)
         if isinstance(result, TxnDone) and isinstance(expected, TxnDone):
-            steps = tuple(map(self.counted, result.results, expected.results))
+            steps = tuple(map(self.counted, result.results, expected.results, strict=False))
             return msgspec.structs.replace(result, results=steps)
         return result
 

@@ -71,7 +71,7 @@ class Results:
         lists = pa.schema([it.with_type(with_variable_lists(it.type)) for it in self._schema])
         for table in self._tables():
             for batch in conform(table, lists).to_batches(MAX_CELLS // len(lists) + 1):
-                yield [*map(_cells, lists, batch.columns)]
+                yield [*map(_cells, lists, batch.columns, strict=True)]
 
     def _write_parquet(self, sink: IO[bytes]) -> None:
         with pq.ParquetWriter(sink, self._schema, compression="zstd") as writer:

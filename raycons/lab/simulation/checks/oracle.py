@@ -121,7 +121,7 @@ class Oracle:
                 )
             self.effects[unique] = LinearizationPoint(index, self.revision, result)
         results = compress(self._decode_results(answer), visible)
-        got = tuple(map(self.with_expected_count, results, expected))
+        got = tuple(map(self.with_expected_count, results, expected, strict=False))
         if got != tuple(expected):
             raise Violation(
                 "machine-answers", f"entry {index}: the answer is {got}, not {tuple(expected)}"
@@ -134,7 +134,9 @@ class Oracle:
                 self.erased[deletion] = deleted
                 return DeleteDone(revision, deleted)
             case TxnDone(_, _, results), TxnDone(_, _, others) if len(results) == len(others):
-                return replace(got, results=tuple(map(self.with_expected_count, results, others)))
+                return replace(
+                    got, results=tuple(map(self.with_expected_count, results, others, strict=False))
+                )
             case _:
                 return got
 

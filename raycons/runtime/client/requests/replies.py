@@ -290,7 +290,7 @@ class ReplyHandler:
                 member, Refused(answer.request, RefusalCode.UNAVAILABLE, NO_MEMBER, text), now
             )
             return
-        elif any(map(self._is_behind, call.operations, results)):
+        elif any(map(self._is_behind, call.operations, results, strict=False)):
             text = "its state does not include the requested revision yet"
             self.refused(
                 member, Refused(answer.request, RefusalCode.UNAVAILABLE, NO_MEMBER, text), now

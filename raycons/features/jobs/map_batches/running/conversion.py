@@ -166,10 +166,10 @@ def _with_integers(cell: Any, exact: Any) -> Any:
     if isinstance(exact, dict):
         return {key: _with_integers(cell[key], value) for key, value in exact.items()}
     if isinstance(cell, list | tuple):  # a map, and its pairs
-        return type(cell)(map(_with_integers, cell, exact))
+        return type(cell)(map(_with_integers, cell, exact, strict=False))
     if isinstance(cell, np.ndarray) and isinstance(exact, list):
         if cell.dtype == object:
-            return np.fromiter(map(_with_integers, cell, exact), object, len(exact))
+            return np.fromiter(map(_with_integers, cell, exact, strict=False), object, len(exact))
         if cell.dtype == np.float64 and float not in map(type, exact):
             return np.array(exact, object)
     return exact if type(exact) is int else cell

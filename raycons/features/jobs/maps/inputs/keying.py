@@ -79,7 +79,7 @@ async def _keyed_digests(
             keys = await in_calling_thread(_keys_of, pickles, first, key)
             contents = (content for content, _ in split_digests(digests, is_keyed=False))
             keyed[first] = _KeyedRecord(
-                b"".join(map(bytes.__add__, contents, map(key_digest, keys))),
+                b"".join(map(bytes.__add__, contents, map(key_digest, keys), strict=False)),
                 encode_keys(keys, MAX_RECORDS * records.record_bytes),
             )
         first += len(inputs)

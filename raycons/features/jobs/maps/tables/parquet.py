@@ -39,7 +39,11 @@ def write_parquet(spool: Spool, sink: IO[bytes]) -> None:
     with pq.ParquetWriter(sink, schema, compression="zstd") as writer:
         group, size_bytes = [], 0
         for chunk in spool.chunks():
-            group.append(pa.RecordBatch.from_arrays([*map(_array, chunk, shapes)], schema=schema))
+            group.append(
+                pa.RecordBatch.from_arrays(
+                    [*map(_array, chunk, shapes, strict=True)], schema=schema
+                )
+            )
             size_bytes += group[-1].nbytes
             if size_bytes >= GROUP_BYTES:
                 writer.write_table(pa.Table.from_batches(group))

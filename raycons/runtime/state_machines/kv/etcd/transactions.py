@@ -116,7 +116,7 @@ class EtcdTransaction:
             failed: Failed = refusal.args[0]
             return failed
         versions = self._versions
-        results = tuple(map(self._apply_step, self._steps, movable))
+        results = tuple(map(self._apply_step, self._steps, movable, strict=False))
         if self._now > versions.revision and _in_key_order(writes) < len(writes):
             versions.details.add_order(self._now, [*map(_span, writes)])
         versions.revision = self._now

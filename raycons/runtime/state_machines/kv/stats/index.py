@@ -53,8 +53,8 @@ class QueueIndex:
         return next(reversed(self._names[QueueFilter.ALL]), None)
 
     def _set(self, name: bytes, counts: ItemCounts) -> None:
-        others = map(sub, astuple(self.total), astuple(self.counts.pop(name, _EMPTY)))
-        self.total = ItemCounts(*map(add, others, astuple(counts)))
+        others = map(sub, astuple(self.total), astuple(self.counts.pop(name, _EMPTY)), strict=True)
+        self.total = ItemCounts(*map(add, others, astuple(counts), strict=True))
         is_paused = self._queues.is_paused(name)
         exists = is_paused or counts != _EMPTY
         if not counts.free:
