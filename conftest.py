@@ -7,8 +7,6 @@ A `pytest.ini` in that folder would not do: pytest overlooks it if the file afte
 `--benchmark-json` already exists.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A cluster of each form, and the rounds that pytest-benchmark reports for it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -5,8 +5,6 @@ A kill (SIGKILL) closes the leader's connections, which the others notice at onc
 member that the client uses. The JSON also has the phases: detection, election and first commit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

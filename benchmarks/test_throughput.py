@@ -5,8 +5,6 @@ that second divided by the number of writes, so **its column OPS is the throughp
 has the latency, and the messages and CPU time per write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

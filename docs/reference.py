@@ -6,8 +6,6 @@ pdoc imports the modules, so it also documents methods whose docstrings a decora
 reads docstrings as Markdown. Anything that it cannot resolve is an error.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import warnings

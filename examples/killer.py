@@ -5,8 +5,6 @@
 A part is the program itself, a durable actor, a worker with an order, or the cluster's leader.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

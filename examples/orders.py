@@ -6,8 +6,6 @@ Kill this program, its workers, its actors or the cluster's leader at any moment
 it continues where it was. `examples/killer.py` does this repeatedly.
 """
 
-from __future__ import annotations
-
 import sys
 
 import ray

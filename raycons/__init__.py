@@ -52,8 +52,6 @@ All exceptions are exported here, too, and `raycons.errors` explains them. `rayc
 interface for asyncio, and `raycons.trace` draws what members do.
 """
 
-from __future__ import annotations
-
 import importlib
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """The settings of members and clusters; units are in the names."""
 
-from __future__ import annotations
-
 import msgspec
 
 # The protocols; the first is the default.

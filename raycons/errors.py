@@ -12,8 +12,6 @@ An error caused by a timeout is also a `TimeoutError`, and therefore an `OSError
 nothing about the outcome: a write can still take effect after `OutcomeUnknown`.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 import queue

@@ -1,7 +1,5 @@
 """Controls Chromium by the WebDriver protocol: opens pages, clicks and types."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -4,8 +4,6 @@ The limit is CPU time, relative to a fixed loop, so it holds on slow and busy ho
 garbage collections fall to whichever test happens to cause them, so each one raises the limit.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import time

@@ -3,8 +3,6 @@
 Four plugins beside this file apply to all tests: `environment`, `kinds`, `scheduling` and `budget`.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import shutil

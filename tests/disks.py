@@ -1,7 +1,5 @@
 """Takes a disk from a process that still runs."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Keeps the tests from the developer's Ray, data, clouds and databases."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -9,8 +9,6 @@ Each kind is a marker, so `pytest -m pure` selects one. `make test` runs those m
 pure tests that are not `slow`, and the scenarios that are marked by hand.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Generator, Iterator

@@ -1,7 +1,5 @@
 """Shows that a test can fail, by planting a bug in the shipped code."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

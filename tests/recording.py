@@ -7,8 +7,6 @@
 If the history is not linearizable, or the checker cannot decide, the test fails and shows it.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, Self
 

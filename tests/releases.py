@@ -1,7 +1,5 @@
 """The released versions of raycons, taken from the history of this clone."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ There is one worker for each core, so a test that lives by the clock has a core.
 fixture of their file or folder go to one worker together, which sets it up once.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The commands in the README of `benchmarks/` measure, and the test suite does not."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """`make branches` finds the unreached branches of a small module whose answer is known."""
 
-from __future__ import annotations
-
 import runpy
 from pathlib import Path
 

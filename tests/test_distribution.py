@@ -1,7 +1,5 @@
 """The source archive and the wheel, built as `make dist` builds them: one from the other."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

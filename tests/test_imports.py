@@ -1,7 +1,5 @@
 """Modules are loaded at their first use, and only by the processes that need them."""
 
-from __future__ import annotations
-
 import graphlib
 import subprocess
 import sys

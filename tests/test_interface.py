@@ -1,7 +1,5 @@
 """The public names: what `raycons` exports, former names, and the errors of timeouts."""
 
-from __future__ import annotations
-
 import copy
 import inspect
 import pickle

@@ -4,8 +4,6 @@ None of them may be marked `long`. `make test-full` repeats them with the oldest
 with the newest Ray.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

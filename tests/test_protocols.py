@@ -4,8 +4,6 @@ Each page's python blocks are one program. The console blocks are run line by li
 stands below a command is what it must print, but for seconds.
 """
 
-from __future__ import annotations
-
 import re
 import runpy
 import shlex

@@ -9,8 +9,6 @@ the commands. Links must lead to pages and headings that exist, and paths in doc
 Some pages have tests of their own: `OTHER_PAGES` says where.
 """
 
-from __future__ import annotations
-
 import importlib
 import json
 import re

@@ -1,7 +1,5 @@
 """The API reference can be built from the docstrings, and has every public name."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`make regressions` tells regressions from noise and intended changes, and finds the release."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The plugins of this suite, in a small project with a pytest of its own."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """A cluster of a released version is upgraded member by member, as the manual says."""
 
-from __future__ import annotations
-
 import textwrap
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Waits for conditions that no event announces; the test fails at the deadline."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator

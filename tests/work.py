@@ -4,8 +4,6 @@ Unlike seconds, their number does not depend on the machine and its other progra
 few percent between versions of Python.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Iterator

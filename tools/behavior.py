@@ -6,8 +6,6 @@
 `tests/lab/experiments/test_behavior.py` fails when a cell gets clearly worse.
 """
 
-from __future__ import annotations
-
 import csv
 import sys
 from collections.abc import Callable

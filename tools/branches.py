@@ -8,8 +8,6 @@ Branches are those of coverage.py: steps from one line to another. The operands 
 conditional expressions are not measured separately.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import tempfile

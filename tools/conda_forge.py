@@ -3,8 +3,6 @@
 The Makefile gets the servers for the tests in this way, without root and without conda.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

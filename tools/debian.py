@@ -12,8 +12,6 @@ FOLDER/bin/etcd is that of Debian 13, from the host's Debian mirror. It also run
 whose own etcd is too old for the published comparisons, as is that of conda-forge.
 """
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import subprocess

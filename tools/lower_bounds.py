@@ -3,8 +3,6 @@
 That includes the extras for users, but not those for development, whose names begin with "dev".
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

@@ -5,8 +5,6 @@ every private attribute that raycons does not define, unless it is listed as ano
 It searches the text, because parsing the package takes ten times as long.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator, Mapping

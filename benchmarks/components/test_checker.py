@@ -1,7 +1,5 @@
 """The checker: is a history of so many operations linearizable?"""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The client: what writes cost a program, without the network and the members."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The server of etcd's protocol: what a call of gRPC costs, without the socket and the store."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The key-value machine: what a committed command costs each replica, and a read the one asked."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 

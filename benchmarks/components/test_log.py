@@ -1,7 +1,5 @@
 """Raft's log in memory: what a leader and a follower do to it for each Append."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from pytest_benchmark.fixture import BenchmarkFixture

@@ -1,7 +1,5 @@
 """Quorum arithmetic: asked at every acknowledgement that reaches a leader."""
 
-from __future__ import annotations
-
 import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 

@@ -1,7 +1,5 @@
 """A replica's steps: the protocol alone, with a network and disks that take no time."""
 
-from __future__ import annotations
-
 from collections import deque
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """The simulator: how fast virtual groups live, with faults, clients and all invariants on."""
 
-from __future__ import annotations
-
 import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 

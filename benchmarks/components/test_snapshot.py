@@ -1,7 +1,5 @@
 """Snapshot streaming: a whole state out of one member's store, and into another's."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

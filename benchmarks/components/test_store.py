@@ -1,7 +1,5 @@
 """Store batches: a member writes one for each turn of its loop, and one sync covers several."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The wire: a message into its frame, and out of it again, as for every message that is sent."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -10,8 +10,6 @@ for each case.
 
 # ruff: noqa: T201 - the results are its output
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

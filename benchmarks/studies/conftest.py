@@ -1,7 +1,5 @@
 """Keeps the studies that pytest runs from the user's Ray and data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

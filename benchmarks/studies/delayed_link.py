@@ -5,8 +5,6 @@ TCP sees the whole round trip, which it would not with a proxy. Call `delayed_li
 network namespace of your own.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

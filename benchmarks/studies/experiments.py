@@ -1,7 +1,5 @@
 """Compares simulated experiments with real ones: `python -m benchmarks.studies.experiments`."""
 
-from __future__ import annotations
-
 import sys
 from typing import Literal
 

@@ -5,8 +5,6 @@ Run it with `pytest -qs benchmarks/studies/footprint.py`.
 
 # ruff: noqa: T201 - the figures are its output
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -7,8 +7,6 @@ One client calls a cheap method every 5 ms, on three Raft members on disk. Each 
 dataclass. The program prints each row as text on stderr, and as JSON on stdout.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -7,8 +7,6 @@ The caller is one of the three replicas, and no journal is synced. It prints its
 
 # ruff: noqa: T201 - the results are its output
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

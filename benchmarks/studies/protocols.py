@@ -6,8 +6,6 @@ third. Each gets a new cluster and the host to itself, because the idle members 
 would take much of two cores.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -7,8 +7,6 @@ rounds. Ordinary MultiPaxos has as many members as the others have acceptors. It
 of each cluster as JSON.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Sequence

@@ -8,8 +8,6 @@ and more bytes than the log. It also has a new session, with reads, a watch and 
 
 # ruff: noqa: T201 - the results are its output
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

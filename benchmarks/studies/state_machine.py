@@ -9,8 +9,6 @@ a class. The program prints each row as text on stderr, and as JSON on stdout.
 
 # ruff: noqa: T201 - the results are its output
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import sys

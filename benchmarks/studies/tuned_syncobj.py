@@ -4,8 +4,6 @@ Its caller is the leader's own process, each call starts in the callback of the 
 journal is never synced. All of that favors PySyncObj.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -6,8 +6,6 @@
 The program prints each row as text on stderr, and as JSON on stdout.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """The public class for charts."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Several charts in one file."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import Path

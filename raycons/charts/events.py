@@ -5,8 +5,6 @@ events before a message come before the receiver's events after it ("Time, Clock
 of Events in a Distributed System", Lamport, 1978). Clocks decide the rest.
 """
 
-from __future__ import annotations
-
 import enum
 import heapq
 import re

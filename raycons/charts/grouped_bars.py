@@ -1,7 +1,5 @@
 """A plot with upright bars, in which several series stand side by side for each category."""
 
-from __future__ import annotations
-
 import html
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The layout of a chart in rows, which both the text and the picture use."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

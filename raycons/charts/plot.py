@@ -3,8 +3,6 @@
 Their viewBox is about as wide as a phone, so that text stays readable on a narrow page.
 """
 
-from __future__ import annotations
-
 import html
 import math
 import statistics

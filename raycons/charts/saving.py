@@ -4,8 +4,6 @@ Saved pictures use only what rsvg, CairoSVG and resvg all understand: a fixed si
 rules without variables, `light-dark`, `paint-order` or the `font` shorthand.
 """
 
-from __future__ import annotations
-
 import os
 from importlib.util import find_spec
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The colours of pages in light and dark mode, and the style sheet of their plots."""
 
-from __future__ import annotations
-
 from raycons.charts.plot import MAX_SERIES
 
 # The colours of lines also differ in lightness. Their contrast to the background is at least 3:1,

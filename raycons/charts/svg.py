@@ -1,7 +1,5 @@
 """Draws a chart as SVG, without external resources."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Iterator

@@ -5,8 +5,6 @@
 0.03   ├──────┼───✗  │      p1 to a2: prepare 1.1, lost
 """
 
-from __future__ import annotations
-
 from raycons.charts.events import Kind
 from raycons.charts.layout import Arrow, Layout, Mark
 from raycons.util.formatting import printable

@@ -1,7 +1,5 @@
 """The title and the numbers of an axis, which shows long times in seconds."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """`raycons job NAME --export FILE`."""
 
-from __future__ import annotations
-
 import os
 import sys
 

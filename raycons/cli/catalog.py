@@ -4,8 +4,6 @@ A command is imported only when it runs. So this table repeats the summaries, or
 would import most of the package.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

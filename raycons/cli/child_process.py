@@ -1,7 +1,5 @@
 """Runs a user's command for as long as this process holds a lock or an item."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """`raycons dashboard`, and its part of `raycons demo --dashboard`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

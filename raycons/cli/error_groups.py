@@ -1,7 +1,5 @@
 """Shows groups of errors, for `raycons job` and `raycons queue`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from rich.console import RenderableType

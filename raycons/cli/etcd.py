@@ -1,7 +1,5 @@
 """`raycons etcd`, and the options of gateways, which `raycons up` has too."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import signal

@@ -1,7 +1,5 @@
 """Hints for users who type the command names of other tools."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Mapping
 from typing import Any

@@ -6,8 +6,6 @@ foreground mode of `ray start --block`, as a detached process whose id is record
 process ends exactly the Ray that it started.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

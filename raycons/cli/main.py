@@ -4,8 +4,6 @@ Exit codes: 0 done; 1 refused, failed or disproved; 2 wrong usage; 130 interrupt
 also uses 2 for undecided, and 3 for bad input.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import io

@@ -1,7 +1,5 @@
 """`raycons members`: change the replicas, or the leader."""
 
-from __future__ import annotations
-
 import click
 import msgspec
 

@@ -4,8 +4,6 @@ Everything else (progress, notes, errors) goes to stderr, so that stdout can be 
 such as a command or a path, is outside of tables, which fold long cells.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """`raycons runtime-env`: the runtime environment for a user's own Ray job."""
 
-from __future__ import annotations
-
 import click
 
 from raycons.cli.output import Format, emit, fields

@@ -1,7 +1,5 @@
 """`raycons skip-call`."""
 
-from __future__ import annotations
-
 import click
 
 from raycons.cli.output import Format, emit, format_option

@@ -1,7 +1,5 @@
 """`raycons transactions`: transactions over databases that have not ended everywhere."""
 
-from __future__ import annotations
-
 import time
 
 import click

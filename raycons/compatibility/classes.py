@@ -5,8 +5,6 @@ But `inspect.getsource` searches that module's file for that name, and fails if 
 renamed, or has moved without its module. Such a public class has the metaclass `Relocated`.
 """
 
-from __future__ import annotations
-
 import copyreg
 from abc import ABCMeta
 from typing import Any

@@ -1,7 +1,5 @@
 """Pickles that pass between releases, although a class has changed its name or its form."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

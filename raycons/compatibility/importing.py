@@ -5,8 +5,6 @@ takes its modules along. A former name is found by its module's `__getattr__`. T
 nothing before a program asks for it.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 from functools import cache

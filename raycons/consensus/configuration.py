@@ -5,8 +5,6 @@ A configuration is a value in the log. It takes effect when it is appended, not 
 of its store, so a new store under an old id is not accepted.
 """
 
-from __future__ import annotations
-
 import enum
 from functools import cached_property
 

@@ -13,8 +13,6 @@ Rules of this interface:
 - Single-threaded: calls never overlap.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol

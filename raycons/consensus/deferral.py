@@ -16,8 +16,6 @@ that answered first when everyone was last asked.
 This module decides only what is sent and when, never what counts as committed or confirmed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from raycons.consensus.contract import NEVER

@@ -1,7 +1,5 @@
 """What a replica measures to tell whether it is slower than its peers; see `degradation`."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from raycons.consensus.contract import NEVER

@@ -6,8 +6,6 @@ becomes a voter once it has caught up. If it `replaces` a voter, one joint chang
 repair never makes the quorum smaller. The quorum system changes with the voters.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role

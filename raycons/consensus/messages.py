@@ -8,8 +8,6 @@
 `term` is the sender's; in Paxos, the ballot that it leads or has promised.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.consensus.contract import SnapshotMeta, Term

@@ -10,8 +10,6 @@ been chosen, intersects every quorum of phase 2, which chooses (Howard, Malkhi a
 "Flexible Paxos", 2016). Two quorums of the same phase need not intersect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from itertools import combinations
 from typing import Protocol

@@ -6,8 +6,6 @@ group that cannot elect a leader still finds out that its election timeout is to
 Only retries depend on these times. Election timeouts and leases never do.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Container

@@ -5,8 +5,6 @@ voter, and all quorums keep their form. When a voter is added or removed, the sh
 quorums of phase 1 and phase 2 still intersect. If there is no such shape, the result is None.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import msgspec

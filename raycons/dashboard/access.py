@@ -4,8 +4,6 @@ The token is the last folder of each URL, and all links are relative. So the pag
 which a browser would also send to the servers of other users on other ports of the same host.
 """
 
-from __future__ import annotations
-
 import hmac
 import ipaddress
 import re

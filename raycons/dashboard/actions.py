@@ -1,7 +1,5 @@
 """What the buttons do. Each action returns one sentence about its result."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from asyncio.subprocess import DEVNULL, PIPE

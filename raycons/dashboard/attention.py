@@ -1,7 +1,5 @@
 """Decides what needs attention."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from raycons.dashboard.documents import (

@@ -1,7 +1,5 @@
 """The views of one batch: its page, a group of its failures, and a unit."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any

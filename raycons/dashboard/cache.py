@@ -1,7 +1,5 @@
 """Lets all open pages share each reading. Nothing is read unless a page asks for it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """Series and durations as the plots of the benchmarks' report."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 

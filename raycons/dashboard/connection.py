@@ -3,8 +3,6 @@
 After a stop, also of all of Ray, each look tries to connect again.
 """
 
-from __future__ import annotations
-
 import time
 
 from raycons import aio

@@ -2,8 +2,6 @@
 `raycons demo --dashboard`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -3,8 +3,6 @@
 Names are exact, and may be any text. Values, inputs and errors are for reading: see `values`.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

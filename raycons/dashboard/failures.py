@@ -4,8 +4,6 @@ The cluster only counts failed rows, and the job's output lists them. `FileJob.f
 the job's units, so the footers are read here without it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from typing import Any

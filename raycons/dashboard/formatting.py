@@ -1,7 +1,5 @@
 """Numbers, durations and links as the pages show them."""
 
-from __future__ import annotations
-
 from urllib.parse import quote, urlencode
 
 

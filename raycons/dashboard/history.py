@@ -1,7 +1,5 @@
 """Figures over time, and elections. The dashboard keeps them in memory while pages are open."""
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Hashable, Iterable
 

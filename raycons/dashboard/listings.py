@@ -1,7 +1,5 @@
 """The views that keep nothing between two readings: each reads one page from the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

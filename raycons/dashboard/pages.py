@@ -1,7 +1,5 @@
 """A view as HTML or JSON. Each template escapes all that it prints."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from functools import cache

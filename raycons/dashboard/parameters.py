@@ -1,7 +1,5 @@
 """The parameters of a URL."""
 
-from __future__ import annotations
-
 from urllib.parse import parse_qsl
 
 from raycons.errors import BadArgument

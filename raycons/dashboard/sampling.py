@@ -4,8 +4,6 @@ One round reads some batches of each kind, those that it has not read for longes
 their last figures. So hundreds of finished batches do not delay a running one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Sequence

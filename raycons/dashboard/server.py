@@ -5,8 +5,6 @@ GET  .../TOKEN/VIEW        a view as HTML; VIEW.json has the same as JSON
 POST .../TOKEN/ACTION      see `actions`; the parameters are in the URL, too
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import ssl

@@ -1,7 +1,5 @@
 """The units of a batch as text: one by its number or key, and the latest results."""
 
-from __future__ import annotations
-
 import ast
 import time
 from contextlib import suppress

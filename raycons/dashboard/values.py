@@ -4,8 +4,6 @@ A pickle is read with a stand-in for each class and function that it names, so n
 and no code of the writer runs. Text that looks like a password is hidden.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import pickle

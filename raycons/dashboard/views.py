@@ -4,8 +4,6 @@ Four readings serve all pages, and feed the charts: the status, the totals of th
 and the batches. Any other view reads its own rows.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping

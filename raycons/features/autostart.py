@@ -10,8 +10,6 @@ A function names its cluster. If the cluster was restored from a backup under an
 still the old one, where the function must start nothing: see `PAUSED` and `load_starter`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

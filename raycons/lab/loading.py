@@ -1,7 +1,5 @@
 """Loads any saved results."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

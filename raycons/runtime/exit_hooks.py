@@ -5,8 +5,6 @@ imported. So `raycons` always imports this module: if the program has imported R
 handlers come first, then this work, and then Ray's end.
 """
 
-from __future__ import annotations
-
 import atexit
 import signal
 import sys

@@ -5,8 +5,6 @@ need Ray raise an exception instead. SIGTERM ends it, as it would without Ray an
 `raycons` always imports this module, to notice every fork.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

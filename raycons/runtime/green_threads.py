@@ -6,8 +6,6 @@ real threads, and a greenlet that waits for one yields. The locks and events of 
 between real threads, so it is refused.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from _queue import Empty, SimpleQueue  # gevent replaces the one in `queue`

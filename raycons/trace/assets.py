@@ -1,7 +1,5 @@
 """The style sheets of the pictures, and the scripts of the players."""
 
-from __future__ import annotations
-
 import re
 from importlib.resources import files
 

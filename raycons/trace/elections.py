@@ -1,7 +1,5 @@
 """Finds the elections in a trace."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The faulty links between members over time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from itertools import groupby
 from typing import NamedTuple

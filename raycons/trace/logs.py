@@ -4,8 +4,6 @@ The event's `index` is that of the last entry. Its text has the first index and 
 of entries, as in "1:1 4:2". A run without a term is a gap.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raycons.runtime.member.monitoring.message_text import format_term

@@ -5,8 +5,6 @@ receiver. The clocks of different hosts may differ, so it may also be matched wi
 seems to have been sent shortly after.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace

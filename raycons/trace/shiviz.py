@@ -6,8 +6,6 @@ number of its events up to this one ("Virtual Time and Global States of Distribu
 Mattern, 1989).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec

@@ -4,8 +4,6 @@ The page contains the run as text and images. If scripts may run, `steps.js` col
 adds a player.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from html import escape
 from typing import NamedTuple

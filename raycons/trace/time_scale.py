@@ -5,8 +5,6 @@ role get most of the width of a picture, and most of the duration of the animati
 this.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The public class for traces."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -14,6 +12,7 @@ from raycons.charts.saving import check_file_name, save_picture
 from raycons.errors import BadArgument
 from raycons.runtime.member.monitoring.message_text import HEARTBEAT
 from raycons.trace import chrome, elections, page, shiviz, timeline
+from raycons.trace.elections import Election
 from raycons.trace.pairing import drop_partial_messages
 from raycons.trace.spans import state_at
 from raycons.trace.text import event_log
@@ -76,7 +75,7 @@ class Trace:
         return sorted(names, key=lambda name: (len(name), name))
 
     @property
-    def elections(self) -> list[elections.Election]:
+    def elections(self) -> list[Election]:
         """The elections, with their candidates and leaders."""
         return elections.elections(self.events)
 

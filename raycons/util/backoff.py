@@ -1,7 +1,5 @@
 """Exponential backoff. Callers add their own jitter, so that a simulation stays deterministic."""
 
-from __future__ import annotations
-
 _MAX_DOUBLINGS = 64  # enough for any limit, and far from the overflow of a float
 
 

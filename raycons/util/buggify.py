@@ -9,8 +9,6 @@ the simulator. The simulator replaces the marked methods on the objects of its o
 (`raycons.lab.simulation.nemesis.buggify` defines what each replacement does).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

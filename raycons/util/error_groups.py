@@ -5,8 +5,6 @@ therefore counted by their class and first word, and then by their class alone. 
 digests of these two, so that the wider groups follow from the id.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Sequence

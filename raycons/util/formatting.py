@@ -1,7 +1,5 @@
 """Text that people read: short, in one line, and without characters that a terminal would obey."""
 
-from __future__ import annotations
-
 import re
 import reprlib
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Estimates how long requests take, from samples that an outage can prolong."""
 
-from __future__ import annotations
-
 import math
 
 from raycons.util.rtt import RttEstimator

@@ -4,8 +4,6 @@ Arguments come from numpy, pandas, JSON and arithmetic, so a count may be a `num
 Callers check the range themselves, and raise an error that names the argument.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 from numbers import Number

@@ -1,7 +1,5 @@
 """Estimates a round-trip time, and derives timeouts from it as TCP does (RFC 6298)."""
 
-from __future__ import annotations
-
 _GAIN = 1 / 8  # the weight of a new sample in the mean
 _DEVIATION_GAIN = 1 / 4
 _DEVIATIONS = 4  # between the mean and the timeout

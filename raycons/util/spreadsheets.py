@@ -1,7 +1,5 @@
 """Keeps a spreadsheet from running the text of a CSV file as a formula."""
 
-from __future__ import annotations
-
 # With their full-width forms, which a spreadsheet for East Asia accepts.
 _FORMULA = ("=", "+", "-", "@", "\uff1d", "\uff0b", "\uff0d", "\uff20")
 _CONTROL = ("\t", "\r", "\n", "\0")

@@ -25,8 +25,6 @@ explanation     explains a violation in a terminal
 picture         draws a violation as SVG
 """
 
-from __future__ import annotations
-
 from raycons.verify.checker import Verdict, check
 from raycons.verify.history import Operation, encoded, read_history
 from raycons.verify.models import IMPOSSIBLE, Model

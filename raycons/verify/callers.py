@@ -1,7 +1,5 @@
 """Assigns client numbers to operations, so that no client has two operations at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import weakref

@@ -6,8 +6,6 @@ from any state at all (`window.smallest_window`). That settles the question with
 everything before them.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

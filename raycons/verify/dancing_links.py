@@ -4,8 +4,6 @@ Knuth calls the technique dancing links; Lowe's search for linearizations is bui
 section 3).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 

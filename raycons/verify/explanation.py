@@ -1,7 +1,5 @@
 """Explains a violation on a terminal: the operations over time, and why no order explains them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raycons.verify.history import Operation

@@ -22,8 +22,6 @@ Intervals are closed: if an operation returns at the very instant at which anoth
 the two overlap. This can hide an error, but never invents one.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection, Sequence
 from itertools import pairwise

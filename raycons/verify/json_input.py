@@ -5,8 +5,6 @@ operations then arrive as an array, as objects over several lines, or in another
 empty lines; and with `4.0`, `"4"` or `NaN` where the recorder writes 4 or null.
 """
 
-from __future__ import annotations
-
 import codecs
 import json
 import re

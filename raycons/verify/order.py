@@ -11,8 +11,6 @@ one bit for each operation in progress at the same time. Lowe's algorithm needs 
 operation of the history: 12 kB per state for 100,000 operations.
 """
 
-from __future__ import annotations
-
 import heapq
 from bisect import bisect_left
 from collections.abc import Sequence

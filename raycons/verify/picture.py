@@ -3,8 +3,6 @@
 Each client has a row, and each operation a bar from its call to its return.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from html import escape
 from pathlib import Path

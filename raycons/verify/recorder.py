@@ -14,8 +14,6 @@ A history is checked as a whole, so it must be complete: every write to its keys
 recorder. A recorder that is killed loses its last operations.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import threading

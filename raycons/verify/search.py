@@ -35,8 +35,6 @@ the first one is searched. Rule 3 may reject an operation x there. But then x is
 point before u, and the search visits that point as well.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple

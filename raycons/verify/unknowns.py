@@ -1,7 +1,5 @@
 """The operations of unknown outcome that a search may still place: rules 2, 3 and 4 of `search`."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Sequence
 from typing import Any
 

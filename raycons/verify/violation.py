@@ -1,7 +1,5 @@
 """Describes a part of a history that no order of operations explains."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -12,8 +12,6 @@ the return time or the answer of this operation. Removing a write instead could 
 read of a value that nobody wrote.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any

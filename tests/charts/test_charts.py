@@ -1,7 +1,5 @@
 """Charts: the order of events, their text, and an SVG that stays valid for any value."""
 
-from __future__ import annotations
-
 import itertools
 import xml.etree.ElementTree as ElementTree
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Saved pictures need no browser."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

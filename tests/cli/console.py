@@ -1,7 +1,5 @@
 """Runs many `raycons` commands in one process, because joining Ray takes seconds."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import io

@@ -1,7 +1,5 @@
 """Runs `raycons bench suite --profile full` with one brief round of each kind of case."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Hashable
 from unittest import mock

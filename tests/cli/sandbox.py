@@ -1,7 +1,5 @@
 """Runs the real `raycons` command with its own home directory, data root and Ray."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

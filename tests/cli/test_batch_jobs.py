@@ -1,7 +1,5 @@
 """Units run in the Ray job of their program, print to the one that waits, and can end with it."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The name of a batch stays in its line, wherever it is printed."""
 
-from __future__ import annotations
-
 import io
 
 from raycons.cli.batch import BatchJson, _table

@@ -1,7 +1,5 @@
 """Programs with parallel maps, as people run them: several, killed, changed, and in terminals."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pty

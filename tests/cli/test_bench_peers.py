@@ -1,7 +1,5 @@
 """The table of `raycons bench compare --peers`."""
 
-from __future__ import annotations
-
 import io
 
 from rich.console import Console

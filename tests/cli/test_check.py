@@ -1,7 +1,5 @@
 """`raycons check`: exit codes, output, and models of the user."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The commands on a real cluster, from `up` to `down`."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

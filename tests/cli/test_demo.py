@@ -1,7 +1,5 @@
 """All of `raycons demo`: one run succeeds, and one has a failed proof."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

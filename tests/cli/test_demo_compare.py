@@ -1,7 +1,5 @@
 """`raycons demo --compare`. `tests/test_distribution.py` runs it with correct protocols."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """`raycons up --etcd` and `raycons etcd`."""
 
-from __future__ import annotations
-
 import contextlib
 import select
 import signal

@@ -1,7 +1,5 @@
 """The programs in examples/ do each piece of work once."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

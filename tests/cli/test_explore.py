@@ -1,7 +1,5 @@
 """`raycons explore`: its output and exit codes, and the charts that it draws."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`raycons bench failover` with faults that close no connection."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.cli.sandbox import Sandbox

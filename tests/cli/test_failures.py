@@ -1,7 +1,5 @@
 """What the commands show while work fails, and how they run a part of it again."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Each kind of case of the full profile runs inside a real Ray job."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Command names of other tools, and keys and values that look like options."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Benches, demos and chaos runs use the user's Ray, data and archive only if they are named."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

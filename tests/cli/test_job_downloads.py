@@ -1,7 +1,5 @@
 """Ray jobs on a real head that has raycons installed."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

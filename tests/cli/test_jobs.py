@@ -1,7 +1,5 @@
 """`raycons bench submit` with a simulated dashboard, because real ones take minutes."""
 
-from __future__ import annotations
-
 import json
 import logging
 import shlex

@@ -1,7 +1,5 @@
 """A program that started a cluster, and its Ray, is killed and at once started again."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The Ray that `raycons up` starts runs as long as it has a cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Exit codes and error messages, without Ray."""
 
-from __future__ import annotations
-
 import inspect
 import io
 import re

@@ -1,7 +1,5 @@
 """`raycons mutants`: its output, its exit codes, and the tables that it writes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

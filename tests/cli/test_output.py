@@ -1,7 +1,5 @@
 """Commands print their data unchanged, even if it looks like markup."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """`raycons queue` on a real cluster, and queues between this release and an earlier one."""
 
-from __future__ import annotations
-
 import json
 import pickle
 import signal

@@ -1,7 +1,5 @@
 """The commands of `raycons queue` and `raycons lock`, on a cluster in this process."""
 
-from __future__ import annotations
-
 import json
 import os
 import pickle

@@ -1,7 +1,5 @@
 """Suites as jobs on real Ray nodes that have only Ray, and require a token."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

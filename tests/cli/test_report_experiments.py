@@ -1,7 +1,5 @@
 """`raycons report` draws saved experiments."""
 
-from __future__ import annotations
-
 import base64
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The commands for a stopped cluster with data on this host, without a running Ray."""
 
-from __future__ import annotations
-
 from raycons.runtime.cluster.markers import MARKER
 from raycons.runtime.store import directory
 from tests.cli.sandbox import Sandbox

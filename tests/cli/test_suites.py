@@ -1,7 +1,5 @@
 """The errors of `raycons bench suite`."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.lab.bench.suite.environment import describe_environment

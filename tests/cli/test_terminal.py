@@ -1,7 +1,5 @@
 """Data never commands the terminal: its control characters are shown escaped."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

@@ -1,7 +1,5 @@
 """`raycons status --verify` on real clusters."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Ray jobs on four virtual hosts, from their submission to the downloaded report."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs and kills programs of a user's own in a sandbox."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

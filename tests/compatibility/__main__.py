@@ -3,8 +3,6 @@
 python -m tests.compatibility
 """
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reads the annotations of whichever release of raycons this process has imported."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import pkgutil

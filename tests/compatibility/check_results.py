@@ -1,7 +1,5 @@
 """Pickles results of `check` with the imported release, into the given file."""
 
-from __future__ import annotations
-
 import pickle
 import sys
 from pathlib import Path

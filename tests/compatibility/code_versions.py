@@ -1,7 +1,5 @@
 """Prints the code version of a job that mentions a module or an export of the imported release."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import re

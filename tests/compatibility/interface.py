@@ -11,8 +11,6 @@ A line of the list has one of these forms:
 As a program, it prints the list for the release whose whole tree is the working directory.
 """
 
-from __future__ import annotations
-
 import ast
 import dis
 import enum

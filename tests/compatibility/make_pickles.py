@@ -3,8 +3,6 @@
 This program runs with that release, so the names in it never change.
 """
 
-from __future__ import annotations
-
 import enum
 import inspect
 import itertools

@@ -3,8 +3,6 @@
 As a program, it checks the pickles on its standard input, and prints what is wrong with them.
 """
 
-from __future__ import annotations
-
 import enum
 import inspect
 import io

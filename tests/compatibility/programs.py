@@ -1,7 +1,5 @@
 """Finds the simulations among the notebooks, examples and manual pages of a source tree."""
 
-from __future__ import annotations
-
 import re
 from itertools import dropwhile
 from pathlib import Path

@@ -3,8 +3,6 @@
 That folder contains the output of a sweep, in `sweep`.
 """
 
-from __future__ import annotations
-
 import enum
 import inspect
 import pickle

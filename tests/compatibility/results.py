@@ -3,8 +3,6 @@
 As a program, it saves experiments in the given folder, and prints what it reads from that folder.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

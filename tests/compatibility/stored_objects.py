@@ -3,8 +3,6 @@
 Each state has a snapshot, and a journal with later calls.
 """
 
-from __future__ import annotations
-
 import contextlib
 import pickle
 import sys

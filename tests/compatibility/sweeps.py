@@ -1,7 +1,5 @@
 """A simulated sweep of each kind of case. As a program, it runs one in the given folder."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The pickled results of `check` from each release load, replay and display."""
 
-from __future__ import annotations
-
 import pickle
 from pathlib import Path
 

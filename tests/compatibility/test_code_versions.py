@@ -1,7 +1,5 @@
 """A job that the last release began does not see its code as changed after an upgrade."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Programs that were written for a released version find their imports, methods and arguments."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

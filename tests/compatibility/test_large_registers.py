@@ -1,7 +1,5 @@
 """CASPaxos members of the last release and of this version share large values."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

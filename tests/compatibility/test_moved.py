@@ -1,7 +1,5 @@
 """The table of moved modules and names leads from each path of a release to today's code."""
 
-from __future__ import annotations
-
 import abc
 import hashlib
 import inspect

@@ -1,7 +1,5 @@
 """The objects that 0.9.0 has stored open, are not taken for edited, and upgrade by name."""
 
-from __future__ import annotations
-
 import pickle
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """This code and the releases load each other's pickles: hosts are upgraded one by one."""
 
-from __future__ import annotations
-
 import inspect
 import pickle
 import re

@@ -4,8 +4,6 @@ Other tests run today's programs, so CI runs only those that have since been cha
 The long variants run the rest.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A result of each public type, pickled by each of the last two releases, loads and works."""
 
-from __future__ import annotations
-
 import pickle
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """With separate roles, a leader of the last release orders the batches of a newer replica."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import AsyncExitStack

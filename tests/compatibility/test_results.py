@@ -7,8 +7,6 @@ The release simulates its experiments during the test. A sweep runs in real time
           rounds=2, seconds=0.2, trials=1, out=...)
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

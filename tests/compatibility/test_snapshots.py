@@ -1,7 +1,5 @@
 """Members of the last release and of this version send each other snapshots."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

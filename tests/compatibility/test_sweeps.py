@@ -1,7 +1,5 @@
 """The sweeps of raycons 0.9.0, whose measures have been corrected since, resume and compare."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A simulated disk: a crash keeps only what was synced."""
 
-from __future__ import annotations
-
 from collections import deque
 
 import msgspec

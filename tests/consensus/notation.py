@@ -1,7 +1,5 @@
 """The notation of scenarios for entries, configurations and messages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

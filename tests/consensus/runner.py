@@ -25,8 +25,6 @@ together 2 ... end              2's events in between are gathered into one drai
 expect WHAT WHO...: VALUE       see `expectations.py`
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import cycle
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The properties and hooks that a Raft replica offers its driver and experiments."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.contract import ENTRY_OVERHEAD_BYTES, InstallSnapshot, SnapshotMeta

@@ -4,8 +4,6 @@ The tests give it each message themselves, because with other replicas these int
 need a disk that is much slower than the network.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

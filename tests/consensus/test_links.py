@@ -1,7 +1,5 @@
 """How a leader measures delay and loss on its links; the scenarios `loss_*` show its reaction."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import pytest

@@ -1,7 +1,5 @@
 """The log compared with a plain list of all appended entries."""
 
-from __future__ import annotations
-
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule

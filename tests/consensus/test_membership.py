@@ -1,7 +1,5 @@
 """Changes of the configuration, as pure functions."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """Invariants of the leader's record of a follower's progress."""
 
-from __future__ import annotations
-
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule

@@ -1,7 +1,5 @@
 """A follower keeps its promise not to vote."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

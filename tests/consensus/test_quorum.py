@@ -1,7 +1,5 @@
 """Quorum arithmetic compared with a search over all subsets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from itertools import combinations
 

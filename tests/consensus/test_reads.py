@@ -1,7 +1,5 @@
 """What a Raft replica may conclude from the messages that confirm reads."""
 
-from __future__ import annotations
-
 from raycons.consensus.contract import HardState, ReadFailed, ReadReady, Send
 from raycons.consensus.messages import ReadIndex, ReadIndexReply
 from raycons.consensus.raft.messages import Appended, Heartbeat, HeartbeatReply, VoteReply

@@ -4,8 +4,6 @@ Those that need a whole member, with its state, its store and its clients, are i
 `tests/lab/simulation/regressions`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

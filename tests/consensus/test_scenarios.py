@@ -1,7 +1,5 @@
 """Every scenario file is a test; its first comment says what the scenario shows."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

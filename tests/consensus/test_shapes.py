@@ -1,7 +1,5 @@
 """Quorum systems whose voters change."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from random import Random
 

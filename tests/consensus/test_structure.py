@@ -1,7 +1,5 @@
 """The replicas of Raft and MultiPaxos stay compositions of parts that own their state."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Which votes a Raft replica grants, and which it counts when they arrive late."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -6,8 +6,6 @@ over everything that ever happened, so a scenario fails at the step that breaks 
 expects nothing there.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping
 from random import Random

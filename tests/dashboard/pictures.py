@@ -1,7 +1,5 @@
 """Makes the pictures of the manual: `python -m tests.dashboard.pictures FOLDER [NAME]`."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -1,7 +1,5 @@
 """A full and an empty document for each view, so that pages are tested without a cluster."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

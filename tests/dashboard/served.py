@@ -1,7 +1,5 @@
 """Runs a command that serves a dashboard, and asks it as a script would."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

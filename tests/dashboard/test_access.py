@@ -1,7 +1,5 @@
 """Which hosts and origins may ask."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

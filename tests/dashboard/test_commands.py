@@ -1,7 +1,5 @@
 """The dashboard as users start it, with a Ray of its own."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.cli.sandbox import Sandbox

@@ -1,7 +1,5 @@
 """Pages share readings, and a round over the batches has a budget."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """Each view fits a phone, and its controls can be reached by keyboard; in Chromium, without Ray."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

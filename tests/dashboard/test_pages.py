@@ -1,7 +1,5 @@
 """The pages, as functions of their documents."""
 
-from __future__ import annotations
-
 import json
 import re
 from html.parser import HTMLParser

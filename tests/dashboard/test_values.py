@@ -1,7 +1,5 @@
 """Stored values become text without running their code, and without their passwords."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import tracemalloc

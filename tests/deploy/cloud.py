@@ -1,7 +1,5 @@
 """A simulated AWS for Ray's cluster launcher: moto answers for it, its hosts are directories."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 The programs' own parsers check it; nothing is run.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -3,8 +3,6 @@
 `Machines.run` runs this program on the simulated head, where it reads the files of `ray up`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ray.autoscaler._private.local.node_provider import record_local_head_state_if_needed

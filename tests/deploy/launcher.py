@@ -5,8 +5,6 @@ long for a test (`venv`, `pip` and `ray`) are only recorded there. The rest is R
 our files.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

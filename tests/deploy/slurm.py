@@ -4,8 +4,6 @@ Each host has its own network, processes, name and /tmp. SLURM's programs appear
 these hosts, and its configuration is in the test's folder, so nothing stays on this computer.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

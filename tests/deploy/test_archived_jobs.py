@@ -1,7 +1,5 @@
 """A job is submitted, loses its Ray and its disks, and the same command finishes it on another."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

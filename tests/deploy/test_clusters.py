@@ -1,7 +1,5 @@
 """The files for Ray's cluster launcher: Ray accepts them, and their commands exist."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

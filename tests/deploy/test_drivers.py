@@ -2,8 +2,6 @@
 Kubernetes checks Ray's tokens.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -4,8 +4,6 @@ Kubernetes' published schemas check the pods and volumes. For KubeRay's API v1 (
 file lists the fields that the manifests use, so that a misspelt one fails the test.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Ray's cluster launcher with our files, on simulated hosts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`examples/ask.py` as a submitted job: it loses its Ray and its disks, and comes back mended."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """All commands, calls, metrics, log lines and states in the guides for operators exist."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

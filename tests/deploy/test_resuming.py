@@ -1,7 +1,5 @@
 """A second `ray up` brings back all hosts and the data, with a real Ray on virtual hosts."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The units bring Ray and the cluster back on virtual hosts, under a small service manager."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The units for systemd: it accepts them, and they bring Ray and the cluster back on every host."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A real SLURM runs deploy/slurm.sh through time limits, the loss of a node, and scancel."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

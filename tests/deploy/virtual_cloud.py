@@ -3,8 +3,6 @@
 A host that is stopped loses its processes, but keeps its id and its disk, as at AWS.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

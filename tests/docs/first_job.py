@@ -1,7 +1,5 @@
 """Runs the job of the tutorial as a reader does, but stops it at a known place."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Reads sections and tables of the documentation, and compares their lists with the code's."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

@@ -3,8 +3,6 @@
 A path may begin at any folder, as `client/core.py` and `member.storage.state_view` do.
 """
 
-from __future__ import annotations
-
 import ast
 import functools
 import re

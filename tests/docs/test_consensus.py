@@ -1,7 +1,5 @@
 """The pitch, the README's programs, and each program of the consensus tutorial by itself."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

@@ -3,8 +3,6 @@
 A comment behind a call of `print` is a line that the program has to print.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

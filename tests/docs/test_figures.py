@@ -1,7 +1,5 @@
 """A measured figure has one place, and the numbers that follow from the code agree with it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

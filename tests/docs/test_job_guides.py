@@ -4,8 +4,6 @@ The python blocks of a page are one program. A text block right after one of the
 which "..." stands for any text.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import runpy

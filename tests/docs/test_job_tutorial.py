@@ -1,7 +1,5 @@
 """A reader's way through docs/job-tutorial.md: its programs and commands, and the kills between."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import signal

@@ -1,7 +1,5 @@
 """Each list in the documentation has all that the code has, and nothing else."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import posixpath

@@ -1,7 +1,5 @@
 """Installing raycons keeps the packages that the manual lists for Colab."""
 
-from __future__ import annotations
-
 import re
 
 from packaging.requirements import Requirement

@@ -1,7 +1,5 @@
 """The manual and `help(raycons)` list the public names, no more and no fewer."""
 
-from __future__ import annotations
-
 import importlib
 import pydoc
 import re

@@ -3,8 +3,6 @@
 A recipe writes "`name` in `file`" for what the file defines, also "`one` and `other` in `file`".
 """
 
-from __future__ import annotations
-
 import ast
 import re
 

@@ -1,7 +1,5 @@
 """A reader's way through docs/guides/slurm.md, on a real SLURM."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Spares a worker the second `import ray` with which Ray applies a `runtime_env`."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

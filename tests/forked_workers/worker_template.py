@@ -1,7 +1,5 @@
 """The process that Ray's workers are forked from; see `sitecustomize`."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import importlib.util

@@ -1,7 +1,5 @@
 """The work that a start costs: processes, and calls to Ray."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """Executes notebooks, and keeps only the output that readers need."""
 
-from __future__ import annotations
-
 import base64
 import html
 import os

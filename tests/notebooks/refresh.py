@@ -1,7 +1,5 @@
 """Executes the notebooks in place: `make notebooks`, or `python -m tests.notebooks.refresh 04`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

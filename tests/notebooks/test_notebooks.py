@@ -1,7 +1,5 @@
 """The notebooks run, and their saved output contains nothing about the host that ran them."""
 
-from __future__ import annotations
-
 import ast
 import copy
 import re

@@ -4,8 +4,6 @@ A whole run after each prefix would take hours. So the long test runs the prefix
 other, each on what all shorter ones have left behind, until it has run the whole notebook twice.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import chain
 from pathlib import Path

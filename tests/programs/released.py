@@ -1,7 +1,5 @@
 """A durable actor's class whose stored state `test_released_state` reads."""
 
-from __future__ import annotations
-
 import enum
 from typing import Any
 

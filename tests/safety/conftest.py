@@ -1,7 +1,5 @@
 """Every test in this folder runs members without Ray."""
 
-from __future__ import annotations
-
 import pytest
 
 from .local_cluster import leave_ray_out

@@ -4,8 +4,6 @@ Only the questions to Ray are simulated: the node's id and address, and the sear
 name. Members of earlier releases run this file too, so it imports raycons by the paths of 0.7.0.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import random

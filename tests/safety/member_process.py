@@ -6,8 +6,6 @@ Each line on stdin is [method, arguments]; each is answered by a line on stdout.
 releases run this file too, so it imports raycons by the paths of 0.7.0.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import sys

@@ -1,7 +1,5 @@
 """Members without Ray, each in its own process (see `member_process`)."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys

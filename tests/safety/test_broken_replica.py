@@ -1,7 +1,5 @@
 """A replica that failed with an unexpected error continues from its store after a pause."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

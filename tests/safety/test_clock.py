@@ -1,7 +1,5 @@
 """No decision depends on a wall clock, and replicated time continues under every leader."""
 
-from __future__ import annotations
-
 import ast
 import sys
 import time

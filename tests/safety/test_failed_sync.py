@@ -1,7 +1,5 @@
 """A failed sync is never retried: the process ends, and the next one checks the disk."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Messages between members of different versions, and the version in every frame and entry."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import struct

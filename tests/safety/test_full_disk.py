@@ -1,7 +1,5 @@
 """A cluster with nearly full disks refuses data, but accepts deletions, which free space."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from itertools import count

@@ -1,7 +1,5 @@
 """No amnesia, no twins: a lost, copied or damaged store cannot vote under its identity."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A network fault also takes effect in a member that is still starting."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`status --verify` with real members and stores, without Ray."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -3,8 +3,6 @@
 These are the promises of `reads="lease"`, tested with real sockets and a real clock.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

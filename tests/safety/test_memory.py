@@ -3,8 +3,6 @@
 Run with `-s` to see the figures.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from pathlib import Path

@@ -9,8 +9,6 @@ log, until the member serves. The members open one after the other, because thre
 cores take about twice as long. For each, the quickest of several kills is shown.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import time

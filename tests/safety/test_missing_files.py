@@ -1,7 +1,5 @@
 """A member whose files are gone acknowledges nothing, and its dead tasks are reported."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The setting that allows network file systems applies to every check of a member's store."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A start never creates a cluster beside an existing one that it cannot see."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

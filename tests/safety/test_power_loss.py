@@ -1,7 +1,5 @@
 """A start after a power failure has the settings that it needs, if necessary from the stores."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

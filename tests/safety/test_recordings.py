@@ -3,8 +3,6 @@
 Every test with clients must record what they do, or be listed here with the reason why not.
 """
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import re

@@ -1,7 +1,5 @@
 """A removed member on real sockets: it keeps its links until its part is done, and no longer."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

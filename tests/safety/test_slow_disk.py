@@ -1,7 +1,5 @@
 """The event loop never waits for the disk."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The animation in a browser, if one and its driver are on the PATH."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The trace of a seed's last moments matches the campaign, and ends with the violation."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

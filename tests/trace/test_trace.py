@@ -1,7 +1,5 @@
 """Traces: their events, their pictures, and their file formats."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """Errors that differ only in their values share a group, and no others do."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.util.error_groups import (

@@ -1,7 +1,5 @@
 """Linearizability by definition: tries every order, and every outcome of unknown operations."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain, combinations, permutations
 

@@ -1,7 +1,5 @@
 """Random histories, and histories of a correct store."""
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A clock that counts the steps of a search, so that a limit does not depend on the machine."""
 
-from __future__ import annotations
-
 from raycons.verify.search import CLOCK_CHECK_INTERVAL
 
 STEPS_A_SECOND = 100_000

@@ -1,7 +1,5 @@
 """The checker compared with the definition, and on histories with planted errors."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Searches that begin in the middle of a history: the operations in progress, and the states."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Every Python block of the pages on histories is run, as a reader would run it."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

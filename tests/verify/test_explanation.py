@@ -1,7 +1,5 @@
 """A violation as text and as a picture."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from xml.etree import ElementTree
 

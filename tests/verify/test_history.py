@@ -1,7 +1,5 @@
 """The reader of histories takes what other tools write, and names a line that it refuses."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

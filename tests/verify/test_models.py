@@ -1,7 +1,5 @@
 """The built-in models, with an example for each answer that they refuse."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.verify import Model, Operation, check

@@ -1,7 +1,5 @@
 """The lines that a recorder writes: threads, tasks, errors, and interrupted operations."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

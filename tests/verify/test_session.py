@@ -1,7 +1,5 @@
 """The model for session reads: each client reads its own writes, and never goes back."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

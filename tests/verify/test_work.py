@@ -1,7 +1,5 @@
 """The work of a check grows with the length of its history, not faster."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.verify import check

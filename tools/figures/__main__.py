@@ -3,8 +3,6 @@
 The name `readme` alone measures nothing, and only copies.
 """
 
-from __future__ import annotations
-
 import sys
 
 from tools.figures.benches import ROOT, Benches, etcd_version

@@ -1,7 +1,5 @@
 """Runs `raycons bench`, and keeps each report, so that an interrupted measurement goes on."""
 
-from __future__ import annotations
-
 import datetime
 import platform
 import re

@@ -1,7 +1,5 @@
 """What all tables share: how they get their reports, and how they write a figure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Protocol

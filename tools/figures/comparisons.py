@@ -1,7 +1,5 @@
 """The tables that compare with other systems, and the protocols with each other."""
 
-from __future__ import annotations
-
 import json
 import re
 import statistics

@@ -1,7 +1,5 @@
 """The tables of single features."""
 
-from __future__ import annotations
-
 import msgspec
 
 from benchmarks.studies.state_machine import Row

@@ -1,7 +1,5 @@
 """Writes tables into the manual, each between `<!-- figures: NAME -->` and `<!-- end -->`."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from pathlib import Path

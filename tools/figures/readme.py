@@ -1,7 +1,5 @@
 """The README's results. They measure nothing: each figure is copied from the manual's page."""
 
-from __future__ import annotations
-
 import re
 
 from tools.figures.cells import Rows

@@ -1,7 +1,5 @@
 """The tables of the manual: each function runs its benches, and yields a heading and the rows."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tools.figures import comparisons, features

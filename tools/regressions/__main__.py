@@ -1,7 +1,5 @@
 """Compares the working tree with the last release, or any release or commit with another."""
 
-from __future__ import annotations
-
 import os
 import re
 import runpy

@@ -1,7 +1,5 @@
 """Decides which differences between the outcomes of two versions are regressions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """Programs on real clusters, which share one local Ray instance."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import tempfile

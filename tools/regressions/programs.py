@@ -1,7 +1,5 @@
 """Runs the programs with the raycons in the current directory, and saves their outcomes."""
 
-from __future__ import annotations
-
 import logging
 import sys
 import traceback

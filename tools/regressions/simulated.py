@@ -1,7 +1,5 @@
 """Programs in virtual time. The same code always does the same work in them."""
 
-from __future__ import annotations
-
 import cProfile
 import runpy
 import sys

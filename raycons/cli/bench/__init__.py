@@ -21,8 +21,6 @@ starts         `start`
 dashboard      `dashboard`
 """
 
-from __future__ import annotations
-
 import click
 
 from raycons.cli.bench.archive import archive

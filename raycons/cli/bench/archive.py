@@ -1,7 +1,5 @@
 """`raycons bench archive`."""
 
-from __future__ import annotations
-
 import click
 
 from raycons.cli.output import Format, emit, fields, format_option, note

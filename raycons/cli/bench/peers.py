@@ -1,7 +1,5 @@
 """The output of `raycons bench compare --peers`: figures, guarantees and ratios of each peer."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

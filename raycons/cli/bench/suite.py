@@ -1,7 +1,5 @@
 """`raycons bench suite`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The progress and the results of a suite."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """`raycons check`: whether a recorded history is linearizable."""
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import sys

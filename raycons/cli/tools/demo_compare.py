@@ -1,7 +1,5 @@
 """`raycons demo --compare`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import uvloop

@@ -1,7 +1,5 @@
 """`raycons explore`: every order of events in a small scope."""
 
-from __future__ import annotations
-
 import time
 from contextlib import nullcontext
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Keeps benches, demos and chaos runs away from the user's Ray, data and archive."""
 
-from __future__ import annotations
-
 import functools
 import os
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """`raycons mutants`: lists the planted bugs, and counts the seeds that it takes to find each."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from pathlib import Path

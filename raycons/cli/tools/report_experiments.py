@@ -1,7 +1,5 @@
 """`raycons report` for saved experiments, such as those of a Ray job."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """`raycons simulate`: many seeds of the simulator, or one of them again."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

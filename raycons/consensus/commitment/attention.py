@@ -7,8 +7,6 @@ leaves prepared transactions without a record, and now and then at any time, bec
 return to an older state. One that has not answered may hold anything, so it is asked until it does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from raycons.consensus.commitment.recovery import Survey

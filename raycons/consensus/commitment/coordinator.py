@@ -22,8 +22,6 @@ Rules of this file
   returns it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import StrEnum
 

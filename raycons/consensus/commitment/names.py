@@ -6,8 +6,6 @@ A database identifies a prepared transaction only by its name, and any client ma
 name therefore begins with the cluster's UUID, and a resolver touches only names of its own cluster.
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

@@ -24,8 +24,6 @@ Rules of this file
   proves nothing about a transaction whose coordinator the cluster has never known.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 

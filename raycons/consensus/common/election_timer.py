@@ -8,8 +8,6 @@ replica that granted it does not campaign.
 The leader of an idle Raft group sends heartbeats at a slower pace, which extends the timeout.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from raycons.config import RaftSettings

@@ -4,8 +4,6 @@ A replica creates its leader object when it is elected, and drops it when it ste
 commits entries can end the leadership, so the caller checks `is_current` before it continues.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

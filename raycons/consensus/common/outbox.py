@@ -4,8 +4,6 @@ All changes to the stored state between two drains become one numbered write. A 
 stored state names the write that must be on disk before the message leaves.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any
 

@@ -4,8 +4,6 @@ A leader starts a round at each beat, which is once per heartbeat interval, and 
 numbers continue from one term to the next, so an echo never confirms a later round by accident.
 """
 
-from __future__ import annotations
-
 from bisect import bisect
 from collections import deque
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """What a replica of Raft or MultiPaxos has in every role, and the operations that both share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from random import Random
 from typing import Any, Literal

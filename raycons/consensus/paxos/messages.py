@@ -7,8 +7,6 @@ acceptor  --Accepted-->  proposer and learners
 acceptor  --Refusal-->   proposer    I have promised a higher ballot
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

@@ -21,8 +21,6 @@ Rules of this file:
 - A proposer's state need not be on disk: a new process has another nonce, and so other ballots.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from random import Random
 from typing import Any, NamedTuple

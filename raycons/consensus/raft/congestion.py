@@ -5,8 +5,6 @@ faster than the followers store them, every command waits longer than the last, 
 in time. A backlog that fits into the window of Appends is harmless, because it commits together.
 """
 
-from __future__ import annotations
-
 from raycons.config import RaftSettings
 from raycons.consensus.quorum import Index
 

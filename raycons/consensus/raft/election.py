@@ -19,8 +19,6 @@ hear the leader reject the pre-vote. A lease promise not to vote stays valid wha
 connections. Only a vote request that the leader itself triggered overrides it.
 """
 
-from __future__ import annotations
-
 from raycons.consensus.contract import Term
 from raycons.consensus.messages import TimeoutNow
 from raycons.consensus.quorum import Index, ReplicaId

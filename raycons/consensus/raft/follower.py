@@ -4,8 +4,6 @@ Raft paper, section 5.3. `replica` has already compared the terms, so each messa
 the leader of the current term.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 import msgspec

@@ -17,8 +17,6 @@ Safety does not depend on the pace. Leases depend on heartbeats, so a group with
 idle.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raycons.config import RaftSettings

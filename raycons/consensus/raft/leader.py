@@ -5,8 +5,6 @@ Entries that wait because a limit is reached leave together in the next Append. 
 its own disk in parallel, and counts itself in the quorum only when that write is durable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from raycons.consensus.common.leader import LeaderState

@@ -7,8 +7,6 @@ The log also keeps the index at which each term begins. It therefore returns the
 from `base` on without reading the entry: a log has few terms and many entries.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 

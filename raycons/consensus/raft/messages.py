@@ -9,8 +9,6 @@
 comment says otherwise.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.consensus.contract import Entry, Term

@@ -5,8 +5,6 @@ REPLICATE   the logs match, or a new leader assumes so: Appends are pipelined, w
 SNAPSHOT    the entries that the follower needs are compacted away: it gets the state instead
 """
 
-from __future__ import annotations
-
 import enum
 from collections import deque
 

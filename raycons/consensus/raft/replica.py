@@ -8,8 +8,6 @@ current leader cannot see that from the log alone. A disk restored from an image
 incarnation that its store reports when it connects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from random import Random
 from typing import Any

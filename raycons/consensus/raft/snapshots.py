@@ -6,8 +6,6 @@ view, or one out of order. After a lost connection the stream continues where it
 paper, section 7.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from raycons.consensus.common.rounds import HeartbeatRounds

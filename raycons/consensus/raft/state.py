@@ -8,8 +8,6 @@ invariants:
 - `configurations` has every configuration in the log, and the last committed one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from random import Random
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """What all parts of an `AsyncCluster` share: its cluster, its client, and whether it is open."""
 
-from __future__ import annotations
-
 from raycons.errors import (
     Closed,
 )

@@ -3,8 +3,6 @@
 Each function does the same as in `raycons.aio`, on the background loop of the process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

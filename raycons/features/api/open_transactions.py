@@ -1,7 +1,5 @@
 """Finishes a cluster's database transactions before it is destroyed with their decisions."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 

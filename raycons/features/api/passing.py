@@ -8,8 +8,6 @@ A handle also arrives where it cannot serve, and its first use raises the reason
 that fails to unpickle its arguments ends without one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Any, Self, cast

@@ -1,7 +1,5 @@
 """The argument `quorums`: its form as text, and the number of members that it implies."""
 
-from __future__ import annotations
-
 import re
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """What a handle takes along to another process, and what remakes the handle there."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Callable
 from typing import Any, Literal, NamedTuple

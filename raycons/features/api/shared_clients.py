@@ -7,8 +7,6 @@ Each handle has a client of its own, and what it holds (locks, leases) ends with
 runs many tasks after each other, so there the client then waits for the next handle, connected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

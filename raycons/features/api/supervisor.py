@@ -3,8 +3,6 @@
 The cluster serves without its supervisor; only repair waits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from raycons.features.api.metrics import MetricsService

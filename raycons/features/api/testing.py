@@ -5,8 +5,6 @@ has left in other processes raise ClusterLost, as after a stop. The functions th
 with the call: the actors of other clusters have no method that discards their data.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import Callable

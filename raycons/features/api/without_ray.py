@@ -5,8 +5,6 @@ cluster's settings and secret, and the address at which the member listens. A me
 them in a notice (`member.ray_support.local_endpoints`). That member names the others.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Sequence

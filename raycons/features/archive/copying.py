@@ -1,7 +1,5 @@
 """Turns an archive into a backup, for a copy of its cluster. It only reads, and claims nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

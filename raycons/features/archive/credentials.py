@@ -1,7 +1,5 @@
 """The credentials that a start brings to a running archiver, which keeps them only in memory."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """What `start`, `stop` and the end of a program ask of a cluster's archiver."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The argument `archive`: an address, and how far the archive may fall behind."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from urllib.parse import unquote, urlsplit

@@ -9,8 +9,6 @@ A piece is a msgpack list of (table, key, value), with the records of the member
 format of stores needs one migration, for stores and backups alike.
 """
 
-from __future__ import annotations
-
 import operator
 import os
 import struct

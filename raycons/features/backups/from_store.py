@@ -7,8 +7,6 @@ therefore includes the whole log, up to the first gap.
 Opening a store changes it, and this may be the last one. So only a copy is opened.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 import warnings

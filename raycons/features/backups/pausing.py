@@ -5,8 +5,6 @@ schedules have effects outside. The records change before any member has them, s
 between, wherever the restore is interrupted.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

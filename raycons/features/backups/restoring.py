@@ -1,7 +1,5 @@
 """Makes a new cluster of a file that `backup` wrote."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

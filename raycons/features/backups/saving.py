@@ -1,7 +1,5 @@
 """Writes a running cluster into a file; `restoring` makes a new cluster of it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

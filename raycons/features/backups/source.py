@@ -1,7 +1,5 @@
 """The Ray actor that reads a backup for the members of a new cluster."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -12,8 +12,6 @@ obstore itself reads many environment variables, and can use the host's role. A 
 is slow to import, so it is used only for credentials that obstore doesn't support.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """The addresses of files and archives: a path, or a place in a bucket."""
 
-from __future__ import annotations
-
 import os
 import re
 from urllib.parse import unquote

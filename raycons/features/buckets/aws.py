@@ -1,7 +1,5 @@
 """The settings of AWS's own tools: a variable counts first, and then the profile."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import ipaddress

@@ -1,7 +1,5 @@
 """The settings of Azure's own tools: an account, its endpoint, and its credentials."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from urllib.parse import urlsplit

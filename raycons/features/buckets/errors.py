@@ -5,8 +5,6 @@ secrets: S3 repeats a session's token in its refusals, and Azure's signatures ar
 callers show only `cause_of`, and raise their own errors `from None`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 

@@ -1,7 +1,5 @@
 """The settings of Google's own tools: the application default credentials, of any type."""
 
-from __future__ import annotations
-
 import json
 import os
 from datetime import UTC

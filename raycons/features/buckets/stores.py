@@ -1,7 +1,5 @@
 """Opens a bucket with obstore."""
 
-from __future__ import annotations
-
 import os
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writes to a bucket that need more than one request in some clouds. All functions block."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable

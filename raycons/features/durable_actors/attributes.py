@@ -4,8 +4,6 @@ Those in slots are stored like all others. Names that begin with an underscore a
 object creates such attributes in `__restore__`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress

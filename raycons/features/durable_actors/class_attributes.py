@@ -10,8 +10,6 @@
 Until then it is a constant of the program, which the next version may change.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from types import ModuleType

@@ -1,7 +1,5 @@
 """Which classes can be durable, and what they say of their methods."""
 
-from __future__ import annotations
-
 import inspect
 import logging
 from typing import Any

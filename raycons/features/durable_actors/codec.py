@@ -5,8 +5,6 @@ link in place of a copy of the actor. A changed part is loaded on trial, because
 start with a field that does not load.
 """
 
-from __future__ import annotations
-
 import threading
 from types import MethodType
 from typing import Any

@@ -14,8 +14,6 @@ Rules of this file
 - One thread runs the calls. Another may use `find_answer`, `has_run` and `next_commit` meanwhile.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 from collections import deque

@@ -1,7 +1,5 @@
 """Looks whether the calls of an actor wait for a method that cannot end; see `deadlocks`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Collection

@@ -13,8 +13,6 @@ is back at the first. Each wait was there when the next one was found, and none 
 before the call in the queue has run, so this is a cycle.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 
 import msgspec

@@ -4,8 +4,6 @@ Ray returns the running actor, with the old code. The program that starts a Ray 
 digests of its class in Ray's key-value store, where later programs find them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from typing import Any

@@ -3,8 +3,6 @@
 Fields are compared by their pickled bytes, because a change inside a list or dict is no assignment.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

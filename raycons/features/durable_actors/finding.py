@@ -1,7 +1,5 @@
 """Finds the Ray actor that runs a durable actor, and starts it if there is none."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

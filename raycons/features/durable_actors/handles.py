@@ -18,8 +18,6 @@ The handle belongs to an ordinary Ray actor (`host`), so `ray.get`, `ray.wait` a
 usual.
 """
 
-from __future__ import annotations
-
 import secrets
 import sys
 import threading

@@ -8,8 +8,6 @@ of calls: Ray starts them in no certain order after an actor has started, and a 
 its predecessor would hold the thread that the predecessor needs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import os

@@ -1,7 +1,5 @@
 """Lists, restarts and deletes durable actors."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import NamedTuple

@@ -18,8 +18,6 @@ Rules of this file
 - The cache keeps uncommitted changes, so that later calls see them.
 """
 
-from __future__ import annotations
-
 import copy
 import secrets
 import threading

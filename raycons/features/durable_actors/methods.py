@@ -10,8 +10,6 @@ Rules of this file
   the precision that a method gives to `decimal` applies to later methods, too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

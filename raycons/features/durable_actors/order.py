@@ -5,8 +5,6 @@ one and waits for it. The wait is short, because the previous call may never com
 cancelled, or have ended before the actor restarted.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import NamedTuple
 

@@ -10,8 +10,6 @@ outcome is too large, cannot be pickled, or was dropped, only `UNKNOWN` remains.
 again, but may not change the actor.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Iterable
 

@@ -11,8 +11,6 @@ without a record of their own. So the clocks of callers must not differ by as mu
 which a silent caller is dropped. It also drops callers if a page would be too large to be stored.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import OrderedDict, deque
 from collections.abc import Iterable

@@ -10,8 +10,6 @@ ends, and Ray restarts the actor, which loads that state. A repeated call then g
 answer, if there is one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import logging

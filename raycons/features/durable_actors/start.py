@@ -1,7 +1,5 @@
 """Starts a durable actor: loads its stored state, or creates the object and stores its fields."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

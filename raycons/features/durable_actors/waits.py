@@ -5,8 +5,6 @@ frame in which `ray.get` or `ray.wait` blocks a thread, or the future that a cor
 ways to wait are not detected. Waits with a timeout end by themselves, and are ignored.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Lets coroutines serve calls."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine

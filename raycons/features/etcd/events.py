@@ -1,7 +1,5 @@
 """Changes on their way to watches. Each is encoded once, however many watches get it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from itertools import groupby

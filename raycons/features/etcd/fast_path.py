@@ -4,8 +4,6 @@ They get neither a task nor a future, and their few fields are read and written 
 half of the time. Every other request, also the same one in another encoding, takes the usual way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -6,8 +6,6 @@ A gateway stores nothing. If it ends, its clients go on at another one, where re
 tokens are the same.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Coroutine
 from functools import partial

@@ -1,7 +1,5 @@
 """gRPC's health service. As etcd's, it needs no user, and reports SERVING also without a leader."""
 
-from __future__ import annotations
-
 from raycons.features.etcd.calls import parse_message
 from raycons.features.etcd.schema import message_class
 from raycons.features.etcd.server.contract import Call, Code, Status

@@ -1,7 +1,5 @@
 """The pages for probes and for Prometheus, with etcd's names."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial

@@ -12,8 +12,6 @@ Rules of this file
 - A revision is sent whole, and `after` never falls: nothing is skipped, and nothing is repeated.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """How a gateway presents the cluster: the URLs of members, and the header of every response."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

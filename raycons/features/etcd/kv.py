@@ -1,7 +1,5 @@
 """The service KV."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from raycons.features.etcd import statuses

@@ -5,8 +5,6 @@ stood for, so that a former holder learns of the end, and does not keep the new 
 holds until the connection grants the id itself, or closes the stream that reported the end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 

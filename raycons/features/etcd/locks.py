@@ -4,8 +4,6 @@ They use the keys of etcd's recipes, so they exclude clients that run those them
 contender puts `name/lease` under its lease, and the key that was created first wins.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from operator import attrgetter

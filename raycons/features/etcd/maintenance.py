@@ -1,7 +1,5 @@
 """The services Cluster and Maintenance."""
 
-from __future__ import annotations
-
 import zlib
 
 from raycons.features.etcd import statuses

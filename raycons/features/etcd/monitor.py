@@ -4,8 +4,6 @@ The client's own idea of the leader is not enough: a leader that hangs, or that 
 keeps its connections and sends no news. So the gateway reads twice a second.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

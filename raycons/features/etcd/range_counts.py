@@ -5,8 +5,6 @@ limit has left out, at the same revision, and that number cannot have changed. S
 page counts.
 """
 
-from __future__ import annotations
-
 from raycons.runtime.state_machines.kv.commands import Range
 
 MAX_RANGES = 1000

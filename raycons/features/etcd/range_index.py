@@ -1,7 +1,5 @@
 """Finds the watched ranges that include a key, without a loop over all of them."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from raycons.runtime.state_machines.kv.keys import after_prefix

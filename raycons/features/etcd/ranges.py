@@ -1,7 +1,5 @@
 """Turns a request for a range into a query, and the result into the response."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from operator import attrgetter
 from typing import Any

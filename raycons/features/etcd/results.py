@@ -1,7 +1,5 @@
 """Turns the results of a transaction into its response."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

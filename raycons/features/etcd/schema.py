@@ -7,8 +7,6 @@ to a release of `protobuf`, and would collide with that of an etcd client in the
 A field is `number:name:type`. `*` repeats it, and `|` makes it one of the message's alternatives.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory

@@ -1,7 +1,5 @@
 """The settings of a gateway."""
 
-from __future__ import annotations
-
 import ipaddress
 from urllib.parse import urlsplit
 

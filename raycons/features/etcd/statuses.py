@@ -1,7 +1,5 @@
 """etcd's errors, with its codes and texts, because clients compare both."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 All functions raise StatusError.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 

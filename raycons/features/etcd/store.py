@@ -1,7 +1,5 @@
 """The store as the services use it: whole results, and etcd's errors."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

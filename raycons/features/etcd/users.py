@@ -4,8 +4,6 @@ A token is the user's name, signed with the cluster's secret and the user's pass
 gateway accepts it, also after a restart, until the password changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The service Watch: one stream, on which a client creates and cancels its watches."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -6,8 +6,6 @@ that the thread can send it by itself; the other methods wait for their asyncio 
 
 # ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable, Iterator  # noqa: F401 - see `forward`
 from functools import partial
 from typing import Any, Literal, Self, overload

@@ -1,7 +1,5 @@
 """Checks a caller's keys and values, and builds operations for the state machine from them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ For example, the deletion of a long range returns the number of deleted keys, wh
 when the members have removed them all.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from math import inf

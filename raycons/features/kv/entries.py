@@ -1,7 +1,5 @@
 """The results of the key-value handles."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NoReturn, overload

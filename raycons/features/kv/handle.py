@@ -10,8 +10,6 @@ Besides the errors listed at a method, all can raise `NotApplied` (`Unavailable`
 
 # ruff: noqa: ASYNC109 - asyncio.timeout would cancel the operation, and lose its outcome
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
 from math import inf

@@ -4,8 +4,6 @@ A member answers with a part of a long range, so that others need not wait for t
 earlier releases answer with more at once, which the client handles in the same way.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.runtime.state_machines.kv.commands import KeyValue, Range, RangeDone, RangePart

@@ -3,8 +3,6 @@
 The caller stores their number afterwards, so a reader looks only for values that are whole.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from raycons.features.kv.handle import AsyncKv

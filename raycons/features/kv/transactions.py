@@ -9,8 +9,6 @@ A transaction is atomic: all its changes have the same revision. `commit` sends 
 before.
 """
 
-from __future__ import annotations
-
 import inspect
 import reprlib
 import warnings

@@ -9,8 +9,6 @@ for the changes after the last revision that it has seen, and the leader answers
 So a watch survives the failure of any member, and with a slow consumer it holds only one answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from types import TracebackType

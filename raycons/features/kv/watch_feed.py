@@ -12,8 +12,6 @@ Rules of this file
   leaves the later revisions for a new question.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 

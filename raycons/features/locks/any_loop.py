@@ -8,8 +8,6 @@ also renewed while the receiver's loop computes, or stands still between two uni
 # ruff: noqa: ASYNC109, D102 - these timeouts leave a defined state; `inherit_docstrings` has
 # docstrings
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import weakref

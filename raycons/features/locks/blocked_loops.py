@@ -4,8 +4,6 @@ While one coroutine waits for a lock in a blocking call, no other on the same ev
 not the one that would release the lock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import warnings

@@ -7,8 +7,6 @@ these objects, but no locks or leases: the parent still holds them.
 
 # ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import os

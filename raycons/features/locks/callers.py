@@ -8,8 +8,6 @@ Callers are kept in a context variable. So a task acts for the one that created 
 claim of its own, and a blocking call acts for its thread when it runs on the background loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import weakref

@@ -1,7 +1,5 @@
 """The programs that hold locks, semaphores, read-write locks and elections, or wait for them."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from raycons.runtime.client.claims.lease_manager import owner_of

@@ -4,8 +4,6 @@ Each function returns None or False otherwise. The caller then has the loop make
 which goes on with what the thread has sent; see `client.claims.direct_claims`.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from raycons.features.locks.handles import AsyncLock

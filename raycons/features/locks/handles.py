@@ -12,8 +12,6 @@ store outside raycons is safe only if it refuses tokens lower than the highest t
 
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

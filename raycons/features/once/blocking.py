@@ -1,7 +1,5 @@
 """Steps that run once, for blocking code and as Ray tasks; see `raycons.features.once.handle`."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial

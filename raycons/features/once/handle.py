@@ -9,8 +9,6 @@ the result is stored, the next one runs the step again, so effects outside rayco
 
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -5,8 +5,6 @@ to the code that the step calls: code in the same thread or coroutine, steps in 
 (`once.remote`), and tasks that get the cluster's handle as an argument.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

@@ -6,8 +6,6 @@ raycons cannot refuse such a call: the step may have called the actor without wa
 answer, and then it ends normally. A deadlock is certain only among steps themselves (`nesting`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -7,8 +7,6 @@ there, and their codec runs here, in the calling thread.
 
 # ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Sequence

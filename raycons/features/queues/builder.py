@@ -1,7 +1,5 @@
 """Checks the arguments of a queue's methods, and builds its operations; without I/O."""
 
-from __future__ import annotations
-
 import copy
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 Each operation is one that earlier releases know, if such a one can express it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Hashable, Sequence
 from typing import Any, NamedTuple, Self
 

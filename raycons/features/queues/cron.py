@@ -3,8 +3,6 @@
 Rules are stored in the plain form, which `cronsim` and the supervisors of earlier releases read.
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

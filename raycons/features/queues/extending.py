@@ -5,8 +5,6 @@ cluster takes its items away one `at_most` after the worker would, so that a lat
 harm. A call that never waits, or that ends soon, costs no request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

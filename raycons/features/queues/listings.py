@@ -6,8 +6,6 @@ even if other programs put or fail items faster than it reads them.
 
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
 from typing import Any, NamedTuple

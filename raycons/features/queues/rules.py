@@ -5,8 +5,6 @@ a rule, whenever they start. Cron expressions behave as in Debian's cron when cl
 time that is skipped ticks right after the gap, and one that occurs twice ticks the first time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, tzinfo
 from itertools import count, islice, takewhile

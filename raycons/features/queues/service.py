@@ -4,8 +4,6 @@ Ray starts a supervisor again that has ended, and the next one goes on after eac
 tick, which the cluster has.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -6,8 +6,6 @@ set. If that raises, as `sys.exit` does, the last loop of the main thread raises
 its item is finished.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Takes items for a thread, which decodes them, and can be interrupted at any moment."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Coroutine
 from functools import partial

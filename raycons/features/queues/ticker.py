@@ -4,8 +4,6 @@ A proposer stores nothing, and any number of them may run: the cluster admits ea
 (`state_machines.kv.queues.schedules`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

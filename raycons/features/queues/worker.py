@@ -11,8 +11,6 @@ Rules of this file
 - Only one idle slot waits at the cluster, and the timeout counts only while no call runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence

@@ -11,8 +11,6 @@ Rules of this file
 - The methods for calls may be interrupted: between their assignments they call nothing.
 """
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict
 from collections.abc import Callable

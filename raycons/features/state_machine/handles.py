@@ -1,7 +1,5 @@
 """The handles of a cluster's object. Their public attributes are the object's methods."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pickle

@@ -4,8 +4,6 @@ A call is a generator without I/O, so that threads and asyncio share it. It yiel
 query, and gets the outcome. The handles use it only when the first request is not enough.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 import warnings

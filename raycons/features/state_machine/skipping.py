@@ -5,8 +5,6 @@ call, and none may ever have finished it. The decision then goes into the log, w
 members look for it, and where it reaches new members and the archive.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

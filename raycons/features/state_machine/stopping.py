@@ -1,7 +1,5 @@
 """Takes a last snapshot before a cluster stops, so that a new Python needs to replay no call."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping

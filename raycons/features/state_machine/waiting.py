@@ -4,8 +4,6 @@ Only an attempt can have an effect, and only the caller makes one. So a caller t
 died takes nothing that comes later.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -5,8 +5,6 @@ library run its hooks and flush its pending statements. Afterwards it tells the 
 were committed.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Sequence

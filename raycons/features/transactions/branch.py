@@ -10,8 +10,6 @@ Rules of this file
   transaction survives a crash: only a standby that takes over, on a new timeline, can lack it.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Carries out the pure coordinator's requests, and turns its outcome into a result or an error."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence

@@ -5,8 +5,6 @@ Each database library has its own exceptions for these. A program may catch thos
 leaves the `with` block is an instance of both classes.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from raycons import errors

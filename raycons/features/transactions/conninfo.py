@@ -8,8 +8,6 @@ Rules of this file
   has given.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os

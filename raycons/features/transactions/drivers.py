@@ -3,8 +3,6 @@
 Both drivers have the same methods for two-phase transactions, the same states and the same errors.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """Waits for several databases at the same time, at less cost than `asyncio.gather`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Iterable
 from typing import Any

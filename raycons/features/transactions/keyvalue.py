@@ -5,8 +5,6 @@ and only if that entry commits the transaction. The entry also requires that the
 transaction has read are unchanged. Other clusters take part like databases (`other_clusters`).
 """
 
-from __future__ import annotations
-
 from raycons.features.kv.blocking import Kv
 from raycons.features.kv.entries import Entry, Key
 from raycons.features.kv.handle import AsyncKv

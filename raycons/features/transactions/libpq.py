@@ -4,8 +4,6 @@ Commands bypass psycopg's cursors and go to libpq directly. So all databases of 
 prepare at the same time, even in blocking code, without a thread for each.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Lists open transactions, and finishes them on request."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping

@@ -8,8 +8,6 @@ this key, so they happen once. Nothing is locked meanwhile: the writes replace w
 written.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any

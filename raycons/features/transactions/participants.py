@@ -15,8 +15,6 @@ The methods run on one event loop: that of the caller, or for blocking code one 
 participants share.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence

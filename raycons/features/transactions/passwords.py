@@ -6,8 +6,6 @@ with raycons.transaction("prod", orders=orders, stock=stock_db) as t:
     ...
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

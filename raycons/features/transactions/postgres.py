@@ -4,8 +4,6 @@ A standby's answers are never trusted: it lists no prepared transactions, and ma
 commits.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from functools import cached_property

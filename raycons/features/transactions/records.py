@@ -17,8 +17,6 @@ raycons/transactions/marks             the store's revisions at past times, whic
 raycons/transactions/forgotten         the last transaction whose decision was deleted
 """
 
-from __future__ import annotations
-
 import functools
 import time
 from collections.abc import Collection, Iterable, Mapping, Sequence

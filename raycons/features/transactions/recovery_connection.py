@@ -7,8 +7,6 @@ Rules of this file
 - The server is asked not to convert text, because a database's encoding may be unknown (SQL_ASCII).
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterable, Mapping

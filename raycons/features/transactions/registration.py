@@ -4,8 +4,6 @@ The announcement is a key under a lease, which ends soon after the process. It o
 unnecessary aborts: the outcome of a transaction depends only on the decision in the cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -9,8 +9,6 @@ Rules of this file
   the newest connection, not those of the latest transaction.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 import warnings

@@ -5,8 +5,6 @@ the cluster's supervisor starts it again after the whole of Ray has ended
 (`raycons.features.autostart`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

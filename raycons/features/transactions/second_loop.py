@@ -4,8 +4,6 @@ Their methods may block, or make blocking calls to raycons. They all run on one 
 a participant can keep a connection from one transaction to the next.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 

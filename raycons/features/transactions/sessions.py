@@ -1,7 +1,5 @@
 """The user's connections: checks them, and finds out which databases they lead to."""
 
-from __future__ import annotations
-
 import math
 import os
 import threading

@@ -9,8 +9,6 @@ At the end of the block all databases prepare at the same time, one entry of the
 and all commit at the same time. An exception in the block rolls everything back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

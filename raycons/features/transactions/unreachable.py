@@ -4,8 +4,6 @@ A program's own connections outlive a change of the password. Without these note
 notice that nobody can finish its transactions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -5,8 +5,6 @@ The interpreter would wait for those of a `ThreadPoolExecutor`, so a call that h
 Ctrl-C and a second SIGTERM.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import threading

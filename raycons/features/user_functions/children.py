@@ -4,8 +4,6 @@
 parent has ended, by a variable in the environment that they have inherited.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import secrets

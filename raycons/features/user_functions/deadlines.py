@@ -4,8 +4,6 @@ Python cannot interrupt a plain function. A batch ends its worker's process for 
 (`maps.running.watchdog`), and a queue leaves it behind in its thread (`caller`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

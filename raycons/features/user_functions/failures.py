@@ -1,7 +1,5 @@
 """What an error of the user's function means, also if a `TaskGroup` has wrapped it."""
 
-from __future__ import annotations
-
 from raycons.errors import GiveUp, RetryAfter
 
 

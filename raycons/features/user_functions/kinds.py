@@ -1,7 +1,5 @@
 """The kinds of callables: what is called, what is refused, and the instance of a class."""
 
-from __future__ import annotations
-
 import inspect
 import reprlib
 import sys

@@ -1,7 +1,5 @@
 """Calls with a list of inputs (`batch_size`): their results, and the next lists after an error."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

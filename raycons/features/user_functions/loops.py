@@ -1,7 +1,5 @@
 """Runs the coroutines of a function on one event loop, so that they can share connections."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import weakref

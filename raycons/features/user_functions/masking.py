@@ -1,7 +1,5 @@
 """Masks the values of `env=` in errors, before they leave the worker."""
 
-from __future__ import annotations
-
 import html
 import json
 import os

@@ -4,8 +4,6 @@ Only the returned value shows these for a lambda or a decorator. The result of a
 list of what it yields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from contextlib import closing
 from types import AsyncGeneratorType, CoroutineType, GeneratorType

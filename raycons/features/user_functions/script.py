@@ -5,8 +5,6 @@ functions, and another `__main__`. So the copies get their names there, which a 
 inherits. A spawned child would import the script; it loads the same copies instead.
 """
 
-from __future__ import annotations
-
 import gc
 import multiprocessing
 import pickle

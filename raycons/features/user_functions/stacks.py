@@ -1,7 +1,5 @@
 """Where an overdue call hangs."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 It recognizes the errors of HTTP, cloud and gRPC clients by their names, and imports none of them.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 from collections.abc import Iterator

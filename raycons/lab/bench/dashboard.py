@@ -4,8 +4,6 @@ The dashboard runs as its command does, in a process of its own. A page is a req
 browsers are left out, because they usually run on other hosts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -8,8 +8,6 @@ CASPaxos.
           --first commit--> a client gets an answer
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The options of benchmarks, in a module that the command line can import without Ray."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 STORAGES = ("disk", "memory")

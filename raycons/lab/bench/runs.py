@@ -1,7 +1,5 @@
 """The benchmarks: each loads a cluster, and returns a report that includes its circumstances."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Awaitable, Callable
 from typing import Literal

@@ -1,7 +1,5 @@
 """Runs functions on any Ray node, mainly to send signals to the members there."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

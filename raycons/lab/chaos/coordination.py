@@ -6,8 +6,6 @@ confirmation may have happened at any time since the lock was acquired, because 
 been lost.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -3,8 +3,6 @@
 They need a cluster with `fault_injection=True` and its data on disk.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

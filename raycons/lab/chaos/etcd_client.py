@@ -4,8 +4,6 @@ A request had no effect if it was never sent, or if the gateway says that there 
 it has too many requests. After any other error its outcome is unknown. No write is repeated.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator, Iterable, Sequence

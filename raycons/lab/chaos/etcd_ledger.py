@@ -4,8 +4,6 @@ Clients of etcd have no session, so a write with an unknown outcome may take eff
 ones. Its writer therefore goes on as a new client of the ledger, whose order begins anew.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence

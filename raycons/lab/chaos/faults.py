@@ -1,7 +1,5 @@
 """Faults of the members of a real cluster: killed, paused or disconnected."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import platform

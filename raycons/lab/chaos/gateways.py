@@ -1,7 +1,5 @@
 """The etcd gateways of a cluster under test, and a fault that kills one."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

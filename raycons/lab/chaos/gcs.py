@@ -1,7 +1,5 @@
 """An outage of Ray's control plane, which must not affect members and connected clients."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

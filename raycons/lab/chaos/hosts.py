@@ -7,8 +7,6 @@ This also drops Ray's own packets. After a long interruption, Ray needs some tim
 actors on the host again, so interruptions should last only seconds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

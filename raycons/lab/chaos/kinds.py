@@ -1,7 +1,5 @@
 """The kinds of faults by name, with their requirements and constructors."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 

@@ -20,8 +20,6 @@ finds:
 A write with an unknown outcome may exist or not, but at most once.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections import Counter

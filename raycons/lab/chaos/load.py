@@ -1,7 +1,5 @@
 """The clients of a run: writers with a ledger, recorded clients, holders of locks, workloads."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """Operations of an administrator under load: leadership transfers and membership changes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import Counter

@@ -8,8 +8,6 @@ A cut drops all packets between a host and the others, like a broken cable: conn
 but nothing arrives.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

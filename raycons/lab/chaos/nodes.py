@@ -5,8 +5,6 @@ program that injects the faults, so it is never killed. Only its control plane, 
 (`raycons.lab.chaos.gcs`), because it stores its state on disk.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Faults that stop all members at once, after which the cluster must recover."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 

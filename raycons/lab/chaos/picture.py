@@ -3,8 +3,6 @@
 Bands behind both show the faults, with their names above.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from html import escape

@@ -1,7 +1,5 @@
 """Claims about a run, and the check that all replicas have the same state."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

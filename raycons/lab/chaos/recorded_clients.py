@@ -9,8 +9,6 @@ The load itself is not recorded: histories do not support transactions, which th
 recording costs about 6 us for each operation, a fifth of a core at 33,000 a second.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -14,8 +14,6 @@ Acceptors need not be equal, because a quorum is enough for each change. But eac
 one value, and for each key that was read and is not deleted, a quorum has the newest value.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Iterable, Mapping

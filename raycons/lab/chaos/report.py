@@ -1,7 +1,5 @@
 """The report of a run: the proofs, and the effects of the faults."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from statistics import median
 

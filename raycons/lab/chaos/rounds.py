@@ -3,8 +3,6 @@
 Every injected fault is lifted, even after a cancellation, and every wait has a timeout.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """Ray's own fault injection, for the actor calls of members and clients."""
 
-from __future__ import annotations
-
 import json
 
 ACTOR_CALL_RPC = "CoreWorkerService.grpc_client.PushTask"  # the RPC of an actor call

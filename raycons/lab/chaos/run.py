@@ -1,7 +1,5 @@
 """A whole run: rounds of faults under load, and then the proofs."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

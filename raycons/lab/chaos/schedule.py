@@ -4,8 +4,6 @@ A round injects one or two faults, heals them after a while, and then pauses. Ki
 cards from a deck, so each one occurs before any is repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from random import Random
 

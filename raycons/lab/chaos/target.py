@@ -1,7 +1,5 @@
 """The cluster under test; after a full stop it has a new handle."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Any

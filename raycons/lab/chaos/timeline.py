@@ -10,8 +10,6 @@ Writes sent before `injected` do not count, because the old leader may have answ
 (`raycons.lab.bench.availability.failover` measures the same with its own writer.)
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from itertools import pairwise

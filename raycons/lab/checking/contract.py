@@ -1,7 +1,5 @@
 """The interface between `check` and a search, which knows how to break one kind of protocol."""
 
-from __future__ import annotations
-
 import os
 import pkgutil
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Runs a search over many seeds, and confirms each violation by replaying it."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from bdb import BdbQuit

@@ -5,8 +5,6 @@ and Spiegelman, "Flexible Paxos"). Candidates in Raft share terms, so its electi
 intersect each other. A rule may depend on `self.member`, and need not accept a quorum's supersets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 from random import Random

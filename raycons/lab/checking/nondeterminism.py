@@ -1,7 +1,5 @@
 """Guesses from a class's code why its runs do not replay."""
 
-from __future__ import annotations
-
 import dis
 import inspect
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Runs the seeds of a search in Ray tasks."""
 
-from __future__ import annotations
-
 import pickle
 import traceback
 from collections import deque

@@ -1,7 +1,5 @@
 """The steps of an experiment as data, and as the Python code that takes them."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Mapping, Sequence

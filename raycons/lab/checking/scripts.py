@@ -5,8 +5,6 @@ So scripts wait for these events. That also keeps a step meaningful when the shr
 earlier ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Searches for an experiment in which a variant is unsafe, and shrinks it to a short program."""
 
-from __future__ import annotations
-
 import contextlib
 import warnings
 from collections import Counter

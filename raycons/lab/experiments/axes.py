@@ -1,7 +1,5 @@
 """The vertical axes of an experiment's picture, on which one spike does not flatten the rest."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Sequence
 

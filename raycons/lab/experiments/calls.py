@@ -1,7 +1,5 @@
 """The record of the clients' operations."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

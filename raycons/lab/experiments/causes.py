@@ -4,8 +4,6 @@ Most faults interrupt the clients at once. But a leader with a hung disk or a lo
 serving until it steps down, so other steps can lie between the cause and its effect.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ The winner's clock times the election, and the clients' clock the whole failover
 the remainder between the first and the last phase depends on the offset between the two.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence

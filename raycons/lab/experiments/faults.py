@@ -1,7 +1,5 @@
 """The steps of an experiment: it checks each one, passes it to the back end, and records it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from typing import Literal, TypeGuard, cast
 

@@ -1,7 +1,5 @@
 """Draws each member's log as a row of entries that are colored by term, as in the Raft paper."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from raycons.charts.events import term_noun

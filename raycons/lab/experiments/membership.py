@@ -1,7 +1,5 @@
 """Adds and removes members as an administrator does: through requests to the cluster."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 

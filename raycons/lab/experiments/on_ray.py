@@ -1,7 +1,5 @@
 """The back end for raycons' own protocols on Ray, with the members and clients of production."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from functools import partial

@@ -6,8 +6,6 @@ Each location has its own usual latency, so that distance is not mistaken for an
 slow period: a wait must also be long compared with the operations around it.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left, bisect_right
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Draws an experiment as SVG: faults, roles, throughput and latency on one linear time axis."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise

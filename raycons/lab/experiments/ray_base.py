@@ -4,8 +4,6 @@ The cluster has no supervisor, because that would repair the faults. The clients
 process's background loop, so one clock times all operations and all steps.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

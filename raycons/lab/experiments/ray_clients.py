@@ -1,7 +1,5 @@
 """The clock and the connections of an experiment's clients on Ray. They run on one event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The driver's view of one member on Ray: its process, and everything that it has reported."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Detects the death of a Ray node. Ray can take a minute to report a host that has gone silent."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ The invariants of a campaign also check how raycons implements them, such as its
 timers. They would reject a safe variant, so experiments have only these.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

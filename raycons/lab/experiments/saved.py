@@ -4,8 +4,6 @@ The file is one gzipped MessagePack map with the fields of `Record`. A later rel
 with defaults. Any other change needs a new `VERSION`, and must still read the earlier ones.
 """
 
-from __future__ import annotations
-
 import gzip
 import secrets
 import zlib

@@ -1,7 +1,5 @@
 """The back end for raycons' own protocols in virtual time, with the code of production."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterable
 from functools import cached_property, partial

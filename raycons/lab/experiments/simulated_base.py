@@ -4,8 +4,6 @@ Computing takes no virtual time. So a simulation predicts what round trips and t
 not the throughput at which a processor saturates.
 """
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from collections import Counter

@@ -1,7 +1,5 @@
 """Checks the arguments of an experiment."""
 
-from __future__ import annotations
-
 import re
 import warnings
 from collections.abc import Callable, Iterable, Mapping

@@ -1,7 +1,5 @@
 """The record of an experiment's steps."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

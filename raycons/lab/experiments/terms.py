@@ -1,7 +1,5 @@
 """Terms and ballots as values in a table, which sort in the order of the protocol."""
 
-from __future__ import annotations
-
 import re
 
 

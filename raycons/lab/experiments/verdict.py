@@ -1,7 +1,5 @@
 """Decides whether an experiment has shown something that consensus must prevent."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

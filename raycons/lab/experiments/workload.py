@@ -9,8 +9,6 @@ That needs one write per key at a time. With a rate, shared keys or conflicts, c
 values instead, and only their reads can reveal a lost write.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext

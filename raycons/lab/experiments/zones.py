@@ -6,8 +6,6 @@ zone from their first return to their last call. The history is linearizable unl
 its put, or two values must each come before the other.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections import defaultdict

@@ -1,7 +1,6 @@
 """The parameters of a grid. `Combination` declares each of them; a grid lists their values."""
 
 # ruff: noqa: RUF009  `_axis` returns a field
-from __future__ import annotations
 
 import json
 import math

@@ -1,7 +1,5 @@
 """Turns one combination of a grid into a case of the suite."""
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 import json

@@ -5,8 +5,6 @@ a class is imported, the modules of its folder replace their namesakes. Afterwar
 names, such as `settings_`, and the namesakes return.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib.util
 import pkgutil

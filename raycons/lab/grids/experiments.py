@@ -4,8 +4,6 @@ Each load and each fault has a new experiment, whose history is then checked. Th
 on the number of the round, so in a simulation the same code always gives the same results.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager

@@ -4,8 +4,6 @@ TOML has neither None nor classes: write "none", and name a class as "FILE.py:Cl
 "module:Class". Both are relative to the grid's folder.
 """
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple

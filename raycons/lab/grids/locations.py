@@ -1,7 +1,5 @@
 """The argument `locations` of a grid: the members next to which the clients are."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 

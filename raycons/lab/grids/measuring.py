@@ -1,7 +1,5 @@
 """Measures a load or a failover in an experiment, by the same definitions as the suite on Ray."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -6,8 +6,6 @@ swaps its round trips with the member of that region. Clients stay in their plac
 Without a leader, clients that have no location use the first member, and a fault hits that one.
 """
 
-from __future__ import annotations
-
 import zlib
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """Turns a grid into a plan of the suite's cases, and finds impossible combinations."""
 
-from __future__ import annotations
-
 import difflib
 import itertools
 import warnings

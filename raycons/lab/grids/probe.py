@@ -3,8 +3,6 @@
 It has its own keys. On Ray, its operations begin and end on the thread of the clients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The results of a sweep or a suite, as tables and as a report."""
 
-from __future__ import annotations
-
 import os
 import warnings
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Runs a grid from a program or a notebook."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -3,8 +3,6 @@
 Each combination of values is a subclass with the same name, so the back ends need not know of them.
 """
 
-from __future__ import annotations
-
 import inspect
 import itertools
 import math

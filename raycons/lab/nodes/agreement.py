@@ -1,7 +1,5 @@
 """Checks that no two calls of `Node.decide` give one slot different values."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -11,8 +11,6 @@ that the process already has. It imports nothing, and calls no constructor of a 
 {(1, 'm2'): [{3}, Request(id=7, op='get', key='x', value=None)]}
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Callable, Iterator, Sequence

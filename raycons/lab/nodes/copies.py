@@ -9,8 +9,6 @@ node refers to it. Each pass over the groups is paid off before the next one sta
 are then compared after every handler, and large ones add only a constant to a handler's cost.
 """
 
-from __future__ import annotations
-
 import sys
 import weakref
 from collections import Counter

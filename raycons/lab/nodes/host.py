@@ -5,8 +5,6 @@ changes of a call and of all earlier ones before it acts on the call's messages,
 decisions. After a crash or a NodeError, it creates a new host from the synced changes.
 """
 
-from __future__ import annotations
-
 import copy
 import inspect
 import math

@@ -4,8 +4,6 @@ That code includes the user's helper classes and functions, but no libraries. A 
 found at run time stays hidden, so a call that is observed always counts, too.
 """
 
-from __future__ import annotations
-
 import dis
 import inspect
 import os

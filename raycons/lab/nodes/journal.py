@@ -8,8 +8,6 @@ Functions such as those of `heapq` change a container without calling its method
 each container repeats its recorded operations on a shallow copy, `saved`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 from weakref import WeakValueDictionary

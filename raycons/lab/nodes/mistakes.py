@@ -1,7 +1,5 @@
 """Errors in a user's protocol, each with the line of the user's code that caused it."""
 
-from __future__ import annotations
-
 import difflib
 import inspect
 import linecache

@@ -1,7 +1,5 @@
 """A client's operation on the key-value store that a protocol implements."""
 
-from __future__ import annotations
-
 from collections.abc import MutableMapping
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ All members of a simulation live in one process, so such an object connects them
 and survives their crashes. On Ray, each process has its own.
 """
 
-from __future__ import annotations
-
 import io
 import itertools
 import pickle

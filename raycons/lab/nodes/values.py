@@ -7,8 +7,6 @@ A copy shares the parts that cannot change, so a simulation never has to seriali
 [True, False]
 """
 
-from __future__ import annotations
-
 import dataclasses
 import reprlib
 from collections import Counter, OrderedDict, defaultdict, deque

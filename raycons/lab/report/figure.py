@@ -1,7 +1,5 @@
 """A single plot for a notebook or a file."""
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Reads the records of a benchmark suite, even if some of them are damaged."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import NamedTuple

@@ -5,8 +5,6 @@ And among many metrics, some exceed the noise by chance. So only a large change 
 counts as a regression. A new violation of safety always does.
 """
 
-from __future__ import annotations
-
 import math
 import warnings
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Writes the two files of a report."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from pathlib import Path

@@ -6,8 +6,6 @@ synod.deliver("prepare", "promise", "accept", "accepted")
 synod.chart()
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from random import Random
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ The limits are constants of the shipped modules, so a run replaces them in its w
 restores them when it ends. Meanwhile it counts how often they take effect.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager

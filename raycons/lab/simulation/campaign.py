@@ -3,8 +3,6 @@
 The result also counts faults, elections and other events: a campaign without them proves nothing.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import time
 from collections import Counter

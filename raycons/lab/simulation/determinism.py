@@ -5,8 +5,6 @@ that depends on either cannot be replayed. So each seed runs in two processes wi
 seeds, and both must have the same trace.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

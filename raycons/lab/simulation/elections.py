@@ -10,8 +10,6 @@ The paper states only the broadcast time, about 15 ms until the last replica has
 ms. The survivors notice the crash only by their timeouts, as if the leader's host had lost power.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Records how a simulated member's log changes. It reads no entries, which would affect the run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -10,8 +10,6 @@ second. `merge` gives the same result in any order and any number of times, so b
     last writer wins    one of two notices is lost without an error, and a wrong clock decides which
 """
 
-from __future__ import annotations
-
 from raycons.lab.simulation.world import World
 
 SEATS = 10

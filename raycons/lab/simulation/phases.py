@@ -5,8 +5,6 @@ Then everything is healed, and every client must complete another, and every mem
 while the clients keep writing. Each of the two recoveries has a limit in virtual time.
 """
 
-from __future__ import annotations
-
 import gc
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The simulated protocols: how to draw and run a seed of each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import NamedTuple, Protocol, runtime_checkable

@@ -4,8 +4,6 @@ A campaign proves nothing about an event that it never reached; `--require-cover
 error. Events that happen in every seed are not listed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from raycons.lab.simulation.nemesis.buggify import MULTIPAXOS_POINTS, POINTS

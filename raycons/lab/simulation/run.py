@@ -3,8 +3,6 @@
 Besides the checks that all protocols share (`phases`), all members must end with equal states.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from functools import partial

@@ -5,8 +5,6 @@ magnitude ("swarm testing": Groce and others, ISSTA 2012). If every run had all 
 average rates, some states would never be reached.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 import msgspec

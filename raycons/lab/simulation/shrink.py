@@ -4,8 +4,6 @@ It leaves out kinds of faults and bends, one after the other, if the same invari
 violated: a simple form of delta debugging (Zeller and Hildebrandt, IEEE TSE 2002).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -4,8 +4,6 @@ A tracer wraps methods of the processes and of the network in one simulated worl
 changing what they do. Campaigns have no tracer, and so no cost from it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from typing import Any

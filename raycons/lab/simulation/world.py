@@ -8,8 +8,6 @@ Rules of this file
   seeds must take the same steps. Equal values of `trace` show that.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Replays a seed of the simulator, and records its end."""
 
-from __future__ import annotations
-
 from raycons.charts.events import Event, Kind
 from raycons.lab.simulation.protocols import GroupRun, simulator_for
 from raycons.lab.simulation.scenario import Scenario

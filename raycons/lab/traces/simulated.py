@@ -1,7 +1,5 @@
 """Runs a timed script of an experiment's steps on a simulated cluster."""
 
-from __future__ import annotations
-
 import math
 import warnings
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Applies `Links` to the events of real connections, on the running event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict, deque
 from collections.abc import Callable

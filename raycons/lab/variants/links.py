@@ -1,7 +1,5 @@
 """The state of the links between members, and the tables of round trips that it starts from."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import re

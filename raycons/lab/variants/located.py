@@ -1,7 +1,5 @@
 """Puts a client on Ray next to a member."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Any

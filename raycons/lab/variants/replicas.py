@@ -1,7 +1,5 @@
 """The shipped replicas of Raft and MultiPaxos, with the decisions of a user's `Rules`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from random import Random

@@ -1,7 +1,5 @@
 """The rules of Raft and MultiPaxos that an experiment can change."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Sequence, Set
 from random import Random

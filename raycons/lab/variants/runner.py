@@ -4,8 +4,6 @@ The receiver delays messages. So those in flight still arrive if their sender is
 as they would on a long cable.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 from collections import Counter

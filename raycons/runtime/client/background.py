@@ -5,8 +5,6 @@ While the interpreter exits (after `atexit`, when it destroys modules and the la
 thread no longer runs. A call then raises Closed instead of waiting forever.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import concurrent.futures

@@ -6,8 +6,6 @@ operation, claim or release by itself (`direct`). A forked child opens its own c
 Inside a coroutine these calls would block the coroutine's loop: use `raycons.aio` there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

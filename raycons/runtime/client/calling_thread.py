@@ -10,8 +10,6 @@ Each use wakes two threads. So frequent methods, such as `kv.put` and `item.done
 they go to the loop, and decode afterwards.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial

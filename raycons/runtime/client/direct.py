@@ -12,8 +12,6 @@ Rules of this file
   end.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

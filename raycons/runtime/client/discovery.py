@@ -1,7 +1,5 @@
 """Searches for the members' addresses outside the group, when the core asks for it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping

@@ -3,8 +3,6 @@
 It sends at the end of each turn of the loop, and earlier if a frame is full.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -13,8 +13,6 @@ As for any function, tools resolve its annotations in the module of the class, w
 import the names in them. Overloaded methods cannot be typed this way, and are written by hand.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Callable, Coroutine

@@ -9,8 +9,6 @@ when a function starts, after a call has returned, and when a loop repeats. So n
   function handles no signals before (`starts_uninterrupted`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine

@@ -3,8 +3,6 @@
 In any other process there is no handler, and a call pays for one comparison.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol

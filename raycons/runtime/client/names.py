@@ -4,8 +4,6 @@ Text stands for its UTF-8 bytes. The name of a file may have other bytes. `os.fs
 as lone surrogates, which stand for the same bytes here.
 """
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import quote, unquote
 

@@ -5,8 +5,6 @@ handle, its key-value store, locks, queues and tickets are made anew in the othe
 (`api.passing`). A lock arrives there without being held.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 

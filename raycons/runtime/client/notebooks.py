@@ -1,7 +1,5 @@
 """How a handle for asyncio shows itself in a notebook."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import importlib

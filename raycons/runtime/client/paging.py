@@ -1,7 +1,5 @@
 """Checks the arguments of the listings for monitoring."""
 
-from __future__ import annotations
-
 from raycons.errors import BadArgument
 from raycons.runtime.state_machines.kv.stats.messages import MAX_ROWS
 from raycons.util.error_groups import ErrorGroup, is_group_id

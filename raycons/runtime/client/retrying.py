@@ -1,7 +1,5 @@
 """Calls that wait for the cluster as long as it takes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

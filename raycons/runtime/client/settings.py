@@ -1,7 +1,5 @@
 """The settings of a client; units are in the names. The defaults suit one data centre."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.config import KIB, MIB

@@ -7,8 +7,6 @@ takes at most `LONG_POLL_S`. So a watch that is polled with a short timeout find
 question again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from asyncio import Future, Task
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """The client for asyncio: its operations, each with a future, and its leases."""
 
-from __future__ import annotations
-
 import asyncio
 from _thread import get_ident
 from asyncio import Future

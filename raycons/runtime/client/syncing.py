@@ -5,8 +5,6 @@ a member until the archiver has reported that index. Both members belong to the 
 never connects to a cluster that was continued from the archive after the client was made.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Timers of a client, which may share its interpreter with code that keeps it for seconds."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

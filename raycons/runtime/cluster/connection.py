@@ -1,7 +1,5 @@
 """Creates clients for a cluster, over the transport that reaches it."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Hashable, Mapping, Sequence

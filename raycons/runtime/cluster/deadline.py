@@ -1,7 +1,5 @@
 """Deadlines for calls that ask Ray, which may take a minute to answer while its head is down."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

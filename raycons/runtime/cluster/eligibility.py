@@ -6,8 +6,6 @@
   head may: Ray ends with it anyway.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Literal, NamedTuple

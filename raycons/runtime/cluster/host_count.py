@@ -7,8 +7,6 @@ By default, Ray's head keeps its state in memory. After a restart it does not kn
 and Ray ends on all of them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

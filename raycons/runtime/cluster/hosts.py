@@ -4,8 +4,6 @@ Ray's node ids change with every start of Ray, so a host has an id of its own, i
 root. A short task on each living node reads it, and the stores beside it, without opening them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """What `raycons status --verify` has found, and what the operator should do about it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 

@@ -11,8 +11,6 @@ a few round trips ahead under writes. It is found by trying.
 The copies of a user's object are compared at a checkpoint, which does need an entry.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

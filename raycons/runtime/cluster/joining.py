@@ -3,8 +3,6 @@
 It imports less than `lifecycle`, because a restarted durable actor waits for its imports.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping

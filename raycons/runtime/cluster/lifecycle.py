@@ -4,8 +4,6 @@ start     ask the supervisor, which creates, resumes, or finds the cluster
 stop      end the supervisor, the features' actors, then the members; perhaps delete their stores
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

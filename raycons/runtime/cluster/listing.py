@@ -1,7 +1,5 @@
 """Lists clusters: the running ones, and those whose data is on a disk."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import platform

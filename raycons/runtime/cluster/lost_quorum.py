@@ -4,8 +4,6 @@ A store is known to be lost if its member is vacant or retired, or if its host i
 Any other member may still return with its data, however long it has been unreachable.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex

@@ -13,8 +13,6 @@ Rules of this file:
 - An unreadable marker still shows that there is a cluster.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Creates, calls and ends a cluster's member actors. It makes no decisions."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

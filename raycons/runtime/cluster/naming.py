@@ -1,7 +1,5 @@
 """Cluster names, and the actors that Ray has under them."""
 
-from __future__ import annotations
-
 import re
 
 from raycons.errors import BadArgument

@@ -1,7 +1,5 @@
 """Limits how often a process searches through Ray for members that are down."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable, Hashable
 from time import monotonic

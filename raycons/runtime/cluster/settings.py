@@ -1,7 +1,5 @@
 """The settings of a cluster, and the list of those that its data depends on."""
 
-from __future__ import annotations
-
 import math
 import warnings
 from collections.abc import Collection, Mapping, Sequence

@@ -7,8 +7,6 @@ The steps of a start run in several threads, and some of them block. So they onl
 and a thread of the notice prints it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import threading

@@ -13,8 +13,6 @@ A member whose raylet is gone is an orphan: no Ray can reach it again. It ends b
 without that feature.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

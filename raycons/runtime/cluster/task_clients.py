@@ -1,7 +1,5 @@
 """The clients of raycons's own Ray tasks, which a worker keeps from one task to the next."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

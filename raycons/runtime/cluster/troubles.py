@@ -4,8 +4,6 @@ The evidence is a few seconds old, and does not depend on who leads. So neither 
 brief lag changes the result.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from statistics import median_high

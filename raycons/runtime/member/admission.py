@@ -2,8 +2,6 @@
 stores.
 """
 
-from __future__ import annotations
-
 from raycons.consensus.configuration import Configuration
 from raycons.runtime.member.storage.peers import PeerTable
 from raycons.runtime.transport.contract import Greeting

@@ -8,8 +8,6 @@ later, possibly after the leader has answered reads. This case cannot be detecte
 documented.
 """
 
-from __future__ import annotations
-
 import time
 
 from raycons.runtime.system.own import BOOT_CLOCK

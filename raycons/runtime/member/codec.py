@@ -4,8 +4,6 @@ Bodies are msgpack arrays, decoded directly into the message's type, which refus
 Nothing from the network is ever unpickled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from typing import Any

@@ -1,7 +1,5 @@
 """The interface of an engine, for any protocol, to the shell or simulator that runs it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any, Protocol
 

@@ -15,8 +15,6 @@ the decision is stored. The client marks such transactions in its request (`Subm
 members accept their small values. The mark does not enter the log.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

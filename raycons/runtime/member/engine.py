@@ -24,8 +24,6 @@ The applied state is written later (see `applier` and `state`). The log keeps al
 not in the durable state, so a restart replays only the latest ones.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from functools import partial

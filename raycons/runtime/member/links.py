@@ -7,8 +7,6 @@ needs the peer, which ends with that leadership or that message. `admission` ref
 of the peer, so the link never opens again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from raycons.consensus.configuration import Configuration

@@ -1,7 +1,5 @@
 """Measures how much CPU a member's event loop wants."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raycons.runtime.system.own import runnable_s

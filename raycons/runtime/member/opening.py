@@ -3,8 +3,6 @@
 The rarer engines are imported on demand, because imports take most of a member's start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

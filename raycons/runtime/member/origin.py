@@ -3,8 +3,6 @@
 It is needed only if the files with the cluster's settings, one beside each store, are all lost.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -3,8 +3,6 @@
 The shell implements it in production, and the simulator in tests.
 """
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 from raycons.runtime.transport.contract import ClientId, PeerId

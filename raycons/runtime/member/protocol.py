@@ -13,8 +13,6 @@
 The client chooses `request`, which is unique in its connection and returned in the answer.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Literal
 

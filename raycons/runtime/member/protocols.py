@@ -1,7 +1,5 @@
 """The protocols with a log, and the parts of a member that depend on them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 It has the interface of the other engines, so the same shell and the same simulator run it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

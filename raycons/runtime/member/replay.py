@@ -4,8 +4,6 @@ Entries need the history and the sessions of the snapshot before them. Only the 
 and skips revisions and indexes, as a backup does (`state_machines.restored`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from raycons.config import MIB, MemberSettings

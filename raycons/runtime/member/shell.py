@@ -10,8 +10,6 @@ Everything runs on one event loop, one callback at a time. `end_of_turn` runs on
 of a turn of the loop, so that messages that arrive together are stored, sent and answered together.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

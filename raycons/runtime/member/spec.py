@@ -1,7 +1,5 @@
 """The arguments and results of a member's actor."""
 
-from __future__ import annotations
-
 import enum
 from typing import Any
 

@@ -7,8 +7,6 @@
 0.9.0 wrote neither that dict nor a manifest, and ignores both.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import io

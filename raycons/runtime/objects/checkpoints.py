@@ -1,7 +1,5 @@
 """What a member does at a checkpoint: it takes a snapshot, compares it, and stores it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raycons.runtime.objects.comparison import Comparison, describe

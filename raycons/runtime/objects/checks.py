@@ -1,7 +1,5 @@
 """Refuses a class that cannot be replicated, and says why."""
 
-from __future__ import annotations
-
 import dis
 import inspect
 import io

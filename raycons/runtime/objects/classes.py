@@ -8,8 +8,6 @@ in its `ClassTable`. So a new version of the code can load an old object, a call
 its own classes, and members that share a process share no class.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import pickle

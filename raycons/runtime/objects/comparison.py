@@ -6,8 +6,6 @@ into the log, too. So all members and callers learn of it, and a transfer of the
 not hide it. Nothing is deleted or stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from raycons.runtime.state_machines.kv.objects import Digests, Divergence

@@ -1,7 +1,5 @@
 """`raycons.when`, and what else a member finds in a class besides its plain methods."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from functools import cached_property, partial

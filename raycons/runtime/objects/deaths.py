@@ -9,8 +9,6 @@ It is mapped into memory, so a call pays no system call for it.
     9216   the suspects
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import mmap

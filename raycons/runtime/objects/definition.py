@@ -5,8 +5,6 @@ other things that have a name: the functions in that object, the types in annota
 strings, and the present form of whatever the members' object refers to.
 """
 
-from __future__ import annotations
-
 import contextlib
 import decimal
 import inspect

@@ -8,8 +8,6 @@ Objects of installed packages, except numpy's, may contain addresses and caches.
 counts, and the digest is then *partial*.
 """
 
-from __future__ import annotations
-
 import copyreg
 import marshal
 import sys

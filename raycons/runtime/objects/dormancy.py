@@ -4,8 +4,6 @@ Old and new code must never apply the same call. So the object can move only fro
 call after it, which `stop` leaves behind.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from raycons.errors import PythonMismatch

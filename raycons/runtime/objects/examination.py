@@ -1,7 +1,5 @@
 """Tells a program which code this member has, and which packages it lacks."""
 
-from __future__ import annotations
-
 import sys
 from importlib import invalidate_caches
 from importlib.util import find_spec

@@ -1,7 +1,5 @@
 """Lets a test run the methods and timers of a replicated class on a plain instance."""
 
-from __future__ import annotations
-
 from typing import Any, Self
 
 import cloudpickle  # type: ignore[import-untyped]

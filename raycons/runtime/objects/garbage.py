@@ -6,8 +6,6 @@ Python does not count bytes, and a few cycles can hold many of them. So as long 
 is fast, the member also runs one every few seconds.
 """
 
-from __future__ import annotations
-
 import gc
 import time
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ ones can be compared with the live ones. A class with its own `__getstate__` or 
 trusted, because it may drop a cache on purpose.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copyreg
 import io

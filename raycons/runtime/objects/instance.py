@@ -4,8 +4,6 @@ The copy depends only on a snapshot and the records after it. Arguments and resu
 so neither shares anything with the object.
 """
 
-from __future__ import annotations
-
 import contextlib
 import pickle
 import traceback

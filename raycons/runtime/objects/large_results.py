@@ -8,8 +8,6 @@ If callers are slower than their calls, the results wait in temporary files. The
 have been fetched.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable

@@ -13,8 +13,6 @@ Results and snapshots may differ between members, even in size. So neither has a
 rest of the state, or on which operations of a command are carried out.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence

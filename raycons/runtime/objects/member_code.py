@@ -1,7 +1,5 @@
 """One version of the program's code in a member: its classes, its functions and its settings."""
 
-from __future__ import annotations
-
 import contextlib
 import decimal
 import io

@@ -5,8 +5,6 @@ So while a method runs, each of these modules shows the copies to the thread of 
 threads see no difference, which matters where the members are simulated in the user's process.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from types import ModuleType

@@ -7,8 +7,6 @@ as it does for pickle. That is refused if it would turn one of the writer's name
 Members of 0.9.0 cannot load these pickles, so they begin with format 9 of the log.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copyreg
 import dataclasses

@@ -1,7 +1,5 @@
 """The caller's side of a call: encodes its arguments, and decodes its result or its exception."""
 
-from __future__ import annotations
-
 import contextlib
 import pickle
 import sys

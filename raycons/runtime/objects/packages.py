@@ -1,7 +1,5 @@
 """Checks that a member has the same installed package as the program, if it cannot get a copy."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from hashlib import blake2b

@@ -7,8 +7,6 @@ still votes, stores entries and reports its status, so an operator can have the 
 A watchdog ends the process if a call hangs. Python cannot interrupt it in any other way.
 """
 
-from __future__ import annotations
-
 import contextlib
 import faulthandler
 import logging

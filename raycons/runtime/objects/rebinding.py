@@ -5,8 +5,6 @@ in a new one of its name in another module, and without one it keeps its old cod
 than one candidate, or that code needs another Python, nothing can take its place.
 """
 
-from __future__ import annotations
-
 import contextlib
 import types
 from collections.abc import Callable, Collection, Mapping

@@ -4,8 +4,6 @@ A leader, a follower and a thread that replays the journal all call a method fro
 Without this, a recursive method could raise RecursionError in only some of them.
 """
 
-from __future__ import annotations
-
 import sys
 
 _raised = 0  # the limit while a method runs

@@ -13,8 +13,6 @@ these cases:
   says that it was dropped, or else the next one that the member writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

@@ -7,8 +7,6 @@ process dies, the snapshot has failed. If it hangs, or cannot start or read the 
 uses a thread from then on. Calls then wait for the first step, but heartbeats continue.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ connection belongs to the thread that opened it. A member also pickles its objec
 process, but shared memory keeps changing there.
 """
 
-from __future__ import annotations
-
 import gc
 import mmap
 import sys

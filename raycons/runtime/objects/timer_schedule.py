@@ -1,7 +1,5 @@
 """A member's own part in timers: how many to propose at once, and what to report about them."""
 
-from __future__ import annotations
-
 import logging
 from itertools import dropwhile
 

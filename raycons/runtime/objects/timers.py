@@ -5,8 +5,6 @@ runs whichever is first at its place in the log. So a timer that was replaced or
 does not run, and no member has to compare pickles of arguments.
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 from collections.abc import Callable, Iterable

@@ -6,8 +6,6 @@ The old copy is never changed, so it remains if a step fails. A member that cann
 as under a new Python, has only the last snapshot, and begins with the second step.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Mapping
 from copy import copy

@@ -12,8 +12,6 @@ call may come first. So a lost or needless hint costs time or an attempt, but ne
   if a woken caller makes no attempt, because it may have died.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Sequence

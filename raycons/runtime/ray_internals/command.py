@@ -9,8 +9,6 @@ services of three clouds where it runs, even with usage statistics off. Ray's on
 in the user's home directory. So this program also runs that server, with the lookup disabled.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import runpy

@@ -3,8 +3,6 @@
 The public `ray.util.state` answers some of them, but only if Ray runs with its dashboard.
 """
 
-from __future__ import annotations
-
 from raycons.runtime.ray_internals.guards import optional, required
 
 FLAG_TIMEOUT_S = 2.0

@@ -3,8 +3,6 @@
 A guarded function does nothing but access Ray, so that its guard cannot hide a bug elsewhere.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Finds and starts the Ray instances on this host."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 
 from raycons.runtime.ray_internals import command

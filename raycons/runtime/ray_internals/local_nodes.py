@@ -1,7 +1,5 @@
 """The processes of `ray.cluster_utils.Cluster`, which runs several nodes on this host."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from subprocess import Popen
 from typing import Any

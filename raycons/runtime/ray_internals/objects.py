@@ -1,7 +1,5 @@
 """Looks into actor handles, object references, and the results of `ray.remote`."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import sys

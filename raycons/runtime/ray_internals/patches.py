@@ -3,8 +3,6 @@
 A patch reads all names that it needs before it changes anything, so it applies fully or not at all.
 """
 
-from __future__ import annotations
-
 import ctypes
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """This process's connection to Ray, and its settings. With Ray Client, a process has no node."""
 
-from __future__ import annotations
-
 import json
 
 from raycons.runtime.ray_internals.guards import optional, required

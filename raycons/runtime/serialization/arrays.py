@@ -5,8 +5,6 @@ pickle of `numpy.ndarray(shape, dtype, buffer)`, which any reader loads by itsel
 separate from its neighbours, and a row that the user keeps does not keep them in memory.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 from typing import Any

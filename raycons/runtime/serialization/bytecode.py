@@ -4,8 +4,6 @@ Another version would run such code and crash. The mark follows the end of the p
 `pickle` and earlier releases ignore it.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 

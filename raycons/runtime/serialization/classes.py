@@ -7,8 +7,6 @@ this name. But only a program's own class is equal to what that program compares
 The same file can be the main program of one process, and an imported module of another.
 """
 
-from __future__ import annotations
-
 import contextlib
 import pickle
 import sys

@@ -19,8 +19,6 @@ version in a transaction instead. `cloudpickle` also runs code when it decodes: 
 trust everyone who can write to the cluster.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any, Literal, Protocol, overload

@@ -5,8 +5,6 @@ started it, so to the next run of that program its `State.DONE` would be a membe
 The receiver therefore replaces such a copy by its own class of that name, as for stored values.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import pickle

@@ -3,8 +3,6 @@
 A new parameter of `__init__` with a default adds a field of its name. `__upgrade__` adds others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator
 from functools import partial
 from inspect import isfunction, signature

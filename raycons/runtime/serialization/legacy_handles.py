@@ -4,8 +4,6 @@ They hold a handle of Ray, which ends with its Ray; it also has the actor's name
 `raycons.features.autostart` makes it. Later versions store names alone.
 """
 
-from __future__ import annotations
-
 import functools
 import io
 from typing import Any

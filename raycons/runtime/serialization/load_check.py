@@ -5,8 +5,6 @@ The only test is to load the value. That runs code of its classes, and mostly ta
 to pickle it.
 """
 
-from __future__ import annotations
-
 import pickle
 import time
 from collections.abc import Callable, Set

@@ -4,8 +4,6 @@
 `jobs.train`.
 """
 
-from __future__ import annotations
-
 import sys
 import sysconfig
 from inspect import isfunction, unwrap

@@ -9,8 +9,6 @@ Definitions of classes and functions are bytecode, which only their version of P
 Ray's own references are refused. They end with their Ray, and an ObjectRef with its process.
 """
 
-from __future__ import annotations
-
 import functools
 import io
 import math

@@ -4,8 +4,6 @@ A tuple that comes back as a list counts as unchanged; `raycons.runtime.serializ
 why.
 """
 
-from __future__ import annotations
-
 import datetime
 import json
 import reprlib

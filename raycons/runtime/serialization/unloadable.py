@@ -1,7 +1,5 @@
 """Stands in for a stored field that cannot be loaded, so that `__upgrade__` can replace it."""
 
-from __future__ import annotations
-
 from typing import Any, NoReturn
 
 from raycons.errors import BadArgument

@@ -4,8 +4,6 @@ Reading one raises an error that names its key. A handle with `strict=False` ret
 `Unreadable` instead, so that one such value does not end a program that follows many keys.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -5,8 +5,6 @@ bytes. Views of numpy need no help. The dictionary of an Arrow array and the cat
 stay whole: they are part of the value, and give its codes their meaning.
 """
 
-from __future__ import annotations
-
 import functools
 import pickle
 import sys

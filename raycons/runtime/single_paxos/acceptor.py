@@ -5,8 +5,6 @@ starts the synod calls `make` once to create it. So an acceptor that lost its di
 Requests contain the nonce of the store, and an acceptor with a new store does not answer them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Checks the arguments of `raycons.synod`."""
 
-from __future__ import annotations
-
 import math
 import os
 import warnings

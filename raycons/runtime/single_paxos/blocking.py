@@ -3,8 +3,6 @@
 Each method waits for the one of `raycons.aio.synod`, which runs on the process's background loop.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Coroutine
 from types import TracebackType

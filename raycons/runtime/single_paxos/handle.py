@@ -2,8 +2,6 @@
 
 # ruff: noqa: ASYNC109 - after these timeouts, the error says what was done
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

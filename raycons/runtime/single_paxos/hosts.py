@@ -1,7 +1,5 @@
 """Reads the recordings of a synod from all hosts, and deletes its data there."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from typing import Any

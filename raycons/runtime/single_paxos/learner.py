@@ -1,7 +1,5 @@
 """The process of a learner, which receives acceptances, and asks for missing ones."""
 
-from __future__ import annotations
-
 import asyncio
 
 from raycons.consensus.paxos.synod import Chosen, Learner, LearnerId

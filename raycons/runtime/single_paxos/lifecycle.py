@@ -1,7 +1,5 @@
 """Starts a synod: acceptors and learners, then proposers, which need the ids of the stores."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -1,7 +1,5 @@
 """Messages between the actors of a synod, with recording, delays and losses."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from random import SystemRandom

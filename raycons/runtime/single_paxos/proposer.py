@@ -1,7 +1,5 @@
 """The process of a proposer, with one proposal at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from random import SystemRandom

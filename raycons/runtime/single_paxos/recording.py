@@ -5,8 +5,6 @@ wall-clock times, because hosts share no other clock. Clock errors only affect e
 message orders.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

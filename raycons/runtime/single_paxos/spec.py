@@ -1,7 +1,5 @@
 """The messages between the actors of a synod, and their constructor arguments."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

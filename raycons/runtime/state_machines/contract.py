@@ -10,8 +10,6 @@ Rules of this interface
 - Only the client decodes the answer of `apply`.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Protocol

@@ -14,8 +14,6 @@ Members store equal objects as different bytes, and at different times. So these
 answers to calls, are not part of the state's digest.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from array import array

@@ -1,7 +1,5 @@
 """The state machine of a member that keeps no state, such as a separate proposer or acceptor."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from raycons.runtime.state_machines.contract import (

@@ -19,8 +19,6 @@ This module is pure and independent of the protocol: `RegisterMachine` is a tran
 `consensus.paxos.caspaxos`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from operator import attrgetter
 from typing import Any, NamedTuple

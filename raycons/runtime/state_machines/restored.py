@@ -7,8 +7,6 @@ Clusters that were restored earlier may have served, too. Nothing in the backup 
 wall clock orders their revisions: no group issues a million per second.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 

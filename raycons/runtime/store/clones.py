@@ -5,8 +5,6 @@ clones. A clone gets a new id as long as it has no store, because configurations
 id of their host.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from pathlib import Path

@@ -12,8 +12,6 @@ Rules of this interface:
 - A `StoreView` never sees a batch that was written after it was opened.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple, Protocol, runtime_checkable

@@ -5,8 +5,6 @@ obsolete tables, and most segments of the log. So unreadable files are left out.
 shows whether one was needed, as it does for a deleted file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 from collections.abc import Iterator

@@ -23,8 +23,6 @@ Rules of this file:
 - A retired identity stays on disk as retired, and cannot be opened any more.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Errors of stores for users, from those of RocksDB and the operating system."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Only `sync` changes, which runs on a thread that waits for the disk anyway. The 
 as with a real fault: a sync is late, or it raises, after which the store takes no more writes.
 """
 
-from __future__ import annotations
-
 import threading
 
 from raycons.errors import BadArgument, StoreError

@@ -6,8 +6,6 @@ another local file system, or, mostly, behind a network. Of these types only the
 are accepted.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -6,8 +6,6 @@ program may take that space. Each store therefore reserves part of the disk with
 releases when almost nothing is left, and creates again when there is space.
 """
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import fcntl

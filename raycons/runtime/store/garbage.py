@@ -8,8 +8,6 @@ disk, so the members themselves have the tables merged:
 - on any disk, when that frees a good part of what it rewrites (`LargeDeletions`).
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A host that holds stores: its default data root, its id, and durable changes of its files."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

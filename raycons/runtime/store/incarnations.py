@@ -4,8 +4,6 @@ By comparing two greetings of a replica, a peer sees whether the same store cont
 copy of it has returned.
 """
 
-from __future__ import annotations
-
 import secrets
 import struct
 from collections.abc import Callable

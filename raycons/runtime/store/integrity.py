@@ -8,8 +8,6 @@ The writer deletes a table, or overwrites a segment of the log, only after it ha
 manifest. So whatever is missing counts as damage only if the manifest has not changed meanwhile.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import tempfile

@@ -3,8 +3,6 @@
 A process can use a deleted file for as long as it keeps it open, so reads and writes show nothing.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

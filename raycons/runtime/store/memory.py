@@ -5,8 +5,6 @@ open, each write first copies the values that it replaces into the view. Opening
 costs the same for ten keys and ten million, and a store without views has no overhead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import islice
 

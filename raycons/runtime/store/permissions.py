@@ -10,8 +10,6 @@ Earlier releases left everything readable. Each start closes what it finds open,
 belongs to another user, and for a root that contains anything else than clusters.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

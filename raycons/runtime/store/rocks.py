@@ -24,8 +24,6 @@ Rules of this file:
   its sockets, so every megabyte delays the detection of this member's death.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import threading

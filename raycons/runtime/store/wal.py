@@ -32,8 +32,6 @@ Rules of this file:
   another. After a failed call the log cannot be used.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import zlib

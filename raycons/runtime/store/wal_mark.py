@@ -9,8 +9,6 @@ The mark is updated after each sync, but synced only when the disk is idle. A ma
 unreadable or missing therefore proves less, but is no damage, and the log works without it.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Syncs and reads that reach the disk, reserved space, and mounts."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import mmap

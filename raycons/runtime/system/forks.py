@@ -7,8 +7,6 @@ It has only one thread. So it hangs if it needs a lock or a pool of another thre
 operation of polars does. The parent recognizes this, because the child sleeps without using a core.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import enum

@@ -5,8 +5,6 @@ however that ends; readers find it among the open files of that process. macOS s
 There it has a name, and a lock that ends with the process; the next reader or writer removes it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import glob

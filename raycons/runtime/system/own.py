@@ -1,7 +1,5 @@
 """This process: its clock, memory, processors and limits, and its exit."""
 
-from __future__ import annotations
-
 import ctypes
 import io
 import itertools

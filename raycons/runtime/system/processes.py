@@ -1,7 +1,5 @@
 """Other processes on this host. One that has ended, or is another user's, gives empty answers."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

@@ -5,8 +5,6 @@ the driver's folder in a running worker. A child that begins with such a path ta
 `types.py` for the standard library's.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

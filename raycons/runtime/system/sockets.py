@@ -1,7 +1,5 @@
 """Keepalive, and the process at the other end of a Unix socket."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import struct

@@ -9,8 +9,6 @@ this program counts the seconds in which both run. It exits when its standard in
 The parent maps the file into memory, and updates the 64-bit words that are named below.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -12,8 +12,6 @@ The actor that owns a transport has four async methods, which only forward:
     async def collect(self, token: bytes, greeting: bytes) -> bytes
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

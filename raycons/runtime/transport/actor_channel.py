@@ -12,8 +12,6 @@ submit, breaks the channel, which then reconnects. Ray authenticates the calls. 
 contains the actor's identity and incarnation.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -6,8 +6,6 @@ with `exchange`. It always has a call waiting, which returns the member's frames
 `exchange`, or `collect` in earlier releases. A channel without such a call for `GONE_S` is gone.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Any, NamedTuple

@@ -11,8 +11,6 @@ One call is always left for the next frame. The caller reads the return values i
 calls, so frames keep their order.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections import deque

@@ -17,8 +17,6 @@ A member of an earlier release does not have `multiplexed` in its greeting, and 
 its own channel to it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

@@ -5,8 +5,6 @@ others may only `abort` it. It closes with the last reference, so that no thread
 descriptor that another file has taken since.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Ids for the connections of clients."""
 
-from __future__ import annotations
-
 import itertools
 
 from raycons.runtime.transport.contract import ClientId

@@ -8,8 +8,6 @@ Rules of this file:
 - `ended_by_us` is set before this side closes a connection, which is then not reported as `lost`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

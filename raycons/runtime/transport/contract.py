@@ -10,8 +10,6 @@ Rules of this interface:
   `turn_over` leave together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 

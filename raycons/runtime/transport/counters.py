@@ -1,7 +1,5 @@
 """The counters of a transport, and log lines for rejected connections."""
 
-from __future__ import annotations
-
 import logging
 import time
 

@@ -1,7 +1,5 @@
 """A client's transport that is chosen, or replaced, when more is known of the members."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

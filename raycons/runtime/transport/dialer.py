@@ -1,7 +1,5 @@
 """Keeps one connection to one address alive."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable

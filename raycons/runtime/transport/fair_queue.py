@@ -5,8 +5,6 @@ turns, and a few small frames, such as the renewal of a lease, never wait for th
 other streams. A channel that is not multiplexed has one stream, and each call takes all its frames.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from raycons.config import MIB

@@ -11,8 +11,6 @@ A port that accepts connections is never given up: actor calls would only hide t
 is called between the two.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any

@@ -5,8 +5,6 @@ free number exceeds a limit, all numbers above that limit remain for others: the
 the store, connections of members, and Ray's own files.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 

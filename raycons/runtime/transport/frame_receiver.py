@@ -1,7 +1,5 @@
 """The checks between a stream of bytes and the handler of its messages."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -18,8 +18,6 @@ not stop an attacker who can alter packets; TLS does (see `tls.py`).
 Pure: bytes in, bytes out. Deadlines are up to the caller.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import os

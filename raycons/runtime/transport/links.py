@@ -5,8 +5,6 @@ of the peer. A newer incarnation replaces everything before it. An older or equa
 opening of the store is a twin, and is rejected.
 """
 
-from __future__ import annotations
-
 from raycons.runtime.transport.connection import Connection
 from raycons.runtime.transport.contract import Greeting
 from raycons.runtime.transport.liveness import LivenessWatch

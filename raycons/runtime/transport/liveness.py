@@ -12,8 +12,6 @@ the random number of the store's opening, which peers know from the greeting. Th
 file, as in `local`, and is only visible on the same host. Other hosts use `remote_liveness`.
 """
 
-from __future__ import annotations
-
 import _thread
 import asyncio
 import contextlib

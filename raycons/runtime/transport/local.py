@@ -6,8 +6,6 @@ TCP, and any other process uses TCP. A message after a pause of 2 ms takes two t
 (measured: 0.09 ms instead of 0.13 ms), and a lone write 8 % less.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 

@@ -7,8 +7,6 @@ connections complete. When off, it costs a transport one attribute read for each
 A member whose files are gone also uses it, to leave its group.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Collection
 from random import Random

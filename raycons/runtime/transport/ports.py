@@ -1,7 +1,5 @@
 """Finds a free port, and listens on it."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Sequence

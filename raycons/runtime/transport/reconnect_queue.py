@@ -5,8 +5,6 @@ wait for. So one of them retries after each pause, and the others follow once it
 take turns, so that a client that can never connect does not block the rest.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Hashable
 from random import Random

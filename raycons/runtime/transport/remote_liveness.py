@@ -5,8 +5,6 @@ hands that connection to a thread with its own file table, so the kernel closes 
 the member's memory (see `liveness`). Nothing is sent after the greeting.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from random import Random

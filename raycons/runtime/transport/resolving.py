@@ -5,8 +5,6 @@ lookup goes on. Its failure is then logged as "Future exception was never retrie
 looked up here first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import socket

@@ -1,7 +1,5 @@
 """Limits and delays of a transport; names include the units."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.config import MIB

@@ -1,7 +1,5 @@
 """Lets concurrent callers share one call, so that a process asks Ray once for all its clients."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine, Hashable

@@ -1,7 +1,5 @@
 """Reports the death of tasks that nobody awaits, which asyncio logs only when it collects them."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine

@@ -10,8 +10,6 @@ the other is being made. When a restarted peer dials in, this side dials as well
 for its pause to end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Iterable, Mapping

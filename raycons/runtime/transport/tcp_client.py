@@ -1,7 +1,5 @@
 """A client over TCP: one connection to every known member."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -4,8 +4,6 @@ Such a call needs a daemon thread of its own: a thread of an executor would keep
 ending.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 from collections.abc import Callable

@@ -6,8 +6,6 @@ are not compared: Ray's certificates rarely list every node's address, and the g
 channel proves that the other side is the dialed member.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Mapping

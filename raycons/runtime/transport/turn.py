@@ -2,8 +2,6 @@
 together, and one write for all answers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -5,8 +5,6 @@ not negotiate, because both compute the same. Members of two releases can theref
 long as the newer release still speaks the older one's version.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -8,8 +8,6 @@ because its disk may have lost what the sender relies on. Clients have no incarn
 `version` is the one agreed for the connection.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 

@@ -8,8 +8,6 @@ defines by a literal is compared with that. Any other one may differ in each pro
 does. So it counts only if the program has a statement that writes it.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 import threading

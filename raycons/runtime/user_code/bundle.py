@@ -5,8 +5,6 @@ the program has assigned in them: the modules that a function imports when it ru
 pickle refuses, for example because of a lock.
 """
 
-from __future__ import annotations
-
 import io
 import pickle
 import sys

@@ -4,8 +4,6 @@ cloudpickle does most of this. `CodePickler` chooses the modules for one pickle 
 whole process, and completes what cloudpickle would refuse or lose.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

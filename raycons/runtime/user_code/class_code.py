@@ -5,8 +5,6 @@ attribute. Files, lines and comments do not count either. So a class that is mer
 or that Ray sent to another process, has the same digests.
 """
 
-from __future__ import annotations
-
 import dis
 import sys
 from bisect import bisect_left

@@ -5,8 +5,6 @@ address of a tensor's storage. These differ between equal values. No library is 
 program that has one of its values has imported it.
 """
 
-from __future__ import annotations
-
 import copyreg
 import sys
 from collections.abc import Iterator

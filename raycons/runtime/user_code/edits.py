@@ -5,8 +5,6 @@ also changes with a value that the program computes in each run, such as the tim
 as edited only if the text of the program has changed as well.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 from contextlib import suppress

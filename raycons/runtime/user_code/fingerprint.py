@@ -14,8 +14,6 @@ Functions and classes of installed packages count by their names. Only the one t
 also counts by its instructions: the program itself may be installed.
 """
 
-from __future__ import annotations
-
 import inspect
 import os
 import sys

@@ -1,7 +1,5 @@
 """Finds the program's own modules that an import would load, without importing any."""
 
-from __future__ import annotations
-
 import ast
 import sys
 from collections.abc import Iterable, Iterator

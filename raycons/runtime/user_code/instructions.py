@@ -1,7 +1,5 @@
 """What the instructions of a function do, read and change, apart from their file and lines."""
 
-from __future__ import annotations
-
 import dis
 from collections.abc import Iterator, Sequence
 from functools import lru_cache

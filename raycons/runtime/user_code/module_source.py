@@ -5,8 +5,6 @@ moment, such as a connection or the time of the import, has no effect on results
 has assigned it: see `assignments`.
 """
 
-from __future__ import annotations
-
 import ast
 import sys
 from collections import Counter, defaultdict

@@ -4,8 +4,6 @@ Workers get the text that a file has at the time of `map`. The fingerprint reads
 classes from memory, which is the same code unless the file was edited after its import.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import marshal

@@ -4,8 +4,6 @@ Other processes get a copy of the former, and import the latter. A package is in
 Python's library or in `site-packages`, or if `pip install --target` has left a record next to it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

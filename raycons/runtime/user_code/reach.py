@@ -1,7 +1,5 @@
 """Notes the parts of a program that a fingerprint passes: all that a function can reach."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Iterable, Iterator

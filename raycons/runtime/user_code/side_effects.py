@@ -4,8 +4,6 @@ These are counters, caches and models that the first call loads. Their values de
 program has called before, so they are no part of a fingerprint.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections import deque

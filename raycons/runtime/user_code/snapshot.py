@@ -10,8 +10,6 @@ than `fingerprint` has seen in memory, and `modules_fingerprint` covers them:
 It is a digest of its own because batches of earlier releases have only the first one.
 """
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 from importlib.machinery import ModuleSpec

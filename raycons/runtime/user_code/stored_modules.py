@@ -1,7 +1,5 @@
 """Stores the text of a program's own modules, and imports them from it in another process."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator, Mapping, Sequence

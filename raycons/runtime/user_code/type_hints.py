@@ -4,11 +4,9 @@ Pickle stores a `NewType` or a `TypeVar` by its name, which a reader without the
 cannot look up. And a lazy annotation may name something that exists only for the type checker.
 """
 
-from __future__ import annotations
-
 import contextlib
-import sys
 import typing
+from annotationlib import Format, get_annotations
 from functools import partial
 from types import FunctionType
 from typing import Any
@@ -38,7 +36,7 @@ def reduce_named_type(value: Any) -> Any:
             constraints = getattr(value, "__constraints__", ())
             if getattr(value, "__bound__", None) not in (None, type(None)):
                 options["bound"] = value.__bound__
-            if sys.version_info >= (3, 13) and value.has_default():
+            if value.has_default():
                 options["default"] = value.__default__
         return partial(kind, **options), (name, *constraints), state
     if kind.__module__ != "typing":  # the backport computes its value at once
@@ -66,12 +64,9 @@ def reduce_reference(value: Any) -> Any:
 
 def lazy_annotations(code: Any) -> dict[str, Any]:
     """The annotations of a class or function, if Python computes them on demand."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format, get_annotations
-
-        if getattr(code, "__annotate__", None) is not None:
-            return get_annotations(code, format=Format.FORWARDREF)
-    return {}
+    if getattr(code, "__annotate__", None) is None:
+        return {}
+    return get_annotations(code, format=Format.FORWARDREF)
 
 
 def with_annotations(function: FunctionType) -> FunctionType:

@@ -7,8 +7,6 @@ locks      a lock with fencing tokens, a read-write lock and a semaphore
 objects    a queue, a simple lock and a counter
 """
 
-from __future__ import annotations
-
 from raycons.verify.models.contract import IMPOSSIBLE, Model
 from raycons.verify.models.kv import KeyValue
 from raycons.verify.models.locks import FencedLock, ReadWriteLock, Semaphore

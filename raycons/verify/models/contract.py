@@ -5,8 +5,6 @@ and what an operation does to them. Most models only need `operations`, `initial
 other methods make the search faster, and must then be correct.
 """
 
-from __future__ import annotations
-
 import enum
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Sequence

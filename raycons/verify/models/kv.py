@@ -1,7 +1,5 @@
 """The key-value store, one register for each key: put, get, cas, append, delete. Absent is None."""
 
-from __future__ import annotations
-
 import enum
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Sequence

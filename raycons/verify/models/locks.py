@@ -1,7 +1,5 @@
 """Models of a lock with fencing tokens, a read-write lock and a semaphore."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from raycons.verify.history import Operation

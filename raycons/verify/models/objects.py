@@ -1,7 +1,5 @@
 """Small models: a queue, a lock, a counter."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raycons.verify.history import Operation

@@ -8,8 +8,6 @@ Each `client` of the history is a session. A caller whose operation has an unkno
 client afterwards, so its next read may return any value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The databases that an idle resolver asks between its looks at all of them."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.commitment.attention import SILENT_PAUSE_S, Attention

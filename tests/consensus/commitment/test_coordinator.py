@@ -1,7 +1,5 @@
 """What a coordinator does next, for each story of its participants and its cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.commitment.coordinator import (

@@ -1,7 +1,5 @@
 """The names that a database may have in a transaction."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.commitment.names import MAX_PARTICIPANT, check_participant

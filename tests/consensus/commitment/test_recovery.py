@@ -1,7 +1,5 @@
 """What a resolver does with what it finds."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.commitment.coordinator import Outcome

@@ -1,7 +1,5 @@
 """CASPaxos: acceptor, proposer and collector separately, and together over a lossy network."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Any

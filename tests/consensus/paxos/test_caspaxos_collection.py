@@ -1,7 +1,5 @@
 """CASPaxos: collections of tombstones that meet other requests, or late answers."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.paxos.caspaxos.collection import Collector

@@ -1,7 +1,5 @@
 """CASPaxos: flow control for large registers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

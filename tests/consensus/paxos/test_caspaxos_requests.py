@@ -1,7 +1,5 @@
 """CASPaxos: requests that wait, are withdrawn or restart, and answers that come too late."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.config import RegisterSettings

@@ -1,7 +1,5 @@
 """Single-decree Paxos: each role separately, and every order of events in a small scope."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

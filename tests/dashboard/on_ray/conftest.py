@@ -1,7 +1,5 @@
 """One cluster, one dashboard in a process of its own, and one browser for all tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

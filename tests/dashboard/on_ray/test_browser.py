@@ -1,7 +1,5 @@
 """The dashboard in Chromium, against a real cluster."""
 
-from __future__ import annotations
-
 import http.server
 import json
 import threading

@@ -1,7 +1,5 @@
 """Retries, groups of failures and the pages of units, in Chromium."""
 
-from __future__ import annotations
-
 import socket
 import time
 from pathlib import Path

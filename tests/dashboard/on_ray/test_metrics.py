@@ -1,7 +1,5 @@
 """The supervisor publishes metrics about work, without a dashboard's help."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The JSON of each view, the guards of changes, and the displays for notebooks."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """The arguments of `start`, without Ray."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import warnings

@@ -1,7 +1,5 @@
 """Programs start again with their cluster; those that cannot are named, and tried again."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from functools import partial

@@ -1,7 +1,5 @@
 """Every call that can wait takes a timeout, and observes it while Ray's head is silent."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import threading

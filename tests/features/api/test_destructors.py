@@ -1,7 +1,5 @@
 """Handles that are destroyed after the interpreter has emptied the modules raise nothing."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Handles that are never closed, or closed late: on another loop, or when the interpreter exits."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

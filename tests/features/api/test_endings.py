@@ -1,7 +1,5 @@
 """A program that ends gives back what it holds before it leaves Ray, and says nothing about it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

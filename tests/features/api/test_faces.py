@@ -1,7 +1,5 @@
 """`raycons.aio` and `raycons` have the same functions with the same parameters."""
 
-from __future__ import annotations
-
 import inspect
 import typing
 from collections.abc import Callable

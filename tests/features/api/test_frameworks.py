@@ -1,7 +1,5 @@
 """raycons in servers and pools that people use; `make test-full` installs them."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Under gevent and eventlet a call works, or raises an error that names the library."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -4,8 +4,6 @@ Many of the random calls change nothing or raise, although they would take effec
 Each program runs twice: one call after the other without faults, and pipelined through failovers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Requests that a running cluster cannot fulfil fail at once, with a clear error."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -1,7 +1,5 @@
 """Handles that are passed to tasks and actors, and what they bring along."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import multiprocessing

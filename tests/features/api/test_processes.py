@@ -1,7 +1,5 @@
 """Handles in processes that others start: forks, pools, and workers of web and task servers."""
 
-from __future__ import annotations
-
 import multiprocessing
 import subprocess
 import sys

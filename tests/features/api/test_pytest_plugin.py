@@ -1,7 +1,5 @@
 """The fixture `raycons_cluster`, in a user's project with a pytest of its own."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Counts and seconds may be numbers of any type; what is stored or sent has plain ones."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from fractions import Fraction
 from typing import Any

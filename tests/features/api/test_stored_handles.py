@@ -1,7 +1,5 @@
 """Releases read each other's pickles of handles: hosts are upgraded one by one."""
 
-from __future__ import annotations
-
 import pickle
 from pathlib import Path
 from typing import Any

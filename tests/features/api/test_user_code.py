@@ -1,7 +1,5 @@
 """Blocking methods run the user's code in the thread that calls them, never on raycons' loop."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 import threading

@@ -1,7 +1,5 @@
 """The metrics about queues and batches, and Prometheus' rules for the alarms."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

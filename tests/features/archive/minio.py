@@ -1,7 +1,5 @@
 """A real S3 server on the loopback address, as tests use it."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """A server on the loopback address that answers as a test says, and remembers the requests."""
 
-from __future__ import annotations
-
 import contextlib
 import http.server
 import re

@@ -1,7 +1,5 @@
 """SeaweedFS and Azurite on the loopback address, with keys of their own. See `make buckets`."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hmac

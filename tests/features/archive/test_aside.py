@@ -1,7 +1,5 @@
 """Which disks a start sets aside when it finds those of several runs, or cannot see them all."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """What works for a cloud's own tools works for archives, inputs and outputs."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import ipaddress

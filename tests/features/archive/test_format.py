@@ -4,8 +4,6 @@ A real cluster wrote it, with small objects: a first run with a snapshot in part
 and a second run on the same disks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -6,8 +6,6 @@ law: the archive, and each run that serves, have every entry that an earlier run
 archived. The objects are selected by the shipped `newest_chain` and `obsolete`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """A bucket that is busy, silent or full: a start waits for it, and the cause is named."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

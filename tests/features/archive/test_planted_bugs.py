@@ -3,8 +3,6 @@
 Each scenario here passes with the shipped code, and fails with a bug that is planted into it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Programs with a Ray of their own, whose disks are deleted after them; the guide's among them."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shlex

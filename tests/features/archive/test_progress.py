@@ -1,7 +1,5 @@
 """What a start with an archive shows."""
 
-from __future__ import annotations
-
 import io
 import sys
 

@@ -1,7 +1,5 @@
 """Runs of the shipped archiver in virtual time: what it asks of the bucket, and when."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import msgspec

@@ -1,7 +1,5 @@
 """Archives, inputs and outputs on three real servers, set up as for each one's own tools."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

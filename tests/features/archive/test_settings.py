@@ -1,7 +1,5 @@
 """The argument `archive`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

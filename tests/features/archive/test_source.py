@@ -1,7 +1,5 @@
 """The archiver reads the next pieces of a copy while it writes the last ones."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """`raycons status --archive` reads an archive without a Ray, also one of the first release."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """A folder and a real S3 server keep the contract of a bucket, and name what is wrong."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

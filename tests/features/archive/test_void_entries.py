@@ -1,7 +1,5 @@
 """The archive holds MultiPaxos's entries as they were proposed, and skips the void ones."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock

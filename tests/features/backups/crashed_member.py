@@ -3,8 +3,6 @@
 Its arguments are a directory and a protocol. It also runs with the package of an earlier release.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A backup is read whole or refused."""
 
-from __future__ import annotations
-
 import os
 import resource
 from pathlib import Path

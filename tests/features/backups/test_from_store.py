@@ -1,7 +1,5 @@
 """`raycons backup --from-store`: what the file contains, and which folders are refused."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Each restore of a backup issues higher revisions, and so higher tokens, than the one before."""
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 from types import SimpleNamespace

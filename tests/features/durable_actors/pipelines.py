@@ -3,8 +3,6 @@
 Few values, names and keys make many calls change nothing, although they would at another moment.
 """
 
-from __future__ import annotations
-
 import copy
 import os
 import random

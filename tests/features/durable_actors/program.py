@@ -1,7 +1,5 @@
 """A durable actor without threads, Ray and a cluster."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from typing import Any

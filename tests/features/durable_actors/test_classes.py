@@ -1,7 +1,5 @@
 """What the decorator leaves of a class, without Ray."""
 
-from __future__ import annotations
-
 import copyreg
 import dataclasses
 import inspect

@@ -4,8 +4,6 @@ Callers repeat a call until it is answered, with the same number. Every call mus
 whatever was lost on the way, and answers must be those of one object that runs them one by one.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable, Iterator

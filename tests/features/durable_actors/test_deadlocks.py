@@ -1,7 +1,5 @@
 """Methods that wait for each other, without actors and Ray."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

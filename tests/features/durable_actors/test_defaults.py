@@ -1,7 +1,5 @@
 """Fields that a new version of a class has, and the stored actor has not."""
 
-from __future__ import annotations
-
 import dataclasses
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Fields that refer to their actor, cannot be loaded, or are not stored."""
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import email.message

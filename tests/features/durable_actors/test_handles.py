@@ -1,7 +1,5 @@
 """The handle of a durable actor, which outlives the Ray in which it was made."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

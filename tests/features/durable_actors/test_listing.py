@@ -1,7 +1,5 @@
 """The listing of durable actors ends while new ones appear."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

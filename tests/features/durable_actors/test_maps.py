@@ -1,7 +1,5 @@
 """`Map` against a dict: with changes that are committed later, or taken back."""
 
-from __future__ import annotations
-
 import copy
 from collections import deque
 from typing import Any

@@ -1,7 +1,5 @@
 """The thread that runs the methods of a durable actor, without a cluster and Ray."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import gc

@@ -1,7 +1,5 @@
 """Calls run in the order in which they were made, and wait only briefly for a missing one."""
 
-from __future__ import annotations
-
 import random
 
 from raycons.features.durable_actors.order import MISSING_S, UNKNOWN_CALLER_S, CallSequencer

@@ -1,7 +1,5 @@
 """A call that changed nothing does not run again after a later one, and costs no write."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

@@ -4,8 +4,6 @@ The shipped runner and core run in virtual time. As in Ray, calls start in disor
 time, and each call without a reply is sent again to the next process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import deque

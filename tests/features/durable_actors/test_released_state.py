@@ -1,7 +1,5 @@
 """What the first release with durable actors stored, and what it means today."""
 
-from __future__ import annotations
-
 import pickle
 
 import msgspec

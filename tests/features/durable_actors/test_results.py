@@ -1,7 +1,5 @@
 """An actor's memory of its answers: bounded, whole after a restart, never wrong about a call."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 

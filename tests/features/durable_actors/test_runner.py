@@ -1,7 +1,5 @@
 """The order in which a durable actor runs calls that Ray starts in disorder, without Ray."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """The places in which Python objects keep state: a durable actor stores each, or refuses it."""
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import itertools

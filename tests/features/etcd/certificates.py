@@ -1,7 +1,5 @@
 """Makes certificates for tests of TLS."""
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 from pathlib import Path

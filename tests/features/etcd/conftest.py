@@ -1,7 +1,5 @@
 """Clusters with a gateway, and clients that are closed after their test."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Three real members and their gateways without Ray, on an event loop in another thread."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import queue

@@ -1,7 +1,5 @@
 """What the gateway reads and writes by hand is what protobuf reads and writes."""
 
-from __future__ import annotations
-
 import pytest
 from aetcd.rpc import rpc_pb2 as pb
 from hypothesis import given

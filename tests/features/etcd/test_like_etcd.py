@@ -4,8 +4,6 @@ Left out are the ids of cluster and members, terms, the time that a lease has le
 divides revisions among responses.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -1,7 +1,5 @@
 """The status that a gateway reports agrees with its refusals."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

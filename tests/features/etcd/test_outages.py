@@ -1,7 +1,5 @@
 """What a gateway answers while the cluster has no quorum, and after it has a new leader."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 import urllib.error

@@ -1,7 +1,5 @@
 """No value below `raycons/` reaches a client of etcd, neither in a response nor by inference."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

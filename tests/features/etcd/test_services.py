@@ -1,7 +1,5 @@
 """What the comparison with etcd leaves out: sizes, failures, leases, locks and users."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from fractions import Fraction
 from pathlib import Path

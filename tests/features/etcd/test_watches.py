@@ -1,7 +1,5 @@
 """Watches through a gateway: no gap and no repetition, whatever happens to members and clients."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

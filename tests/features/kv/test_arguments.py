@@ -1,7 +1,5 @@
 """Invalid arguments are refused before anything is sent; the error says how to correct them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

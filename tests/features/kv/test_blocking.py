@@ -1,7 +1,5 @@
 """The blocking interface: many threads, one loop, forks and interrupts."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle

@@ -1,7 +1,5 @@
 """Operations that members carry out after they have answered."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Plain writes do not touch the keys of durable actors, steps and transactions by mistake."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

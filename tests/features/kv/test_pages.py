@@ -1,7 +1,5 @@
 """Ranges that members answer in parts."""
 
-from __future__ import annotations
-
 import pickle
 
 import msgspec

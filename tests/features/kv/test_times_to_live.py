@@ -3,8 +3,6 @@
 `tests/runtime/state_machines/test_attachments.py` has the rules.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Warnings and errors for a transaction without `commit`, and for a plain write inside `then`."""
 
-from __future__ import annotations
-
 import gc
 import warnings
 from typing import Any

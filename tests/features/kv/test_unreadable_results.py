@@ -1,7 +1,5 @@
 """A transaction that has written does not fail because of a value that its codec cannot decode."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

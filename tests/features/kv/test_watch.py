@@ -1,7 +1,5 @@
 """Watches for asyncio, on a cluster in one process."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A blocking lock that a coroutine holds across an `await` freezes its event loop: a warning."""
 
-from __future__ import annotations
-
 import asyncio
 import warnings
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The locks, limiters and items of a blocking handle, in `async with` blocks on any event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Locks for asyncio, in the simulated world of `test_claim_session.py`."""
 
-from __future__ import annotations
-
 import asyncio
 import queue
 from collections.abc import Awaitable, Callable, Coroutine

@@ -1,7 +1,5 @@
 """Threads and tasks that share a lock object each mean their own acquisition."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import queue

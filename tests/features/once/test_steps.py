@@ -1,7 +1,5 @@
 """A step's result counts despite faults, on a cluster in one process."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest import mock
 

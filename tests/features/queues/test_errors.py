@@ -1,7 +1,5 @@
 """A queue shows the attempts that will be tried again, and its failed items in groups."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

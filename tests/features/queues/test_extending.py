@@ -1,7 +1,5 @@
 """The cluster leaves its items with a call whose clock has stopped."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

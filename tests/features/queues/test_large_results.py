@@ -1,7 +1,5 @@
 """Results of many items that do not fit into one command."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raycons.config import MemberSettings

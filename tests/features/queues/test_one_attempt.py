@@ -1,7 +1,5 @@
 """With `attempts=1`, an item whose call has begun can only finish or fail."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import threading

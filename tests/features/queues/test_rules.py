@@ -1,7 +1,5 @@
 """The ticks of schedules, also on days with 23 and 25 hours."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from itertools import islice
 from typing import Any

@@ -1,7 +1,5 @@
 """A scan of a queue covers what existed when it began, whatever other programs do meanwhile."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from itertools import count, islice

@@ -1,7 +1,5 @@
 """Priorities, results, transactions and schedules of queues, on a cluster in one process."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import functools

@@ -1,7 +1,5 @@
 """`work`, blocking and for asyncio: bad items fail alone, and SIGTERM costs no item an attempt."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

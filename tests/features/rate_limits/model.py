@@ -4,8 +4,6 @@ The world has true time, which nothing else in it can read. Every process and ev
 clock with an origin and a rate of its own. Each permit is noted with the true time of its use.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Corrections of estimates: a refund frees no permit but those of its own call."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

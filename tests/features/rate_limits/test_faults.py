@@ -1,7 +1,5 @@
 """No window of true time has more permits than the limit, and planted bugs break that."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Limiters on a cluster in this process: threads, tasks, interrupts, forks and bad arguments."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import itertools

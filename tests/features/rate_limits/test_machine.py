@@ -1,7 +1,5 @@
 """The state machine's part, one draw at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The clock of the rate limits on a log that real Multi-Paxos replicas have chosen."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """What processes get of a rate limit, when, in which order, and for how many entries of the log."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 

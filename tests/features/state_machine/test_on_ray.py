@@ -1,7 +1,5 @@
 """A replicated class in real members."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The first use of a cluster whose members were upgraded from 0.9.0."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the status says about an object, and when a call may be dropped."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Real programs restart and upgrade a class, also from 0.9.0, and to another Python."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import os

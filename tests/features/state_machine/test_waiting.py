@@ -1,7 +1,5 @@
 """The requests that a waiting call makes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Conditions, timers and the handle's attributes, in real members."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Accounts on two database servers, between which tests move money."""
 
-from __future__ import annotations
-
 from types import TracebackType
 from typing import Any, Self
 

@@ -1,7 +1,5 @@
 """Programs that move money between two servers, and are killed while they do."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

@@ -1,7 +1,5 @@
 """Two PostgreSQL servers and a cluster, which all tests of this folder share."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Faults between two steps of a commit."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`raycons down --destroy` while databases wait for decisions."""
 
-from __future__ import annotations
-
 import io
 import secrets
 from collections.abc import Iterator

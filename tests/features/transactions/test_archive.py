@@ -1,7 +1,5 @@
 """Databases act only on what the cluster's archive has, so the loss of all disks moves no money."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What a commit says about its outcome, with a cluster and databases in this process."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterable, Sequence

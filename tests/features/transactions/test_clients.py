@@ -1,7 +1,5 @@
 """The clients of PostgreSQL that people have: psycopg2, SQLAlchemy and Django."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack

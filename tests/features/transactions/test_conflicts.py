@@ -1,7 +1,5 @@
 """Transactions that are in each other's way, and run again."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 import threading

@@ -1,7 +1,5 @@
 """The strings with which other processes reach the databases of connections."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The examples of transactions in the manual, with two databases and the letters of a test."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The errors of transactions, which say what is certain about the outcome."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

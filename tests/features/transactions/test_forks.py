@@ -1,7 +1,5 @@
 """Transactions in forked children, where neither threads nor Ray go on."""
 
-from __future__ import annotations
-
 import multiprocessing
 import threading
 from collections.abc import Callable

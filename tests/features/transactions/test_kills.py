@@ -1,7 +1,5 @@
 """Transfers while `kill -9` ends whoever takes part: no money and no lock may be left behind."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

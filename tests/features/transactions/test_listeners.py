@@ -1,7 +1,5 @@
 """The listeners of a SQLAlchemy session run once, and their work commits with the transaction."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from typing import Any
 

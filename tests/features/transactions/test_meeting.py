@@ -1,7 +1,5 @@
 """The resolver reaches each database before the first commit, and then leaves it alone."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """What the resolver and running programs do when all hosts of a Ray cluster end at once."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Participants without a coordinator."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Passwords that change, and tokens that expire, while programs keep their connections."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import threading

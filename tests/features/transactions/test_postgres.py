@@ -1,7 +1,5 @@
 """What users pass as connections."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from raycons.features.transactions.adapters import driver_connection

@@ -1,7 +1,5 @@
 """Databases in which a transaction changes no row, but perhaps something else."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

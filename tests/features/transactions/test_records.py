@@ -1,7 +1,5 @@
 """What the cluster stores about transactions, and for how long."""
 
-from __future__ import annotations
-
 import time
 
 import msgspec

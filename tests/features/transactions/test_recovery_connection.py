@@ -1,7 +1,5 @@
 """The connection over which others than the user's program finish transactions."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """The rounds of the resolver, in the process of the test."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """A user's participant in blocking code, with a cluster in this process."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -1,7 +1,5 @@
 """Transactions over two PostgreSQL servers, as users write them."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`at_most`: a clock that can stop and restart, and an overdue call that ends with its children."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """An error of the function costs its own input an attempt, in a map as in a queue."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from typing import Any

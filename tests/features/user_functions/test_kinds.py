@@ -1,7 +1,5 @@
 """Every kind of callable, in every way: it runs as in Python, or is refused before any work."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from collections.abc import AsyncIterator, Callable, Generator, Iterator

@@ -1,7 +1,5 @@
 """The units of an `async def` share one event loop, also if several threads run them."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing

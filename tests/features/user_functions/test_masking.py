@@ -1,7 +1,5 @@
 """No spelling of a value of `env=` is in a stored error."""
 
-from __future__ import annotations
-
 import html
 import json
 from collections.abc import Callable, Iterator

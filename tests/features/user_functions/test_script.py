@@ -1,7 +1,5 @@
 """`multiprocessing` in a unit or a remote step can use the functions of the script."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The errors of real HTTP clients show whether a service is down."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

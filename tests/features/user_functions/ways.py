@@ -1,7 +1,5 @@
 """Each way in which raycons calls a function of the user, on a cluster in this process."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """`raycons bench archive`, and its proxy."""
 
-from __future__ import annotations
-
 import http.client
 import http.server
 import json

@@ -1,7 +1,5 @@
 """Benches leave the user's environment, and a Ray that they did not start, as they were."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import platform

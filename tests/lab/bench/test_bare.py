@@ -1,7 +1,5 @@
 """The runtime environment of Ray jobs on hosts that have only Ray."""
 
-from __future__ import annotations
-
 import json
 import tomllib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`raycons bench failover --between-hosts`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

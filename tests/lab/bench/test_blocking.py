@@ -1,7 +1,5 @@
 """Blocking processes, on raycons and on real peers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

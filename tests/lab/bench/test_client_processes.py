@@ -1,7 +1,5 @@
 """How a load is spread over processes, and which bottleneck their CPU times reveal."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Each of these benches runs for a moment, from its options to its report, on the tests' Ray."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """A load's connections are ready when they are handed over, and cheap to open."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock
 

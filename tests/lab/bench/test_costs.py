@@ -1,7 +1,5 @@
 """The CPU time per commit of single members."""
 
-from __future__ import annotations
-
 from raycons.lab.bench.harness.costs import Usage, costs_per_commit
 
 BEFORE = {(1, 70): Usage(0, 9.0, leads=True), (2, 71): Usage(0, 2.0)}

@@ -1,7 +1,5 @@
 """The rounds of `raycons demo --compare`, on a simulated host that keeps slowing down."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

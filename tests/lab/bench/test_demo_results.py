@@ -1,7 +1,5 @@
 """The report of a demonstration: its text, tables and charts agree."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 `tests/cli/test_demo.py` has real ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 from pathlib import Path

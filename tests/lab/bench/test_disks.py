@@ -1,7 +1,5 @@
 """The warning about disks that are too slow for a measurement."""
 
-from __future__ import annotations
-
 import pytest
 import uvloop
 

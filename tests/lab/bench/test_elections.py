@@ -1,7 +1,5 @@
 """`raycons bench elections`: its output, and the series that it adds to a suite's directory."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

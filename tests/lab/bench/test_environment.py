@@ -1,7 +1,5 @@
 """The description of the host and the software in a suite's results."""
 
-from __future__ import annotations
-
 import platform
 import subprocess
 from pathlib import Path

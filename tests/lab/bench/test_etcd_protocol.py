@@ -1,7 +1,5 @@
 """The comparison of the gateway with etcd, and the client that counts the events of watches."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A bench moves the clients to a member that it can harm, if it cannot reach every member."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

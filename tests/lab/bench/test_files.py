@@ -1,7 +1,5 @@
 """`raycons bench map --job files`: its check of the output, and one small run."""
 
-from __future__ import annotations
-
 import json
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """The measurements of a grown cluster, with a small one."""
 
-from __future__ import annotations
-
 import pytest
 import uvloop
 

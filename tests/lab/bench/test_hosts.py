@@ -1,7 +1,5 @@
 """A measurement waits for nodes that may hold members."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

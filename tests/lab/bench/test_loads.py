@@ -1,7 +1,5 @@
 """A suite's loads on real clusters."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """The bench of a partition: the age of answers, and what is kept."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

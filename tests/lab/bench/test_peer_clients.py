@@ -1,7 +1,5 @@
 """The clients of peers, without a peer: the requests that they send, and how they parse answers."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Awaitable, Callable

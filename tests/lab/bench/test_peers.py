@@ -1,7 +1,5 @@
 """Peers: their plan, the reports about missing and failed ones, and real ones."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

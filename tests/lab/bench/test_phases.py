@@ -1,7 +1,5 @@
 """How an interruption is split into phases, from the members' reports."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.lab.bench.availability.phases import Interruption, split_into_phases

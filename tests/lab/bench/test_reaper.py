@@ -1,7 +1,5 @@
 """Temporary clusters end with their driver."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import psutil

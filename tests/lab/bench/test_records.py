@@ -1,7 +1,5 @@
 """The files of a suite, and the errors for a directory with other content."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which rounds a Ray job reuses, and which it keeps for a download."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

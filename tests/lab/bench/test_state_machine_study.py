@@ -1,7 +1,5 @@
 """The study of a replicated class pairs its rounds, and all its parts reach the manual's table."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A suite without a cluster: its plan, the order of its rounds, failures, and resumption."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import itertools

@@ -1,7 +1,5 @@
 """The election cases of a suite: their plan, their figures, and one on a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 

@@ -1,7 +1,5 @@
 """The drawn keys and operations follow their distributions."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

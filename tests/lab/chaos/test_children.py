@@ -1,7 +1,5 @@
 """The programs of a chaos run: one whose Ray gives up its start is started again."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The proofs about locks and watches find a cluster that breaks its promises."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.lab.chaos.coordination import LockWorkload, WatchEvent, check_watch

@@ -1,7 +1,5 @@
 """`raycons chaos --etcd`: its clients, its watch, and whole runs."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

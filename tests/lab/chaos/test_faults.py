@@ -1,7 +1,5 @@
 """A fault is in effect once it has been injected."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from signal import Signals

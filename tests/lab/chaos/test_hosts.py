@@ -1,7 +1,5 @@
 """Hosts that are cut off: the network namespaces, the choice of the host, and three real ones."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """The fault `everything`: each proof can fail, and all hold while Ray and its disks are lost."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Churn keeps the size of the cluster, even if adding or removing a member fails."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """`raycons chaos --name` heals the cluster of a user, and leaves it as it was."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

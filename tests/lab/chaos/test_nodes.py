@@ -1,7 +1,5 @@
 """The loss of Ray nodes: which ones are killed, what returns, and three real nodes under faults."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

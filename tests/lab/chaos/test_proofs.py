@@ -1,7 +1,5 @@
 """Replicas are compared with the present members, even if a member was replaced meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Recorded clients: their history is checked, and kept if the proof fails."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

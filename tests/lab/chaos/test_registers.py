@@ -1,7 +1,5 @@
 """Registers (CASPaxos) under faults: each proof can fail, and a real run passes all of them."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

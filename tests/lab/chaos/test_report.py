@@ -1,7 +1,5 @@
 """How the figures of a run are computed."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 from xml.etree import ElementTree

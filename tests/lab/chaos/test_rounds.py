@@ -1,7 +1,5 @@
 """Rounds of faults on a simulated cluster: every fault that began is healed, despite errors."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

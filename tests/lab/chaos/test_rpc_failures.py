@@ -1,7 +1,5 @@
 """One real cluster, while Ray loses calls, disks fail and members are killed."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A short run on real members passes all proofs, and each proof can fail."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

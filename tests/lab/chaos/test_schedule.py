@@ -1,7 +1,5 @@
 """The schedule of faults: the same for the same seed, with all kinds, and within its limits."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import islice
 

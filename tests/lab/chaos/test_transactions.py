@@ -1,7 +1,5 @@
 """`raycons chaos --transactions`: each proof can fail, and all hold while everything is killed."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

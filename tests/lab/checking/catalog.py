@@ -1,7 +1,5 @@
 """Variants that `check` must reject, and those it must pass."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What `check` reports, whatever the search."""
 
-from __future__ import annotations
-
 import random
 from time import monotonic
 from typing import Any

@@ -1,7 +1,5 @@
 """`check` finds broken rules, and accepts safe ones."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

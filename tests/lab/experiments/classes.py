@@ -1,7 +1,5 @@
 """Classes to replicate in experiments: a correct one, and the mistakes that users make."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

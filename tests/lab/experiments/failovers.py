@@ -1,7 +1,5 @@
 """Every form, step and kind of client, and how long the clients wait in virtual time."""
 
-from __future__ import annotations
-
 import math
 from random import Random
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Quorums other than majorities, with separate acceptors."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

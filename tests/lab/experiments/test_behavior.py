@@ -1,7 +1,5 @@
 """No cell of the table of behavior under faults gets clearly worse."""
 
-from __future__ import annotations
-
 import pytest
 
 from tools.behavior import CASES, PAGE, Behavior, Case, measure, read_table, with_excerpt

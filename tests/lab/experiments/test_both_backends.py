@@ -1,7 +1,5 @@
 """What an experiment does alike in virtual time and on Ray."""
 
-from __future__ import annotations
-
 import contextlib
 import pickle
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """CASPaxos and its clients need the same number of round trips at any distance."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

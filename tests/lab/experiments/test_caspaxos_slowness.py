@@ -1,7 +1,5 @@
 """CASPaxos works with slow disks, avoids a degraded member, and recovers after healing."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """An experiment on Ray leaves no process and no file, however it ends."""
 
-from __future__ import annotations
-
 import gc
 import signal
 import threading

@@ -1,7 +1,5 @@
 """Tables of round trips, loads, disks and membership, where virtual time gives exact numbers."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A kill or a planned step costs no timeout, and a pause or a partition only one, in every seed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

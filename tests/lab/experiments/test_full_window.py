@@ -1,7 +1,5 @@
 """MultiPaxos serves more writes per round trip than its window has slots."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """With separate roles, writes resume soon after the leader loses all replicas."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons import Roles

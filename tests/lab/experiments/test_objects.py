@@ -1,7 +1,5 @@
 """Experiments with a user's class, in virtual time."""
 
-from __future__ import annotations
-
 import pickle
 import threading
 import time

@@ -1,7 +1,5 @@
 """An outage is visible in the tables, and a healthy run has none."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """An experiment accounts for every offered operation, and for the time in which clients rest."""
 
-from __future__ import annotations
-
 import pickle
 import time
 from typing import Any

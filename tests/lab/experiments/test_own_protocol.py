@@ -1,7 +1,5 @@
 """Experiments with a user's `Node` class, on both back ends."""
 
-from __future__ import annotations
-
 import heapq
 import pickle
 import runpy

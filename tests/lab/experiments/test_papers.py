@@ -1,7 +1,5 @@
 """The programs in examples/papers agree with their sources."""
 
-from __future__ import annotations
-
 import re
 import runpy
 from types import SimpleNamespace

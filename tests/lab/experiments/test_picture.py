@@ -1,7 +1,5 @@
 """The pictures of an experiment agree with its tables."""
 
-from __future__ import annotations
-
 import re
 from itertools import combinations
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The guides and the examples run as they are, also as a Ray job on three hosts."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`ray.kill` crashes a member of an experiment. A member that fails by itself is an error."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

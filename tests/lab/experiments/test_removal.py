@@ -1,7 +1,5 @@
 """Removing a member in virtual time, with the links that the real transports keep."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """An experiment names each member's role, and calls a ballot a ballot."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from pathlib import Path

@@ -3,8 +3,6 @@
 docs/internals/replication.md derives the bounds. Each target is a little above its bound.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from statistics import median

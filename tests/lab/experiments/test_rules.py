@@ -1,7 +1,5 @@
 """An override changes what it says, and nothing else."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

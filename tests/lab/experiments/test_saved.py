@@ -1,7 +1,5 @@
 """Results leave the process: in a file, and as the return value of a Ray task."""
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 import pickle

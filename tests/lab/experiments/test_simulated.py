@@ -1,7 +1,5 @@
 """Arguments, refused steps, and what only virtual time can show exactly."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import combinations
 from pathlib import Path

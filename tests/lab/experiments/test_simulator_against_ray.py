@@ -4,8 +4,6 @@ The manual's table of behavior comes from the simulator, so it holds only if bot
 election timeout is long, so that one timeout too many stands out from a host's noise.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from functools import partial

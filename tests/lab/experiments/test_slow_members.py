@@ -1,7 +1,5 @@
 """Slow is not down: the rules of docs/internals/slow-members.md, for Raft and MultiPaxos."""
 
-from __future__ import annotations
-
 from itertools import combinations
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Ballots in an experiment's tables are strings that sort by their numbers."""
 
-from __future__ import annotations
-
 import json
 import pickle
 

@@ -1,7 +1,5 @@
 """The check for unique values agrees with the general one, and decides large histories."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

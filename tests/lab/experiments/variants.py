@@ -1,7 +1,5 @@
 """Changed rules, safe and unsafe."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence, Set
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Nodes that are fast, wrong, stuck or incomplete, each in one way."""
 
-from __future__ import annotations
-
 import runpy
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`limited_by` names a bottleneck that was planted in a real cluster. The host must be idle."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

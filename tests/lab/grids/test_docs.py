@@ -1,7 +1,5 @@
 """The guide and the reference of grids."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each round records its leader, which a matrix of round trips or `leader=` places."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

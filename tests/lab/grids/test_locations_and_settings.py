@@ -1,7 +1,5 @@
 """Planning with `locations`, `conflicts` and `settings`."""
 
-from __future__ import annotations
-
 import math
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`locations`, `conflicts` and `settings` on Ray, where a busy host can only add to a latency."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 from typing import Any

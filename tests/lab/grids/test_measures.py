@@ -1,7 +1,5 @@
 """Each measure of a simulated sweep, on protocols whose results can be computed by hand."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

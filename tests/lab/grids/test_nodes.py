@@ -1,7 +1,5 @@
 """A sweep on a Ray cluster whose nodes come and go."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

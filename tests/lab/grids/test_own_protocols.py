@@ -1,7 +1,5 @@
 """A user's `Node` in a sweep."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A user's `Node`, and the conditions of an experiment, in a sweep on Ray."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

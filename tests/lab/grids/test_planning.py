@@ -1,7 +1,5 @@
 """From a grid to a plan, without a cluster."""
 
-from __future__ import annotations
-
 import inspect
 import itertools
 from pathlib import Path

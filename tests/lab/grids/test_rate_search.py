@@ -1,7 +1,5 @@
 """`rate="auto"`, on a model of a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

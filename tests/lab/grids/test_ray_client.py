@@ -1,7 +1,5 @@
 """A sweep from a driver that uses Ray Client, and has another data root than Ray's node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The tables of a folder."""
 
-from __future__ import annotations
-
 import base64
 import io
 import re

@@ -1,7 +1,5 @@
 """Sweeps on a real Ray."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

@@ -1,7 +1,5 @@
 """A protocol of several files, in a process or a folder that lacks them."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

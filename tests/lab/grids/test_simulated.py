@@ -1,7 +1,5 @@
 """A sweep in virtual time."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

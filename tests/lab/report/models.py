@@ -1,7 +1,5 @@
 """Folders with all the figures of a real run, from clusters whose behavior is a formula."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from pathlib import Path

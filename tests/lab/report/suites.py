@@ -1,7 +1,5 @@
 """Directories like those of a suite, with figures from simple formulas."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """The report in a browser, if one and its driver are on the PATH."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

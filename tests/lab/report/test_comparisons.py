@@ -1,7 +1,5 @@
 """A report compares like with like, and says under which conditions it measured."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

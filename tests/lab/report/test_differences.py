@@ -1,7 +1,5 @@
 """The report of a grid names its axes, says what differs, and offers its charts as files."""
 
-from __future__ import annotations
-
 import base64
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A figure contains everything that it needs."""
 
-from __future__ import annotations
-
 from xml.etree import ElementTree
 
 import pandas as pd

@@ -1,7 +1,5 @@
 """The first screen of a report."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

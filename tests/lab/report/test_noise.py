@@ -1,7 +1,5 @@
 """Changes are reported only if they exceed the noise."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """The opening of a report: the comparison, its statistics and its warnings."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

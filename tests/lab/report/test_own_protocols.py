@@ -1,7 +1,5 @@
 """How a report shows a user's protocol that is wrong, stuck, or lacks an axis."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

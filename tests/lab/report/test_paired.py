@@ -1,7 +1,5 @@
 """Two cases with a known difference, on a simulated host whose speed drifts."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from random import Random

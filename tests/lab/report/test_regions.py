@@ -1,7 +1,5 @@
 """The report on a protocol without a leader: its figures by location, and its fairness."""
 
-from __future__ import annotations
-
 import base64
 import csv
 import html

@@ -1,7 +1,5 @@
 """Writes the report of a suite's directory, even if some files are damaged."""
 
-from __future__ import annotations
-
 import base64
 import io
 import re

@@ -1,7 +1,5 @@
 """The report of a grid begins with each measure against each numeric axis."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

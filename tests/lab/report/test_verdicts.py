@@ -1,7 +1,5 @@
 """A comparison with an earlier run reaches programs, builds and the first charts."""
 
-from __future__ import annotations
-
 import json
 import pickle
 import re

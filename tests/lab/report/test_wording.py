@@ -1,7 +1,5 @@
 """A report names regions, states its setup once, and stays readable for a large grid."""
 
-from __future__ import annotations
-
 import base64
 import re
 from pathlib import Path

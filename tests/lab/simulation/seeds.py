@@ -1,7 +1,5 @@
 """The first seed of the long campaigns: `make test-full` draws another one each time."""
 
-from __future__ import annotations
-
 import os
 
 from raycons.lab.simulation.campaign import CampaignResult

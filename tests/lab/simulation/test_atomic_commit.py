@@ -3,8 +3,6 @@
 The verdicts are found by the explorer. So a change of a protocol that matters changes its verdict.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Callable

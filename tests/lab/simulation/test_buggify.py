@@ -1,7 +1,5 @@
 """Every marked point of the code is varied by the simulator, which finds rare bugs this way."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from click.testing import CliRunner

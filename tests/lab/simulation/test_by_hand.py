@@ -1,7 +1,5 @@
 """Paxos by hand: a message arrives only when the caller delivers it."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.errors import BadArgument

@@ -1,7 +1,5 @@
 """Campaigns with limits in bytes that even the simulator's small values reach."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 

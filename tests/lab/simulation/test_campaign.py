@@ -1,7 +1,5 @@
 """Campaigns: determinism, the coverage of a short one, and the command line."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

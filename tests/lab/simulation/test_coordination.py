@@ -1,7 +1,5 @@
 """Simulated clients with locks: what they draw from the seed, and how their beliefs are checked."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.lab.simulation.coordination.lease_checker import LeaseChecker

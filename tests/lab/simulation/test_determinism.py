@@ -1,7 +1,5 @@
 """Equal seeds give equal runs, in processes with different string hashes."""
 
-from __future__ import annotations
-
 import json
 import textwrap
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The simulated disk: what a crash may lose, and what it must keep."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

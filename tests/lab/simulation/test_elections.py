@@ -1,7 +1,5 @@
 """The results of section 9.3 of the Raft paper hold for the shipped replica."""
 
-from __future__ import annotations
-
 from random import Random
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A few seeds of each simulation, for `make test`. The campaigns run many more."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.lab.simulation.campaign import simulate

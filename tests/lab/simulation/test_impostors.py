@@ -1,7 +1,5 @@
 """Processes that use a member's id are refused by every member that they could harm."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """The simulator writes keys with a time to live, and finds those that expire early."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

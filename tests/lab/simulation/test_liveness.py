@@ -1,7 +1,5 @@
 """The end of a seed: only a quorum is healed, and clients must be able to write again."""
 
-from __future__ import annotations
-
 from random import Random
 
 import msgspec

@@ -1,7 +1,5 @@
 """Disks that lose what they reported as durable: the leader notices, and retires the voter."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Two sides that both accept writes: what the merge keeps, and what each side loses."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 from raycons.lab.simulation.merging import SEATS, Office, simulate_merging

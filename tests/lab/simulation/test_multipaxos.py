@@ -1,7 +1,5 @@
 """Short and long campaigns with MultiPaxos."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

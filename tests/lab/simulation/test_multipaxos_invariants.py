@@ -1,7 +1,5 @@
 """The invariants about the values that MultiPaxos may propose."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """The simulated network: links, message loss, closed connections, and partitions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Campaigns with a user's class. `test_planted_bugs` shows what they find."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.lab.simulation.campaign import simulate

@@ -1,7 +1,5 @@
 """The model of the store, which checks the answers to clients."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -4,8 +4,6 @@ Each one is a mistake that released implementations had, or that the papers warn
 change the real engine, replica or state machines, never a stand-in.
 """
 
-from __future__ import annotations
-
 import sys
 
 import pytest

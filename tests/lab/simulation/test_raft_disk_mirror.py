@@ -1,7 +1,5 @@
 """What Raft's invariants count as durable."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 import pytest

@@ -1,7 +1,5 @@
 """The simulator's invariants allow what Raft allows."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.configuration import Configuration

@@ -1,7 +1,5 @@
 """Clients that read at all levels: what they draw, and what is expected of their sessions."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

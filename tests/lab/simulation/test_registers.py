@@ -1,7 +1,5 @@
 """A short campaign with CASPaxos, and the rare events that it must reach."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Ordinary campaigns find a process that reuses the request ids of its predecessor."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.messages import ReadIndex

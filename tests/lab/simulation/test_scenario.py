@@ -1,7 +1,5 @@
 """What a seed draws."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Shrinking removes the faults that a failure does not need, and keeps the others."""
 
-from __future__ import annotations
-
 import json
 from functools import cache
 from pathlib import Path

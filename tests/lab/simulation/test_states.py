@@ -1,7 +1,5 @@
 """A replica whose state differs from the others is found at the entry that caused it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """A trace of a simulated group is correct, and recording it changes nothing."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.charts.events import Kind

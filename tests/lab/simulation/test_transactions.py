@@ -1,7 +1,5 @@
 """Transactions over databases keep their promises in virtual time, whatever fails."""
 
-from __future__ import annotations
-
 import pytest
 from click import UsageError
 

@@ -3,8 +3,6 @@
 A member that met a version or an entry above what its release handles would raise, and end the run.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A simulated event costs little, however long the run, so that campaigns can have many seeds."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.lab.simulation.campaign import simulate

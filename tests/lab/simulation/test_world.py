@@ -1,7 +1,5 @@
 """Virtual time: the order of events, determinism, and exceptions."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.lab.simulation import world as world_module

@@ -1,7 +1,5 @@
 """A cluster in one process: real state machines, and a transport that answers in the next turn."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Drives a ClientCore step by step: events, the messages that it sends, and answers of members."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any

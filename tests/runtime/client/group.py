@@ -1,7 +1,5 @@
 """A group without replicas for tests of clients: the real session table and state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

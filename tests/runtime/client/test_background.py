@@ -1,7 +1,5 @@
 """The loop in the background ends with its program, and does it no harm."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

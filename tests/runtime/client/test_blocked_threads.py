@@ -1,7 +1,5 @@
 """A thread that waits for raycons' loop misses neither a signal nor the end of its call."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

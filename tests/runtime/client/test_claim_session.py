@@ -1,7 +1,5 @@
 """Clients and one state machine on virtual time: waiters get the lock, and dead clients lose it."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """One test for each rule of the client core."""
 
-from __future__ import annotations
-
 import gc
 import itertools
 from functools import partial

@@ -1,7 +1,5 @@
 """A thread that sends by itself, with real members and sockets."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """A thread that locks, takes and finishes by itself, with real members and sockets."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

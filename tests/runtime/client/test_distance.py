@@ -1,7 +1,5 @@
 """The client's timeouts follow the measured latency, and news of a leader ends all waiting."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.runtime.client.requests.follower_reads import SESSION

@@ -1,7 +1,5 @@
 """An operation takes effect once, even if messages are late, repeated or lost."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 from typing import Any, NamedTuple

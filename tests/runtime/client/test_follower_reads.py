@@ -1,7 +1,5 @@
 """Session reads in the client's core: what they must include, and which member is asked."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Operations that members of the first release cannot decode are sent only to upgraded groups."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

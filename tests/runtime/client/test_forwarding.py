@@ -1,7 +1,5 @@
 """A forwarded method behaves like one that was written by hand."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import pickle

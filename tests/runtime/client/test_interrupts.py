@@ -1,7 +1,5 @@
 """An interrupt at any point of a blocking call leaves nothing acquired behind."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

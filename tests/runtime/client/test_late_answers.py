@@ -1,7 +1,5 @@
 """What became of a lock, or of an item, whose release was answered late or never."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """A handle for asyncio raises an error on another event loop, and sends nothing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Names of any length, and of any bytes: refused before they are sent, or the same everywhere."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

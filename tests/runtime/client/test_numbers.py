@@ -3,8 +3,6 @@
 The arguments of `start` are in `test_start_numbers`, and each `timeout` is in `test_timeouts`.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Callable

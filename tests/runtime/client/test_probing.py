@@ -1,7 +1,5 @@
 """When a client of a group without a leader moves to another member, and when it stays."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A query of a user's object is sent at most twice after it may have begun."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

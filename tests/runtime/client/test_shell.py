@@ -1,7 +1,5 @@
 """The asyncio shell and the key-value handles, with real state machines in the same process."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """A member whose probe was lost is probed again, though no call has a timer for it."""
 
-from __future__ import annotations
-
 from random import Random
 
 from raycons.runtime.client.requests.routing import NO_MEMBER, Router

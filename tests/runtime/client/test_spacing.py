@@ -1,7 +1,5 @@
 """The client core with a group that limits its frames in flight."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any
 

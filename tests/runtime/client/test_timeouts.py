@@ -4,8 +4,6 @@ A call neither gives up at a shorter limit of one of its parts, nor waits for a 
 that only ask Ray are in `test_deadlines`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import math

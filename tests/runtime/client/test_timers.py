@@ -1,7 +1,5 @@
 """A loop that was held up reads its sockets before it counts the time."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

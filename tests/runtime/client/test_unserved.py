@@ -1,7 +1,5 @@
 """The client changes to another member if one answers, but does not serve."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.runtime.client.requests.discovery_schedule import PATIENCE

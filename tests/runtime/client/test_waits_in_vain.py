@@ -1,7 +1,5 @@
 """A wait ends with the error of other calls once it cannot end otherwise, and not before."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 

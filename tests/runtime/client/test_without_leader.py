@@ -1,7 +1,5 @@
 """The client core with a group that has no leader, and keeps sessions only for a while."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

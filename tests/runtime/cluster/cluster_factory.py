@@ -1,7 +1,5 @@
 """Starts clusters on a real Ray, each for one test."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

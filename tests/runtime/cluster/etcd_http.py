@@ -1,7 +1,5 @@
 """Asks a gateway through etcd's JSON interface."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import http.client

@@ -1,7 +1,5 @@
 """A Ray whose real autoscaler starts and ends fake nodes: raylets on this host."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

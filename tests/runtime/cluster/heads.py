@@ -1,7 +1,5 @@
 """Servers that answer like a head of Ray, or like another service."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

@@ -1,7 +1,5 @@
 """A grid of separate acceptors: on a real Ray, and after a restore."""
 
-from __future__ import annotations
-
 import os
 import signal
 

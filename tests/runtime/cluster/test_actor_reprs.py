@@ -1,7 +1,5 @@
 """Ray's list of actors, the log files and a recording say what each actor is."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Which Ray a program joins, and the errors if it can join none."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Where replicas go while Ray's own autoscaler adds, drains and ends hosts."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.cli.sandbox import Sandbox

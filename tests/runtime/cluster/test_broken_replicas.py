@@ -1,7 +1,5 @@
 """A replica that failed with an unexpected error continues from its store."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

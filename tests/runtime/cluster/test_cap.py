@@ -1,7 +1,5 @@
 """A real partition, as the clients of both sides see it at each level."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """`raycons status` on virtual hosts with cut links: it is quick, and names the silent host."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

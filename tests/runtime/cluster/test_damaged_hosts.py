@@ -1,7 +1,5 @@
 """On virtual hosts, a member with a damaged disk is replaced on a host that can write."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A program whose Ray has ended gets errors, and ends, so that a service manager can restart it."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

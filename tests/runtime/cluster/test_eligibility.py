@@ -1,7 +1,5 @@
 """Which hosts may hold replicas, and how repair and moves respect that; without Ray."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Real failures: killed processes, lost and damaged disks, and disconnected members."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

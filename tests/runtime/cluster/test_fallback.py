@@ -1,7 +1,5 @@
 """A driver that cannot reach the members' ports for a while uses actor calls meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

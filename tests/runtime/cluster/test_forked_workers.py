@@ -1,7 +1,5 @@
 """The workers that the tests fork (`tests/forked_workers`) are as distinct as usual ones."""
 
-from __future__ import annotations
-
 import os
 
 import ray

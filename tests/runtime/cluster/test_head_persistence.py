@@ -1,7 +1,5 @@
 """A start and the status warn if Ray's head would not know the other hosts after a restart."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -4,8 +4,6 @@ The raylets are simulated by processes of that name. Those that ended stay zombi
 containers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

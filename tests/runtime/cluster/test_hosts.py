@@ -1,7 +1,5 @@
 """The reports of all hosts, with a simulated Ray: hung disks, shared hosts and clones."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import shutil

@@ -1,7 +1,5 @@
 """What `status --verify` concludes from the members' answers, and what it advises."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from dataclasses import dataclass

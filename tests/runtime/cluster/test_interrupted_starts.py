@@ -1,7 +1,5 @@
 """An interrupted first start does not hinder the next one."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import nullcontext

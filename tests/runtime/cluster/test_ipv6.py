@@ -1,7 +1,5 @@
 """Hosts that have only IPv6 addresses."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

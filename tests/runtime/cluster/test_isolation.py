@@ -1,7 +1,5 @@
 """The environment of tests, benches and demos."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Replicas return soon after there is a host for them, however late Ray notices what was lost."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

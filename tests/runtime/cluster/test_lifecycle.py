@@ -1,7 +1,5 @@
 """Starting, finding, stopping and resuming clusters on a real Ray."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

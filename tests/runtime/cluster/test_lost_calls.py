@@ -1,7 +1,5 @@
 """If Ray does not report whether a call was executed, the member is asked."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

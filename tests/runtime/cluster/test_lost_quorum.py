@@ -1,7 +1,5 @@
 """When a cluster is known to have lost too many stores, and what the operator is told."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

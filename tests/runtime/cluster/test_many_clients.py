@@ -1,7 +1,5 @@
 """A member still answers while more than a thousand clients wait for it by actor calls."""
 
-from __future__ import annotations
-
 import os
 
 import ray

@@ -1,7 +1,5 @@
 """The status shows what is known soon: silent hosts are named, and Ray's head is not needed."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

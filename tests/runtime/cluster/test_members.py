@@ -1,7 +1,5 @@
 """Adding and removing members of a running cluster, and transferring leadership."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons import errors

@@ -1,7 +1,5 @@
 """The metrics that Ray publishes."""
 
-from __future__ import annotations
-
 import re
 import socket
 import urllib.request

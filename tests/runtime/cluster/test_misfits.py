@@ -1,7 +1,5 @@
 """`start` warns about slow disks and refuses data of another release; both name a remedy."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """MultiPaxos on a real Ray: the same interface, faults and durability as with Raft."""
 
-from __future__ import annotations
-
 import os
 import signal
 

@@ -4,8 +4,6 @@ Each test runs a script in a process of its own, because a driver that lost its 
 another. All operations through `kv_of` in one test form one history, which the test checks.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A warning if the running Ray has another RAYCONS_HOME than the program."""
 
-from __future__ import annotations
-
 import asyncio
 import warnings
 from pathlib import Path

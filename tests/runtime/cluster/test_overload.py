@@ -1,7 +1,5 @@
 """The limits that real clients meet: each error says what to do, and no write is lost."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """Clusters with quorums other than majorities, on a real Ray."""
 
-from __future__ import annotations
-
 import pytest
 
 import raycons

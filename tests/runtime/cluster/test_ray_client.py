@@ -1,7 +1,5 @@
 """A driver that uses Ray Client (`ray://`), with and without access to the members' ports."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Which Ray is joined or started, and the errors if it refuses. Ray itself is simulated."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

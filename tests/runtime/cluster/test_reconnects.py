@@ -1,7 +1,5 @@
 """A client's actor calls fail for a moment, while the members and their leader stay the same."""
 
-from __future__ import annotations
-
 from queue import SimpleQueue
 from typing import Any
 

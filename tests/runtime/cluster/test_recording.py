@@ -1,7 +1,5 @@
 """A trace that `raycons.trace` records of a real cluster."""
 
-from __future__ import annotations
-
 import os
 import signal
 

@@ -3,8 +3,6 @@
 Once the obstacle is gone, the member serves again by itself, with all its data.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """CASPaxos on a real Ray: any member serves, and the history is linearizable."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

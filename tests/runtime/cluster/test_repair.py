@@ -1,7 +1,5 @@
 """The supervisor's decisions about repair, as pure functions."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from types import SimpleNamespace

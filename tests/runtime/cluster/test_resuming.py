@@ -1,7 +1,5 @@
 """A start keeps all settings of an existing cluster that it does not name."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A host that returns gets its replica back, and the stores of former members are reported."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from pathlib import Path

@@ -1,7 +1,5 @@
 """MultiPaxos with separate roles on a real Ray: any actor of any role can be killed."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections import Counter

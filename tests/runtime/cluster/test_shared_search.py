@@ -1,7 +1,5 @@
 """The clients of a process share their searches for the members. Ray is simulated here."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 from typing import Any

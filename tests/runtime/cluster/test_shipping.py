@@ -1,7 +1,5 @@
 """How workers without raycons get it. Ray is simulated here; tests/cli has real workers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """SIGTERM in a program that raycons has connected to Ray."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A start or stop does not overlook members that are restarting and cannot answer."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

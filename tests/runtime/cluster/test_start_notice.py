@@ -1,7 +1,5 @@
 """A slow start says in a terminal what it waits for."""
 
-from __future__ import annotations
-
 import io
 import sys
 import time

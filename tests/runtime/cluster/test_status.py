@@ -1,7 +1,5 @@
 """The status that is computed from members' answers, and the status of a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Stopped clusters are listed, explained and destroyed, with and without a Ray."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The status counts a member only while it can help."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

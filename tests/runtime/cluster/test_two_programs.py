@@ -3,8 +3,6 @@
 In memory, each has a cluster of its own.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Clients that write continuously during a test."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 

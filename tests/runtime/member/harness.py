@@ -1,7 +1,5 @@
 """Engines in a manual world: messages, syncs and the clock advance only when a test says so."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections.abc import Callable, Sequence

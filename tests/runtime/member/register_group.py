@@ -1,7 +1,5 @@
 """A CASPaxos group with stores in memory and a simulated network."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

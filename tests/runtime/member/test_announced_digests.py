@@ -1,7 +1,5 @@
 """Members compute their digests at an announced index, in slices, while they keep applying."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

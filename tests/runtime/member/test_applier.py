@@ -1,7 +1,5 @@
 """Effects of committed entries besides the state, also when a snapshot replaces the entries."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """What a member does for an archive: whom it serves, who waits, and what the archiver reads."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 import msgspec

@@ -1,7 +1,5 @@
 """A client copies a member's state piece by piece, and another group begins with that state."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Reads that any member answers, once its state includes what the client requires."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A member that uses actor calls learns of a peer's death without Ray's delay."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

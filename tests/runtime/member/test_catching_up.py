@@ -1,7 +1,5 @@
 """A follower that was away gets the log, or a snapshot and the log, even if messages are lost."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

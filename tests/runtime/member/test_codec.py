@@ -1,7 +1,5 @@
 """Every message is decoded as it was encoded; anything else is refused."""
 
-from __future__ import annotations
-
 import contextlib
 import typing
 from typing import Any

@@ -1,7 +1,5 @@
 """Short commands that touch large values enter the log in bounded steps."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from typing import Any

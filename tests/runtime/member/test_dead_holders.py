@@ -1,7 +1,5 @@
 """With separate roles, a replica ends the lease of a client only if it has seen it die."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.contract import Refusal

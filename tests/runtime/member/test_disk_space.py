@@ -1,7 +1,5 @@
 """For all requests of clients, the answer and the resulting records fit into a frame."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """What a member reports, and what it keeps doing on time, when its peers are far away."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The engine sends an answer only when the store has what it states."""
 
-from __future__ import annotations
-
 from raycons.consensus.contract import Entry, EntryKind, HardState
 from raycons.consensus.raft.messages import Append, RequestVote
 from raycons.runtime.member.storage.layout import restore

@@ -1,7 +1,5 @@
 """One test for each promise of the engine, in the manual world of `harness.py`."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """An erased tombstone ends older CASPaxos sessions, but fails no write in a healthy cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

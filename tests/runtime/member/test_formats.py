@@ -1,7 +1,5 @@
 """Entries and requests in a format that the engine does not support."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.contract import EntryId

@@ -1,7 +1,5 @@
 """The leader refuses commands that add data if no quorum of members has free space."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Syncs by the kernel: of real files, and by a simulated kernel that is late or fails."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

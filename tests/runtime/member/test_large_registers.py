@@ -1,7 +1,5 @@
 """CASPaxos with large values: the bytes in flight, and a copy that is interrupted."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

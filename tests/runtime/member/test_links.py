@@ -1,7 +1,5 @@
 """Which links a member keeps when its configuration loses a peer."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

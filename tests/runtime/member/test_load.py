@@ -1,7 +1,5 @@
 """The load of a member's event loop."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

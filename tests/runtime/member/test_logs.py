@@ -1,7 +1,5 @@
 """The log of an actor."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from concurrent.futures import ThreadPoolExecutor

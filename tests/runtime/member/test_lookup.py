@@ -1,7 +1,5 @@
 """The errors if Ray does not report which actors run. Ray itself is simulated here."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

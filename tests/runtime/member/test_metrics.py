@@ -1,7 +1,5 @@
 """The metrics of a member, and their names in Ray."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Members compute large answers only as fast as their clients read them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """MultiPaxos' records in a store: slots in any order, with gaps, and after a restart."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Members distinguish a store from its copies, such as a restored image."""
 
-from __future__ import annotations
-
 from raycons.runtime.member.storage.peers import PeerTable
 from raycons.runtime.store.memory import MemoryStore
 from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, Address, Greeting

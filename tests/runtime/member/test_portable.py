@@ -1,7 +1,5 @@
 """A release that lacks a method of an actor can still load the actor's class."""
 
-from __future__ import annotations
-
 import pickle
 
 import pytest

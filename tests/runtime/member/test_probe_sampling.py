@@ -1,7 +1,5 @@
 """A replica with many clients asks the leader about only a sample of their probes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

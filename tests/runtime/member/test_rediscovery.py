@@ -1,7 +1,5 @@
 """Finding members through Ray if some of them do not answer."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The engine of CASPaxos members, with stores in memory and a simulated network."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

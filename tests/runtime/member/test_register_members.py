@@ -1,7 +1,5 @@
 """Membership changes of a CASPaxos group."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A CASPaxos member's scans end, however fast clients add keys."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Each new leader renews the leases of etcd's clients once, with every protocol that has a log."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """With separate roles, a replica batches commands, and each keeps its own answer or refusal."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A group's records in the store, without a replica and an engine."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.config import MemberSettings

@@ -1,7 +1,5 @@
 """With separate roles, replicas serve clients while the leader may not answer."""
 
-from __future__ import annotations
-
 from random import Random
 from types import SimpleNamespace
 from typing import Any

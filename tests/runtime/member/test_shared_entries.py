@@ -1,7 +1,5 @@
 """Commands that reach the leader together share an entry, and each keeps its own answer."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The loop around the engine: turns, the timer, admission, failure."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

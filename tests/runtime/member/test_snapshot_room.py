@@ -1,7 +1,5 @@
 """A snapshot never fills a disk: a member without room declines it, and keeps its old state."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The write-behind state: readable at once, and written to the store in whole entries."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

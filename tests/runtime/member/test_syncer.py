@@ -1,7 +1,5 @@
 """The thread that syncs: one sync covers many writes, and the event loop never waits."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import Any

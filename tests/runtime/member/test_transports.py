@@ -1,7 +1,5 @@
 """A member whose store is full does not accept connections."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from typing import Any

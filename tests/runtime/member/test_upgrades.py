@@ -1,7 +1,5 @@
 """Members of two releases: the format that the group writes, and members that are too old."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Questions that a member holds until it has an answer, and the death of the client that asked."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The work of all members for one blocking call, counted in calls of functions."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

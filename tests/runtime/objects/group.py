@@ -1,7 +1,5 @@
 """Members that apply the same commands to their copies of an object, without a protocol."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

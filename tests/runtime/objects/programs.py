@@ -4,8 +4,6 @@ A program goes through `STAGES`. In each, it is loaded again, and makes a few mo
 object makes all calls so far with that stage's code, so it shows what the stored names should mean.
 """
 
-from __future__ import annotations
-
 import contextlib
 import decimal
 import importlib

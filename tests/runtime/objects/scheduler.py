@@ -1,7 +1,5 @@
 """A class that waits and sets timers."""
 
-from __future__ import annotations
-
 from collections import deque
 from functools import cached_property
 from typing import Any

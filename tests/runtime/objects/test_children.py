@@ -1,7 +1,5 @@
 """Snapshots and queries in forked processes, and the watchdog."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

@@ -1,7 +1,5 @@
 """Equal values have equal digests, and different ones have not."""
 
-from __future__ import annotations
-
 import collections
 import datetime
 import decimal

@@ -1,7 +1,5 @@
 """Each idiom, in each form of a program, behaves like a plain object through all stages."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

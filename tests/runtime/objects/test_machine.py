@@ -1,7 +1,5 @@
 """Calls, snapshots, upgrades and comparisons of a replicated object."""
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import enum

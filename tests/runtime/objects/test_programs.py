@@ -1,7 +1,5 @@
 """Classes from a program's own files, on members that lack those files."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Large snapshots, large results, slow upgrades, and deep recursion."""
 
-from __future__ import annotations
-
 import copy
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """A member stops before a call that has killed it, and a dropped call stays dropped."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

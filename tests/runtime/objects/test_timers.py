@@ -1,7 +1,5 @@
 """The timers of a replicated object, and `FakeClock`."""
 
-from __future__ import annotations
-
 import enum
 import threading
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """What an upgrade does with names that are gone, with other packages, and with another Python."""
 
-from __future__ import annotations
-
 import decimal
 import itertools
 import sqlite3

@@ -1,7 +1,5 @@
 """Conditions, and which waiters a member wakes."""
 
-from __future__ import annotations
-
 import math
 from itertools import count
 from typing import Any

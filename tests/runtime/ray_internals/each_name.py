@@ -1,7 +1,5 @@
 """A program that joins Ray, hides each private name in turn, and runs the code that needs it."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import sys

@@ -4,8 +4,6 @@ Deleting a name would break Ray itself. Renaming it in raycons's bytecode has th
 Ray release that renames it, and needs no list of names that could be incomplete.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import dis

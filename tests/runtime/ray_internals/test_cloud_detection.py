@@ -4,8 +4,6 @@ No test sends such a request, even if it fails. One replaces `requests.get`, and
 home directory that turns Ray's lookup off (`tests/environment.py`).
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Ray's notices about the user's dead workers are printed, and those about raycons's are logged."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Without a private name of Ray, raycons works, or names the versions that it was tested with."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

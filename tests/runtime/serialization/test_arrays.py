@@ -1,7 +1,5 @@
 """The rows of an array come back as from their own pickles."""
 
-from __future__ import annotations
-
 import pickle
 import tracemalloc
 from typing import Any

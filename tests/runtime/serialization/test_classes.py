@@ -1,7 +1,5 @@
 """Stored values have the classes of the program that reads them, however it is started."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

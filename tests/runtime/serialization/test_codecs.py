@@ -1,7 +1,5 @@
 """A codec returns every value as it was, and refuses those that it would change."""
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import math

@@ -1,7 +1,5 @@
 """Values that Ray sent from another run of the main program get the classes of this one."""
 
-from __future__ import annotations
-
 import pickle
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The same function is recognized as script and as module, and another one is not."""
 
-from __future__ import annotations
-
 from unittest.mock import call
 
 import pytest

@@ -1,7 +1,5 @@
 """A value that another program wrote in another format ends nobody who follows many keys."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

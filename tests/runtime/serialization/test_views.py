@@ -1,7 +1,5 @@
 """A view is pickled at its own size, and everything else in the bytes that it always had."""
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Starts synods on a real Ray, and stops them at the end of the test."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any

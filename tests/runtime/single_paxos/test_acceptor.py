@@ -1,7 +1,5 @@
 """An acceptor's process and its store, without Ray."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Callable, Coroutine

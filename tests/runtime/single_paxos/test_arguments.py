@@ -1,7 +1,5 @@
 """The errors of `raycons.synod` for invalid arguments, before anything is started."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 The test runs in a process of its own, because a driver that was in one Ray cannot join another.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The recorded messages of a synod, also after a crash, and the injected loss of messages."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

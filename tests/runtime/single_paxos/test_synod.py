@@ -1,7 +1,5 @@
 """Single-decree Paxos as Ray actors: duels, kills, lost disks, and the chart of a run."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle

@@ -1,7 +1,5 @@
 """The state of a state machine in sorted dictionaries, which checks the rules of the interface."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from sortedcontainers import SortedDict

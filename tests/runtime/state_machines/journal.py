@@ -1,7 +1,5 @@
 """A session table around a minimal state machine, with typed commands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """A simple model of the key-value store, which copies all pairs for each revision."""
 
-from __future__ import annotations
-
 from raycons.runtime.state_machines.kv.commands import (
     Append,
     Compact,

@@ -1,7 +1,5 @@
 """What format 3 added: work that is finished late, items with keys, and the blame of one item."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.runtime.state_machines.kv.commands import Failed, FailureCode

@@ -1,7 +1,5 @@
 """What each change of a key does to its lease or time to live."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.runtime.state_machines.kv.commands import (

@@ -1,7 +1,5 @@
 """Reading and sweeping the history, while other keys keep the machine busy."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.runtime.state_machines.kv import KeyValueSettings

@@ -1,7 +1,5 @@
 """A watch gets every change once and in order, from memory as well as from history."""
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import NamedTuple
 from unittest.mock import patch

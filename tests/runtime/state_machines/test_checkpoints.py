@@ -1,7 +1,5 @@
 """Replicated time passes in a quiet group, however often its leader changes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -1,7 +1,5 @@
 """The operations for clients of etcd, where a comparison with etcd does not reach."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The history is bounded by bytes, and keeps no data of deleted batches."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

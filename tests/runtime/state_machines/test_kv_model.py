@@ -1,7 +1,5 @@
 """The key-value state machine compared with a simple model."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import patch
 

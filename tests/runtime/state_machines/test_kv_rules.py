@@ -1,7 +1,5 @@
 """One test for each rule of the key-value state machine."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

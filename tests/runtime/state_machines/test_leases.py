@@ -1,7 +1,5 @@
 """Leases and claims: one test for each rule, and a comparison with a simple model."""
 
-from __future__ import annotations
-
 from collections import Counter
 from unittest.mock import patch
 

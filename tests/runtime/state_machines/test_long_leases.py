@@ -1,7 +1,5 @@
 """A lease with very many keys, locks or items ends at once, and its members' work is spread."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

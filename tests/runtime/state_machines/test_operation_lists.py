@@ -4,8 +4,6 @@ Several modules treat an operation that they don't name in a default way, so not
 a new one is missing there. `TRAITS` has a row for every operation, which makes that a decision.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, get_args
 from unittest import mock

@@ -1,7 +1,5 @@
 """Queues in a quiet group, behind many expired items, and with commands that no client sends."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

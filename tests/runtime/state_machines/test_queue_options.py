@@ -1,7 +1,5 @@
 """What format 4 added to queues: priorities, delays, expiry, results, transactions, schedules."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Random commands on queues: a replica that restarts all the time stays equal to a steady one."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """Queues: one client at a time has an item, which leaves only when the client has finished it."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import settings

@@ -1,7 +1,5 @@
 """A command that was prepared has the same effect as any other."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

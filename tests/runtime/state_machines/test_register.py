@@ -1,7 +1,5 @@
 """A register's record: the effects of operations, each of which happens once."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

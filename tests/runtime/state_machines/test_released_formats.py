@@ -1,7 +1,5 @@
 """A released format of commands never changes: replicas of two releases must stay identical."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import get_args
 

@@ -1,7 +1,5 @@
 """A restored cluster has every key of the backup, also if long operations were under way."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """One test for each rule of the session table."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

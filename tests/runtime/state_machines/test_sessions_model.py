@@ -1,7 +1,5 @@
 """The session table executes commands once, for any order of retries and restarts."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import msgspec

@@ -1,7 +1,5 @@
 """Questions for monitoring: right after any operation, and with work that does not grow."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

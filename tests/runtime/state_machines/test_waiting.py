@@ -1,7 +1,5 @@
 """Waiting questions: the state machine wakes each one when it may have an answer."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import settings

@@ -1,7 +1,5 @@
 """Hosts created from one image get different host ids, unless they hold stores."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The rules of the interface, for every kind of store."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Each outcome is an intact store or a refusal. The store is copied while it is op
 what a kill leaves, so none of the exceptions in `docs/internals/identity.md` applies.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The identity of a store, and the processes that may open it."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A store with injected faults delays or fails its syncs, until it is healed."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -1,7 +1,5 @@
 """Stores are refused on file systems that other hosts can write."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A store reserves space on its disk, and releases it when little is left."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Deleted data is freed by rewriting the tables that hold it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from types import SimpleNamespace

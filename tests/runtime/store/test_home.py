@@ -1,7 +1,5 @@
 """RAYCONS_HOME and path=: the directories that they mean, also for data of earlier releases."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

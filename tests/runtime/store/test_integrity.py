@@ -1,7 +1,5 @@
 """`check_files` finds the damage that a store would meet later, and none in a store in use."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

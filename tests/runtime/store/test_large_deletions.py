@@ -1,7 +1,5 @@
 """On a disk with room, tables are rewritten when that frees a good part of them."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Other users of a host cannot read the data; those who share a data root keep their clusters."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A store on disk after its process was killed, or its bytes were damaged."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

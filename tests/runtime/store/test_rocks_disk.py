@@ -1,7 +1,5 @@
 """A disk that is full, read-only, or slow."""
 
-from __future__ import annotations
-
 import os
 import resource
 import shutil

@@ -1,7 +1,5 @@
 """A look-up in a large table reads little, even if the records are many and small."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Log entries that are in the write-ahead log, but not yet in the tables."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The write-ahead log on a disk that loses, tears and damages records."""
 
-from __future__ import annotations
-
 import errno
 import os
 import zlib

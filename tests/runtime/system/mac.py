@@ -1,7 +1,5 @@
 """Runs programs as on a Mac: see `like_macos/sitecustomize.py`."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

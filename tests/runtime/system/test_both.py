@@ -1,7 +1,5 @@
 """The interface to the system gives the same answers on Linux and as on a Mac."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,7 +1,5 @@
 """SIGTERM for a child that has just been forked, as `Pool.terminate` sends it."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

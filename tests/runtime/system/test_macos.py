@@ -1,7 +1,5 @@
 """What a user of a Mac does first, with /proc and Linux's own calls out of our code's reach."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The programs that raycons starts ignore a user's `types.py`, but find the user's modules."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Both kinds of event loop, a codec for pairs, and handlers that record their calls."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Awaitable, Callable, Coroutine

@@ -1,7 +1,5 @@
 """The transport over real Ray actor calls keeps the same promises as TCP."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import importlib.util

@@ -1,7 +1,5 @@
 """An actor channel reconnects after any call that Ray cannot submit, and no task dies unnoticed."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import Callable

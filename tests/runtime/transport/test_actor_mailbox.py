@@ -1,7 +1,5 @@
 """Over actor calls, a message and its answer share one call. Tasks stand in for Ray's calls."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from random import Random

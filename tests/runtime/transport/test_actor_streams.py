@@ -1,7 +1,5 @@
 """The clients of a process share actor calls, and remain separate clients for the member."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

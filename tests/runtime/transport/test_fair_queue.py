@@ -1,7 +1,5 @@
 """A call has a limited size, and the streams of a channel take turns."""
 
-from __future__ import annotations
-
 from raycons.runtime.transport.fair_queue import CALL_BYTES, CALL_STREAMS, FairQueue
 
 LARGE = bytes(CALL_BYTES)

@@ -1,7 +1,5 @@
 """For each member the client uses sockets, or actor calls if the port stays unreachable."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Clients leave enough open files to the member's store."""
 
-from __future__ import annotations
-
 import os
 import resource
 from collections.abc import Callable, Iterator

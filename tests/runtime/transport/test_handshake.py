@@ -1,7 +1,5 @@
 """The greeting as a pure exchange: who is accepted, and what each side learns."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Peers notice the end of a killed member before the kernel has freed its memory."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

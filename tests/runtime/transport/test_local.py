@@ -1,7 +1,5 @@
 """Processes of one host find each other's Unix sockets; all others use TCP."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

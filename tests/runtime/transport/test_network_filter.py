@@ -1,7 +1,5 @@
 """Which frames a gate drops, without a network."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Two processes never listen on the same port, although both can bind it."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """While a member is down, a process retries as often with many clients as with one."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from random import Random

@@ -1,7 +1,5 @@
 """Connections to hosts that are given by their names."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import socket

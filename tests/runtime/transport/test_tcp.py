@@ -1,7 +1,5 @@
 """Members and clients over real sockets: delivered and lost messages, and closed connections."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Two processes: a killed peer is noticed by its connections, a paused one is not."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """A lookup that hangs in a Ray that the process has left holds up no client."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

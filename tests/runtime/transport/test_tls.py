@@ -1,7 +1,5 @@
 """TLS with Ray's settings: members use it, and callers without a certificate are refused."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Callable

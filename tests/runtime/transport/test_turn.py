@@ -1,7 +1,5 @@
 """When a turn ends: after its read, or after all reads if many come together."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

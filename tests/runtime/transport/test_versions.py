@@ -1,7 +1,5 @@
 """Members and clients of two releases use the newest version that both have, or disconnect."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random

@@ -1,7 +1,5 @@
 """Frames survive any division of the stream, and invalid data never exceeds the buffer's limit."""
 
-from __future__ import annotations
-
 import itertools
 import struct
 

@@ -1,7 +1,5 @@
 """An edited class is distinguished from one that is merely defined again."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from typing import Any

@@ -7,8 +7,6 @@ Safety does not depend on the last section, flow control: `TooLarge` changes no 
 request, and a page of keys may end anywhere.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Protocol
 

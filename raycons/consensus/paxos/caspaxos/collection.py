@@ -23,8 +23,6 @@ that each acceptor reports for registers that it does not have: see
 A collection can be abandoned at any step. `collection_pacing` decides when.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, NamedTuple, Protocol
 

@@ -3,8 +3,6 @@
 Nothing here affects safety, because a collection can be abandoned at any step: see `collection`.
 """
 
-from __future__ import annotations
-
 from raycons.consensus.contract import NEVER
 from raycons.consensus.paxos.caspaxos.proposer import Proposer
 from raycons.util.latency import LatencyEstimator

@@ -18,8 +18,6 @@ Every request names the epoch of its configuration. An acceptor answers only req
 epoch, so quorums of two configurations never mix.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.config import KIB

@@ -30,8 +30,6 @@ Rules of this file:
   process has another nonce, and so other ballots and query numbers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import partial
 from heapq import heappop, heappush

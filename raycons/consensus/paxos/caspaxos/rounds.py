@@ -15,8 +15,6 @@ completes even if the estimate is missing or too low. The answer to a repeated r
 timed (Karn's rule), so the proposer then measures with a query, whose number is unique.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heappush
 from random import Random

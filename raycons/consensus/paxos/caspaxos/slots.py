@@ -1,7 +1,5 @@
 """The requests and rounds of a proposer for one key."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

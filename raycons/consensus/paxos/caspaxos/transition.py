@@ -1,7 +1,5 @@
 """The interface of the function that changes a register, and the effects of a proposer."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
 

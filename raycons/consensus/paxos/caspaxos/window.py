@@ -9,8 +9,6 @@ So requests outside the window ask only for small values. If an acceptor has a l
 the size instead, and the request starts again in the window.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

@@ -3,8 +3,6 @@
 With separate roles, every member answers heartbeats here, whether or not it accepts values.
 """
 
-from __future__ import annotations
-
 from raycons.consensus.configuration import Duty
 from raycons.consensus.contract import NEVER, Proposal, Send
 from raycons.consensus.paxos.multipaxos.ballots import DECIDED, Ballot, ballot_text, owner_of

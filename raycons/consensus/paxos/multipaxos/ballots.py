@@ -4,8 +4,6 @@ A candidate takes a round above every round that it knows, and writes its ballot
 sends it. After a restart it therefore takes another one.
 """
 
-from __future__ import annotations
-
 from raycons.consensus.quorum import ReplicaId
 
 Ballot = int

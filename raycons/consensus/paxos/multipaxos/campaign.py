@@ -15,8 +15,6 @@ Phase 1 is valid for the whole ballot. Acceptors that join with a later configur
 it is chosen, and the leader proposes nothing in their slots before they have promised.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raycons.consensus.contract import Entry, Proposal

@@ -15,8 +15,6 @@ Any other entry repeats the last chosen time. The clock restarts from there with
 the leader's own first one. No command waits for this; the clock only loses about a round trip.
 """
 
-from __future__ import annotations
-
 
 class LeaderClock:
     """The replicated time during one leadership, which begins at the last chosen time."""

@@ -9,8 +9,6 @@ at once, the others yield to the one with the lowest id, because a second candid
 first just after it has won. A replica that could lead refuses one that is far behind it.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from raycons.consensus.messages import TimeoutNow

@@ -4,8 +4,6 @@ A configuration that was chosen in slot i is in force from slot i + window on, u
 replaces it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 

@@ -19,8 +19,6 @@ Logs and messages hold entries as they were proposed. Everything that acts on th
 through an `Interpreter`: each role, a member that catches up or restarts, and the archive's replay.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -15,8 +15,6 @@ standby then learns of the isolation when the acceptors refuse its pre-vote, and
 election after the leader has stepped down. A probe is an Ask because all releases answer that.
 """
 
-from __future__ import annotations
-
 from raycons.consensus.common.leader import LeaderState
 from raycons.consensus.configuration import Duty
 from raycons.consensus.contract import NEVER

@@ -10,8 +10,6 @@ parallel, and counts itself only when that write is durable.
     last_proposed+1 ... next_slot-1  assigned to entries that wait for the window or for their era
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from raycons.consensus.common.leader import LeaderState

@@ -7,8 +7,6 @@ away. If there is no answer, the follower asks another replica. A chosen value i
 sends it, so nothing here waits for a leader, and a candidate can catch up before it leads.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import NamedTuple
 

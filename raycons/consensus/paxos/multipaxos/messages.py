@@ -16,8 +16,6 @@ With separate roles a proxy leader may stand between the leader and the acceptor
 `consensus/messages.py` has those that other protocols use too; their `term` is a ballot here.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.consensus.contract import Entry, Proposal

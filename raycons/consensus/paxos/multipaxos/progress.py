@@ -1,7 +1,5 @@
 """The leader's view of one peer, and the limits for sending to it."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from raycons.consensus.health import PeerHealth

@@ -13,8 +13,6 @@ their entries in batches, at most one per interval, like the deferred followers 
 (`consensus.deferral`). If an acceptor of the last quorum fails, commits wait for the next batch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """How long each proxy leader takes to settle a slot, compared with the fastest one."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raycons.consensus.contract import NEVER

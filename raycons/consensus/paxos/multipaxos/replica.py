@@ -11,8 +11,6 @@ leader cannot see that from the slots alone. A disk restored from an image is de
 incarnation that its store reports when it connects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Any

@@ -4,8 +4,6 @@
 compacted  | chosen, on disk only    | chosen, in memory      | accepted, perhaps not chosen
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from raycons.consensus.contract import (

@@ -6,8 +6,6 @@ rejects a piece of another view, or one out of order. What an acceptor accepted 
 stays, because it may be chosen.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raycons.config import RaftSettings

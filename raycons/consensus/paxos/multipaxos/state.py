@@ -14,8 +14,6 @@ An entry's `term` is the ballot in which it was first proposed, even if a later 
 again. Index and term therefore identify one value, whichever leader got it chosen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from random import Random
 from typing import NamedTuple

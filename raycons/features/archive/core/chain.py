@@ -5,8 +5,6 @@ archived. They do no harm. Either the next run saw them, and then they are part 
 did not, and then its own snapshot, or the index in its `from`, excludes them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ Claims are never deleted, so fencing does not depend on anything that is. Heartb
 courtesy: they keep a second cluster from superseding one that lives.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Callable

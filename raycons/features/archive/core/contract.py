@@ -4,8 +4,6 @@
 archiver runs them on asyncio, and the simulator runs the same code in virtual time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Sequence
 from typing import Any, NamedTuple, Protocol
 

@@ -14,8 +14,6 @@ Each contains its own name and the cluster's UUID, so that a misplaced one is re
 names and fields that they do not know; a change that they must not skip needs another `VERSION`.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Iterable
@@ -98,12 +96,14 @@ class Position(msgspec.Struct, frozen=True, array_like=True):
     time_us: int | None  # None: unknown, because the log no longer had the entry
 
 
-class _Object(msgspec.Struct, frozen=True, kw_only=True):
+class StoredObject(msgspec.Struct, frozen=True, kw_only=True):
+    """What every checksummed object of an archive holds."""
+
     name: str
     uuid: str
 
 
-class Dated(_Object, frozen=True, kw_only=True):
+class Dated(StoredObject, frozen=True, kw_only=True):
     """What segments, snapshots and resumptions share."""
 
     last: Position  # the last entry that the archive includes with this object
@@ -120,7 +120,7 @@ class Segment(Dated, frozen=True, kw_only=True):
     entries: tuple[Entry, ...]
 
 
-class Part(_Object, frozen=True, kw_only=True):
+class Part(StoredObject, frozen=True, kw_only=True):
     """Some of a state, as msgpack lists of (table, key, value): see `member.storage.state_view`."""
 
     pieces: tuple[bytes, ...]
@@ -144,7 +144,7 @@ class Snapshot(Dated, frozen=True, kw_only=True):
         return LogBase(self.last.index, self.term or self.last.term, self.time_us)
 
 
-def encode(content: _Object) -> bytes:
+def encode(content: StoredObject) -> bytes:
     """An object with data, as it is stored."""
     stored = bytearray(MAGIC)
     msgspec.msgpack.Encoder().encode_into(content, stored, len(MAGIC))
@@ -152,7 +152,7 @@ def encode(content: _Object) -> bytes:
     return bytes(stored)
 
 
-def decode[Content: _Object](
+def decode[Content: StoredObject](
     stored: bytes, kind: type[Content], url: str, name: str, uuid: str
 ) -> Content:
     """The content of the object `name` of cluster `uuid`. Raises ArchiveCorrupt."""

@@ -4,8 +4,6 @@ Sessions end with their cluster, and leases with the programs that hold them. So
 latest renewal of either after the loss of all disks.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.consensus.contract import Entry, EntryKind

@@ -1,7 +1,5 @@
 """Reads the archived state: the newest snapshot, and then the entries that follow it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
@@ -15,13 +13,13 @@ from raycons.features.archive.core.claims import read_claims, read_heartbeat
 from raycons.features.archive.core.contract import Bucket, Listed
 from raycons.features.archive.core.format import (
     Claim,
-    Content,
     Dated,
     Heartbeat,
     Part,
     Segment,
     Snapshot,
     Stored,
+    StoredObject,
 )
 
 LISTINGS = 5  # a run that lives deletes objects while a copy is made
@@ -122,7 +120,9 @@ async def read_copy(
     raise AssertionError("unreachable")
 
 
-async def _read(bucket: Bucket, claim: Claim, name: str, kind: type[Content]) -> Content:
+async def _read[Content: StoredObject](
+    bucket: Bucket, claim: Claim, name: str, kind: type[Content]
+) -> Content:
     stored = await bucket.get(name)
     if stored is None:
         raise format.damaged(bucket.url, f"{name} is missing")

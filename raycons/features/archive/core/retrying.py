@@ -1,7 +1,5 @@
 """Repeats the requests of a start while the bucket is busy or away."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Sequence
 

@@ -3,8 +3,6 @@
 Whether the owner lives is judged here by the clocks of two hosts, which no decision may rely on.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Sequence
 from typing import Literal

@@ -11,8 +11,6 @@ serve only when the run's first object is archived. Otherwise a second start fro
 hand out the revisions and tokens of the first again.
 """
 
-from __future__ import annotations
-
 import enum
 from functools import partial
 from typing import NamedTuple, Protocol

@@ -12,8 +12,6 @@ A snapshot is due when the last one and its log are twice as large as the state.
 its way, the archive then has three times the size of the state.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """The archiver's Ray actor. Only its own process imports the buckets and the state machine."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raycons.features.archive.running.messages import Ending, Progress, StartRequest

@@ -1,7 +1,5 @@
 """Destroys an archive, but never that of a successor."""
 
-from __future__ import annotations
-
 import platform
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Starts, sets aside and creates the members of a run, through the cluster's supervisor."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -4,8 +4,6 @@ The archiver locks a file that is named after its claim. Only on its own host do
 and there it is unlocked once the archiver has died. Like heartbeats, this is only a courtesy.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

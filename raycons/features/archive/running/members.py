@@ -1,7 +1,5 @@
 """The archiver as a client of the members: it reads their log, and reports to each of them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque

@@ -1,7 +1,5 @@
 """What a program and an archiver tell each other during a start, and at an end."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any, NamedTuple
 

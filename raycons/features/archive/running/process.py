@@ -4,8 +4,6 @@ It stores nothing. After a restart it finds its run in the members' link, and it
 bucket.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

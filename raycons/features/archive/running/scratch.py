@@ -1,7 +1,5 @@
 """Holds the archived state on this host's disk while it is rebuilt, because it may be large."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import tempfile

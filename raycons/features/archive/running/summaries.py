@@ -5,8 +5,6 @@ and written once the archive has all that they had then. So it never shows a res
 would lack. Nothing depends on it, so its failures are ignored.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

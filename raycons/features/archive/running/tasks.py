@@ -1,7 +1,5 @@
 """The `Runtime` of the archive's decisions, on asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

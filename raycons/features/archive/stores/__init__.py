@@ -5,8 +5,6 @@ cloud       S3, GCS and Azure, through obstore
 prefetch    reads the next objects while one is in use
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

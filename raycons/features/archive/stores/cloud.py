@@ -1,7 +1,5 @@
 """An archive in S3, GCS or Azure, through obstore."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

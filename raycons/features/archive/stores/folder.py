@@ -10,8 +10,6 @@ Rules of this file:
   that is not mounted, is an error and no empty archive.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """Reads the next objects while one is in use, within a bound on memory."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The Ray actor of an etcd gateway. Only its own process imports the gateway."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any

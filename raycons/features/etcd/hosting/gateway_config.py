@@ -5,8 +5,6 @@ once. Nor is it a key, which clients of etcd would see and could change. Each ch
 order that a quorum of members keeps beside their stores, and the highest number counts.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """What the process of an etcd gateway runs: as an actor beside members, or in the foreground."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -4,8 +4,6 @@ It shares no lock with repair, so a gateway that hangs delays nothing else. Ray 
 whose process has ended. This task follows members to other hosts, and changes the settings.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

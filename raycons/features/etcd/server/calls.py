@@ -1,7 +1,5 @@
 """The life of a call, as far as gRPC and JSON share it."""
 
-from __future__ import annotations
-
 import abc
 import asyncio
 import logging

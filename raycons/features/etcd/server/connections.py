@@ -1,7 +1,5 @@
 """The shell around sessions: sockets, and the limits that all connections share."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

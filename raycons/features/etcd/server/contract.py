@@ -9,8 +9,6 @@ Rules of this interface
   exception is logged, and ends the call as INTERNAL; other calls go on.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple, Protocol

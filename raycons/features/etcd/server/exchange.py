@@ -7,8 +7,6 @@
 Sessions, exchanges and calls do no I/O and read no clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """The frames of HTTP/2 (RFC 9113, sections 4, 6 and 7)."""
 
-from __future__ import annotations
-
 import enum
 import struct
 

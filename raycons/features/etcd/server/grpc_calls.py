@@ -1,7 +1,5 @@
 """Calls in gRPC: each message follows a flag and its length, and the status is in the trailers."""
 
-from __future__ import annotations
-
 import functools
 import struct
 import urllib.parse

@@ -9,8 +9,6 @@ that value. The value stays encoded, because most calls end before anybody needs
 use a table of the default size all the same, as it must be able to before it has the settings.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Iterable

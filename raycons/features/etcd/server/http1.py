@@ -1,7 +1,5 @@
 """The server's side of an HTTP/1.1 connection, with h11 for the protocol."""
 
-from __future__ import annotations
-
 import http
 from collections import deque
 from collections.abc import Callable

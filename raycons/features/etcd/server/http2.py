@@ -10,8 +10,6 @@ Rules of this file
 - Priorities are read and ignored (section 5.3.2).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raycons.features.etcd.server.contract import Peer

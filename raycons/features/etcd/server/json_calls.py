@@ -1,7 +1,5 @@
 """Calls in JSON, with the statuses and the bodies of etcd 3.4's gateway."""
 
-from __future__ import annotations
-
 import http
 import re
 

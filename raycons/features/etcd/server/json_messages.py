@@ -1,7 +1,5 @@
 """Messages as the JSON of etcd's gateway, and back."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """What clients may ask of one server."""
 
-from __future__ import annotations
-
 import dataclasses
 
 from raycons.errors import BadArgument

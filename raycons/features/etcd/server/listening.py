@@ -1,7 +1,5 @@
 """One port that serves gRPC on HTTP/2, and JSON and pages on HTTP/2 and HTTP/1.1."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """Decides what a request is: a call in gRPC or JSON, a page, or nothing that is served."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import logging

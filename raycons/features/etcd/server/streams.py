@@ -1,7 +1,5 @@
 """The sending half of HTTP/2: streams, and the flow control that they share."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ The event loop's own TLS would hide a connection until its handshake is complete
 of 256 KiB for it. Here, the limits on connections and memory apply from the first byte.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 from typing import Any, NamedTuple

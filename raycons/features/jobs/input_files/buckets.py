@@ -1,7 +1,5 @@
 """Lists and reads files in S3, GCS and Azure, with the archive's settings."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

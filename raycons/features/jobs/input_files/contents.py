@@ -1,7 +1,5 @@
 """How `cluster.map` compares the files among its inputs with those of earlier runs."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from hashlib import sha256

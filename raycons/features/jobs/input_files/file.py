@@ -1,7 +1,5 @@
 """One version of one file, which a worker can open."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

@@ -1,7 +1,5 @@
 """Lists and reads files of the local file system."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import logging

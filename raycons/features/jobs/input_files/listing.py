@@ -1,7 +1,5 @@
 """The files that a pattern, a folder or a list names."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import threading

@@ -1,7 +1,5 @@
 """Which paths a pattern matches, by the same rules in folders and in buckets."""
 
-from __future__ import annotations
-
 import fnmatch
 import re
 from collections.abc import Iterable

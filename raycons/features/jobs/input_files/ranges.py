@@ -4,8 +4,6 @@ A worker opens the same file for each of its shards, so the caches belong to the
 keyed by the version, whose bytes never change. Each stream still notices if that version is gone.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """What identifies one version of a file."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -1,7 +1,5 @@
 """Checks that Ray's nodes see the local files of the program."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Turns what a user passes to `map_batches` into the spec and the function of a batch."""
 
-from __future__ import annotations
-
 import os
 import warnings
 from collections.abc import Iterable, Mapping

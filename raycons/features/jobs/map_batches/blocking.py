@@ -2,8 +2,6 @@
 
 # ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
 
-from __future__ import annotations
-
 from typing import Any, NoReturn
 
 from raycons.features.jobs.map_batches.core.format import FailedRow

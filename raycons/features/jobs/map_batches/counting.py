@@ -3,8 +3,6 @@
 The counts give the progress, and decide about an early pause. The output does not depend on them.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from raycons.errors import JobDeleted, RayconsError

@@ -1,7 +1,5 @@
 """Reads the results of a job in the order of its inputs, for `to_pandas` and `export`."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from bisect import bisect_left, bisect_right

@@ -1,7 +1,5 @@
 """Lists the failed rows of a job, from the footers in its output."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The work of `preview`: a worker's reading, calls and conversion, without retries or files."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Starts a job: prepares its output folder, and gives the cluster the shards that are left."""
 
-from __future__ import annotations
-
 import pickle
 import secrets
 import sys

@@ -1,7 +1,5 @@
 """Turns what a user passes to `map` into what the cluster stores: a function, and Ray's options."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import sys

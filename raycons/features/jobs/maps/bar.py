@@ -4,8 +4,6 @@ A terminal has the bar only while the program waits. So the program's own output
 it, and nothing has to be restored if the program leaves its loop, or is killed.
 """
 
-from __future__ import annotations
-
 import html
 import os
 import sys

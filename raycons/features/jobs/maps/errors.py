@@ -1,7 +1,5 @@
 """The failures of a batch as text and in groups, for programs that must not run its pickles."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from itertools import groupby, islice

@@ -4,8 +4,6 @@ Ctrl-C and `ray job stop` end only the program, and people expect them to free t
 whose Ray ends with it says nothing, but notes in the store that this end is no unit's fault.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shlex

@@ -5,8 +5,6 @@ program ends in it. The wish for all failures is `BatchSpec.retried`. That for s
 with their units. There is one such key, so each `retry` first completes the one before it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress

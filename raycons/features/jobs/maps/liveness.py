@@ -1,7 +1,5 @@
 """Whether the results still come that a program waits for."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """Starts a batch for `cluster.map`, or finds one for `cluster.batch`."""
 
-from __future__ import annotations
-
 import sys
 import warnings
 from collections.abc import (

@@ -3,8 +3,6 @@
 The next `map` or `retry` ends the pause.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 import msgspec

@@ -1,7 +1,5 @@
 """How far a batch is, and how fast it runs. Progress is what is recorded, not what was begun."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections import deque

@@ -18,8 +18,6 @@ A batch of a release without this record has the version that `BatchSpec.source`
 such a release ignore the record: their scheduler ends them when the function's text changes.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress

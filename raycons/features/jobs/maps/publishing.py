@@ -13,8 +13,6 @@ Rules of this file
   that failed with transient errors. Later ones respect a pause or a cancel.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial

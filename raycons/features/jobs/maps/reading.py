@@ -7,8 +7,6 @@ A reader holds the results of a few records at a time. A call of `next` that was
 repeated.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from functools import cached_property

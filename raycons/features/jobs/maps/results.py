@@ -1,7 +1,5 @@
 """The results of a batch, for a loop that waits for them."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """Which units of a batch run now, from the statuses that their workers have stored."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -17,8 +17,6 @@ Units run while later inputs are read; `publishing` has the rules. Until the fir
 new batch is a draft, which is dropped by `close`, or with the program.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -8,8 +8,6 @@ finishes the removal before it sums. So a summary holds while the spec has the s
 the same units are selected in its pages. Otherwise the reader reads all pages.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import math

@@ -3,8 +3,6 @@
 The work does not grow with the batch, except that the search for a key reads all digests.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Literal, NamedTuple
 

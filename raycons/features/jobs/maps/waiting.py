@@ -4,8 +4,6 @@ A waiting program sees what the units print, and keeps a batch with `detached=Fa
 exits before the batch has finished, it prints whether the batch will continue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 

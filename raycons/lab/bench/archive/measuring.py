@@ -6,8 +6,6 @@ continuing   a start from the archive after an orderly end, and the archiver's m
 repeated     the work of a map that is done again after the loss of everything
 """
 
-from __future__ import annotations
-
 import asyncio
 import bisect
 import contextlib

@@ -1,7 +1,5 @@
 """A real S3 server for benchmarks and tests: on the loopback address, with keys of its own."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os

@@ -1,7 +1,5 @@
 """Stands between the clients and an HTTP server on this host, as a distant bucket would."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import socketserver

@@ -15,8 +15,6 @@ client begins a write every millisecond, without waiting for earlier ones. So so
 waiting for the next serving member, and the pace of single writes does not affect the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple

@@ -4,8 +4,6 @@ As in an `Experiment`, clients still reach a partitioned member, and a killed me
 cluster stays down until the trial ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -5,8 +5,6 @@ section 9.3 (extended version), which has none for some curves. To measure the e
 members, see `failover.py` and `phases.py`.
 """
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Callable, Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Measures failovers after the loss of a Ray node, in a temporary Ray."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

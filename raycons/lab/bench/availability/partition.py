@@ -9,8 +9,6 @@ The age of an answer is the time since the next write was acknowledged, or 0 if 
 clients are in this process, so they share a clock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from bisect import bisect_right

@@ -1,7 +1,5 @@
 """Keeps the requests around a partition in a suite's directory, from which a report draws them."""
 
-from __future__ import annotations
-
 import datetime
 
 from raycons.lab.bench.availability.partition import SIDES, WRITES, CapReport, Cut, read_levels

@@ -4,8 +4,6 @@ Connections stay open and silent, because neither side can tell a cut cable from
 members have a `gate` for the same purpose.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 

@@ -5,8 +5,6 @@ leader starts its election at once. The phases add up to the whole interruption.
 their boundaries are accurate to half the round trip of an actor call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

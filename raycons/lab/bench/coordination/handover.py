@@ -8,8 +8,6 @@ A process that holds the lock repeatedly writes its token to one key. The histor
 whether there ever were two holders: their tokens would alternate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

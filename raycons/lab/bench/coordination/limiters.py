@@ -1,7 +1,5 @@
 """Measures how many permits a second a limiter gives to several processes, and how fast one."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

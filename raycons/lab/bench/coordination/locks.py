@@ -1,7 +1,5 @@
 """Measures how long it takes to acquire and release a lock, and to get that of a killed holder."""
 
-from __future__ import annotations
-
 from time import perf_counter
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ The programs are those on the path, or the newest that the system's packages ins
 refuses to run as root, so root starts it as the user "nobody".
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import re

@@ -4,8 +4,6 @@ Without raycons, nobody can finish what a lost program has prepared. Plain two-p
 also measured with one put between its phases, which shows what a durable decision costs by itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Sequence

@@ -4,8 +4,6 @@ The host's speed changes within seconds. So all clusters run at the same time, a
 many time slices. The faults come last, so that they do not disturb the loads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence

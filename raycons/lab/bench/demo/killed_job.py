@@ -3,8 +3,6 @@
 Without pyarrow, the job is a `map` over the same numbers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """A job loses its Ray and all its disks. The same program then finishes it, from a folder."""
 
-from __future__ import annotations
-
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.chaos.losses.run import LossPlan, run_losses
 from raycons.lab.chaos.proofs import Proof

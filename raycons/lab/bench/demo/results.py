@@ -1,7 +1,5 @@
 """Saves the results of a demonstration as a suite, for a report."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

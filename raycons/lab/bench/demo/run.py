@@ -4,8 +4,6 @@ The first kill is for a chart of the clients' writes around it. During the other
 partition, clients record each write, and the proofs check all of them afterwards.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

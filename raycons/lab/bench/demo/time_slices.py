@@ -5,8 +5,6 @@ short give all clusters the same conditions. A single slice is too noisy to be a
 few samples for a percentile. So a round pools several.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Awaitable, Callable, Sequence

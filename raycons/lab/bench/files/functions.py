@@ -5,8 +5,6 @@ Each call appends its number of rows to a journal, which outlives the cluster. `
 `Requests` return their times instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import os

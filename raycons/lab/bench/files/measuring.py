@@ -3,8 +3,6 @@
 The time begins with the call, when Ray and the cluster run, and includes the start of the workers.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Sequence
 from importlib.util import find_spec

@@ -1,7 +1,5 @@
 """The user's program: it starts a Ray, and runs the jobs that it is given with one system."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import os

@@ -1,7 +1,5 @@
 """The files of a job, and its program as the bench sees it: from outside, where it can kill all."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -4,8 +4,6 @@ Ray Data has the settings that its documentation offers against each trouble. It
 each file, so that a block is a part of the job, as in a large one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ The functions sleep, so the host's speed hardly matters. Utilization is the usef
 over that of all call slots, from the start of the first call to the end of the last.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Where benchmarks run: in a temporary Ray and cluster, or in a running cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -6,8 +6,6 @@ start within seconds; Ray's workers would take minutes.
     start --> each process begins its share of the work --> all ready --> end --> results
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

@@ -1,7 +1,5 @@
 """Aligns the clocks of other hosts with that of this process."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ A full collection stops a process that has imported Ray for over 100 ms. The loa
 because reference counting frees their operations.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import threading

@@ -4,8 +4,6 @@ A connection batches the requests that are issued together, and gets their repli
 clients that share one move in waves, and cost the members much less than independent clients.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence

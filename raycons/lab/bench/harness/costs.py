@@ -1,7 +1,5 @@
 """Messages and CPU time per commit, which depend less on the hardware than throughput does."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Warns if disks are too slow for a measurement."""
 
-from __future__ import annotations
-
 import warnings
 
 from raycons.aio import AsyncCluster

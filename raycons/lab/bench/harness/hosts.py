@@ -5,8 +5,6 @@ owns everything that requests or holds them. `request_resources` would overwrite
 request, and outlive the driver.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -3,8 +3,6 @@
 The copies are next to Ray's logs, from where `raycons bench submit --job` downloads them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import filecmp
 import functools

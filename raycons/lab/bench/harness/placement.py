@@ -1,7 +1,5 @@
 """Counts the hosts of a suite, and keeps the processes of comparisons on this one."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Adapts a benchmark to a driver outside the Ray cluster, at an address with ray://."""
 
-from __future__ import annotations
-
 import logging
 from concurrent.futures import InvalidStateError
 

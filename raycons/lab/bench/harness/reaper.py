@@ -6,8 +6,6 @@ actor watches an actor that the driver owns. Each driver has one such pair, on R
 If the driver started Ray, all actors die with it. A shell watches a pipe to delete the data.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

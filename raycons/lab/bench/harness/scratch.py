@@ -4,8 +4,6 @@ On many systems the default directory for temporary files is in memory, where a 
 so measurements there say nothing about a disk.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

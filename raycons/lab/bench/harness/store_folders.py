@@ -4,8 +4,6 @@ A cluster has one `path` for all hosts, but each host has its own data root, and
 yet another. So that path is a link, which each host points to a folder on its own disk.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import AsyncIterator

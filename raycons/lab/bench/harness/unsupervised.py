@@ -4,8 +4,6 @@ A task on Ray's head creates the members in the same way, and Ray reuses its wor
 cluster. Ray still restarts a killed member, but nothing replaces one that has lost its store.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pickle

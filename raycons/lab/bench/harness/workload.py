@@ -12,8 +12,6 @@ Under overload, an open loop limits the operations in flight, and drops those th
 time. It only counts them, so its memory does not grow with the offered rate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

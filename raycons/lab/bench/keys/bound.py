@@ -11,8 +11,6 @@ ratio to the bound's throughput shows the cost of consensus, while absolute figu
 speed of the host.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

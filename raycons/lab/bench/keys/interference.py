@@ -1,7 +1,5 @@
 """Measures how much many waiters, leases or watches slow down the writes of other clients."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Coroutine, Iterable

@@ -1,7 +1,5 @@
 """Measures how long one large request delays the writes of another process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Reads at a chosen level, by clients in one process or in several."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from array import array

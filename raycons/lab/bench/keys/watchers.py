@@ -1,7 +1,5 @@
 """Measures how soon a change reaches all watchers of its key."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import AsyncIterator

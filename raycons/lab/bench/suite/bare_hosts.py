@@ -7,8 +7,6 @@ as a second job with the packages, shows that job's log, and ends with its exit 
 This module may import only Ray and Ray's own dependencies.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

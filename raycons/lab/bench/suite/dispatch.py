@@ -1,7 +1,5 @@
 """Selects the measuring function for each kind of case."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 

@@ -3,8 +3,6 @@
 The host is the one that runs this process. `survey` describes those of members and clients.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import statistics

@@ -1,7 +1,5 @@
 """Explains in a sentence why a case failed."""
 
-from __future__ import annotations
-
 from raycons.errors import RayconsError
 
 # Members refuse with a code, and some exceptions have no message.

@@ -5,8 +5,6 @@ files to clients with the cluster's token, even after the job has failed. So the
 neither a shared disk nor another port, and stay out of the job's log.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Figures from the latencies of one round."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from raycons.errors import ClusterError

@@ -1,7 +1,5 @@
 """Places the leader of a measured cluster: with unequal round trips, latency depends on it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -1,7 +1,5 @@
 """Records on which nodes members and clients run, how busy they are, and what limits them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

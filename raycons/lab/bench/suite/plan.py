@@ -1,7 +1,5 @@
 """The plan of a suite."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Iterable, Mapping
 
 import msgspec

@@ -3,8 +3,6 @@
 A short job calls `confirm`, with that host's `code_digest` and the number of hosts to wait for.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import sys

@@ -1,7 +1,5 @@
 """Reads the CPU time of a process and its host. Members import this, so it imports little."""
 
-from __future__ import annotations
-
 import platform
 import time
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The profiles of a suite: what `raycons bench suite --profile` measures, and for how long."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """A progress bar with the time left, for a terminal, a notebook or a log."""
 
-from __future__ import annotations
-
 import contextlib
 import html
 import re

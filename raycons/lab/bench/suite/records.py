@@ -16,8 +16,6 @@ result is written after each round, by renaming a complete file. So an interrupt
 results, and a resumed one only needs the missing rounds.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -4,8 +4,6 @@ Ray caches a working directory by the content that was submitted. So a second su
 files that the first one wrote there, and would return them instead of measuring.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Sized

@@ -8,8 +8,6 @@ it again. A case with an outcome, such as a protocol that never recovers, is com
 The measuring function is a parameter, so tests need no cluster.
 """
 
-from __future__ import annotations
-
 import datetime
 import random
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The cluster of a case: how to start it, and how a report describes it."""
 
-from __future__ import annotations
-
 import warnings
 import zlib
 from collections.abc import Hashable, Iterator, Sequence

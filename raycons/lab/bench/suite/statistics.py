@@ -4,8 +4,6 @@ A figure is the median of its rounds. A round of elections has only a few trials
 pooled over all rounds instead. A percentile needs enough samples for one to lie above it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -1,7 +1,5 @@
 """A short summary of a suite's figures, for the terminal."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -1,7 +1,5 @@
 """Measures the hardware of Ray's nodes and the round trips between them, once per run."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -5,8 +5,6 @@ scratch, so that no median mixes two definitions. The old results are first copi
 which opens like any other sweep.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

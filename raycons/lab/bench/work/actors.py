@@ -1,7 +1,5 @@
 """Compares a durable actor with the same class as an ordinary Ray actor, in turns."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable

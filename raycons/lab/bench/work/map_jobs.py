@@ -4,8 +4,6 @@ Each measurement has two times. The *whole* one includes the start of workers an
 model. The *working* one begins with the first unit. Both end with the last result, in the program.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import random

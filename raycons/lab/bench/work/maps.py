@@ -4,8 +4,6 @@ Each measurement has a new process as its program, so that none profits from the
 caches of another.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """Measures how many items a second a queue passes on: put, taken, and reported as done."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from time import perf_counter

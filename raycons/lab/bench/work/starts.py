@@ -3,8 +3,6 @@
 Each figure is of a new process. Ray's side starts or finds three actors, and waits for an answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

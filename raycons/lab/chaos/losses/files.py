@@ -4,8 +4,6 @@ Each call gives its rows a random value, so a row that was written a second time
 rows fail until the end, when the job retries them. It needs pyarrow.
 """
 
-from __future__ import annotations
-
 import secrets
 import threading
 import time

@@ -4,8 +4,6 @@ The last second before a loss may be missing afterwards, so an answer alone prov
 noted a second time, as confirmed, when a `sync` has returned that began after it.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections import Counter

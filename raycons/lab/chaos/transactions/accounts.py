@@ -1,7 +1,5 @@
 """The tables of a run, and the proofs that transfers kept them in order."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 It uses only what any user's program has, and names its cluster, so it has to outlive its Ray.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

@@ -1,7 +1,5 @@
 """The processes of a run. The run itself joins no Ray, so it can kill all of Ray and go on."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """The program that runs a Ray and the cluster in it, and answers the run's questions about them."""
 
-from __future__ import annotations
-
 import contextlib
 import warnings
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A whole run: rounds of faults while programs transfer money, and then the proofs."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import tempfile

@@ -1,7 +1,5 @@
 """Callers of a rate limiter, and the proof that no window had more permits than the limit."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from bisect import bisect_left

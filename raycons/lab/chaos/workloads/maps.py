@@ -4,8 +4,6 @@ Each call of the function returns another token. So a result that was replaced, 
 computed again, differs from the one that a program has read before.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

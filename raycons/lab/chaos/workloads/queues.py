@@ -4,8 +4,6 @@ A worker finishes an item in a transaction that also writes a receipt, under a k
 the receipts count how often the queue let an item be finished.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

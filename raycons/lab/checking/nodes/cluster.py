@@ -12,8 +12,6 @@ The cluster skips any step that the fault model rules out. That holds schedules,
 scenarios to the model alike.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from random import Random

@@ -1,7 +1,5 @@
 """The faults that a protocol must withstand."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """A node's fields as text, including those of its helper objects."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections import deque

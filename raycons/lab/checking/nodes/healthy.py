@@ -4,8 +4,6 @@ The other runs hide two kinds of bugs. Their faults excuse any number of electio
 end, messages take no time, so the first candidate wins even if all have the same timeout.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from random import Random
 

@@ -1,7 +1,5 @@
 """The requests of a run, and whether their results are linearizable."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from string import ascii_lowercase

@@ -8,8 +8,6 @@ The schedule knows no protocol. It assumes that a member has won a phase when a 
 broadcast another kind of message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """Which deliveries a fault model allows."""
 
-from __future__ import annotations
-
 from itertools import takewhile
 
 import msgspec

@@ -1,7 +1,5 @@
 """Runs in which members crash and stay down."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 from dataclasses import replace

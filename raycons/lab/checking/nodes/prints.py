@@ -1,7 +1,5 @@
 """Captures what handlers print, but not the output of a debugger or of other threads."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ their link, and timers fire on time. Clients try every running member, so their 
 lost writes and stale replicas.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from random import Random

@@ -1,7 +1,5 @@
 """A cluster that records its run for the player, with one frame per step of a scenario."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """A cluster of nodes that takes one step at a time."""
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Each schedule finds bugs that the others rarely do. Each run also draws its own 
 often zero, because one kind of fault can mask another ("Swarm Testing", Groce et al., 2012).
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections.abc import Callable, Sequence

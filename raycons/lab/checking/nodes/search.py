@@ -1,7 +1,5 @@
 """Runs a `Node` class through one schedule per seed, and turns violations into scenarios."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections import Counter

@@ -4,8 +4,6 @@ A replay skips the steps that have become impossible, so removing one also remov
 it. The result is a local minimum.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import combinations, pairwise
 

@@ -1,7 +1,5 @@
 """A protocol with its assumptions and its promises."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import linecache

@@ -5,8 +5,6 @@ learns in a few trial runs which timers are worth repeating, and for how long. E
 stay idle for good, for example after a decision, so a run rarely repeats them in vain again.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from random import Random

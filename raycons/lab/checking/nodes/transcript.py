@@ -1,7 +1,5 @@
 """Describes each step of a scenario: as text, in a message diagram, and on a page."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Iterator

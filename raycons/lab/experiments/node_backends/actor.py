@@ -1,7 +1,5 @@
 """A node as a Ray actor, with its journal in a file, and with the sockets of a usual member."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle

@@ -8,8 +8,6 @@ A client without a location counts as next to the member that it asks. So a repl
 member takes the delay between the two.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from itertools import count

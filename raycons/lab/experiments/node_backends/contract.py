@@ -1,7 +1,5 @@
 """What the back ends for a `Node` class offer in addition to `Backend`."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 

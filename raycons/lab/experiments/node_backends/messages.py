@@ -1,7 +1,5 @@
 """What nodes and their clients send."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

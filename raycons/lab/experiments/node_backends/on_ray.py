@@ -1,7 +1,5 @@
 """The back end for a `Node` class on Ray."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ The effects of a handler wait until the journal is durable up to that handler. L
 meanwhile, so one sync can cover many of them.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Sequence

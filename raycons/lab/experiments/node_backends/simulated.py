@@ -1,7 +1,5 @@
 """The back end for a `Node` class in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial

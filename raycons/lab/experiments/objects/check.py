@@ -1,7 +1,5 @@
 """Decides whether a replicated object has behaved like one plain instance of its class."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Sequence

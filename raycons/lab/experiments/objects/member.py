@@ -1,7 +1,5 @@
 """The user's object in an experiment's member on Ray."""
 
-from __future__ import annotations
-
 from raycons.lab.experiments.objects.reports import ReportingMachine
 from raycons.runtime.member.process.user_object import UserObject
 

@@ -4,8 +4,6 @@ Each outcome names its place, so linearizability needs no search: this order mus
 and a plain instance must return the same results in it.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence

@@ -4,8 +4,6 @@ A client that gives up on a call does not learn whether it ran. So each call car
 the workload, after the pickle of its arguments, where `pickle` ignores it.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import deque
 from typing import Any, NamedTuple

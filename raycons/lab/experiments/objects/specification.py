@@ -8,8 +8,6 @@ Digests and snapshots take as long as the object is large. So after the first st
 unless the caller asks for them in a range of steps, to find the one at fault.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Finds a call that stays blocked although its condition holds."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from statistics import median
 from typing import cast

@@ -5,8 +5,6 @@ clients would soon wait for each other. Each attempt is an operation of its own,
 two attempts is neither latency nor an outage.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Callable, Sequence

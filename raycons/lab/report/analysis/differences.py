@@ -3,8 +3,6 @@
 Two cases are compared only if they are equal on all other axes. `paired` has the test.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import product
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Pairs the cases of a run with those of an earlier one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace

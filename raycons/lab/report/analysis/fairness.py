@@ -1,7 +1,5 @@
 """Finds the numbers that were not measured on equal terms with those beside them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raycons.lab.bench.suite.records import Result

@@ -6,8 +6,6 @@ shows these. Parameters that all cases share are noted, so that captions can lea
 Each protocol gets its color here, and each uneven comparison its remark.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import asdict, replace

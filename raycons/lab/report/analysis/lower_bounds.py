@@ -1,7 +1,5 @@
 """Latencies that are only lower bounds, because the slowest operations never completed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from raycons.lab.bench.suite.records import Result

@@ -13,8 +13,6 @@ two runs cannot show that the host was slower during one of them; peers that wer
 same run can.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Sequence
 from statistics import median

@@ -10,8 +10,6 @@ whatever the number of rounds. With a noise of 15 % in each round, they pass in 
 comparisons of three rounds, and in under 1 % of fifteen (`tests/lab/report/test_paired.py`).
 """
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Finds the figures that changed since another run by more than the noise."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

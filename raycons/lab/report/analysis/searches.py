@@ -4,8 +4,6 @@ Latency and the cost of a commit depend on the load, and each search ends at its
 faster system can look worse. So only throughput is compared there, and the rest at a common rate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from statistics import median_low
 

@@ -1,7 +1,5 @@
 """The protocols that broke a safety property. One such case marks all results of its protocol."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Curves of latency against throughput, each with its highest rate and what limited it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple

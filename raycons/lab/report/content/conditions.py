@@ -1,7 +1,5 @@
 """Where and with which settings members and clients ran, and what distorted their results."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Pictures and tables of the wait after a fault, and of its effect on clients."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The latency at each location of the clients, and the distribution of all latencies."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 

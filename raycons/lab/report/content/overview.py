@@ -1,7 +1,5 @@
 """The comparison in a report: the axes that were swept, and throughput, latency and failover."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Pictures of a partition: what the clients of each side got at each level, over time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 import numpy as np

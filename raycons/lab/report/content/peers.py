@@ -1,7 +1,5 @@
 """Compares the systems of a run by ratios, because absolute figures depend on the host."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 

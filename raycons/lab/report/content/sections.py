@@ -1,7 +1,5 @@
 """One section for each family of cases that was measured."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple

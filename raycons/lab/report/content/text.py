@@ -1,7 +1,5 @@
 """Text about a whole run, for the page and the summary."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raycons.config import RaftSettings

@@ -1,7 +1,5 @@
 """The first charts of a grid: each measure against each numeric axis that was varied."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Groups results into lines, and lines into pictures."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

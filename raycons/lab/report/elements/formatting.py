@@ -3,8 +3,6 @@
 Figures and parameters carry their unit at the end of their name: p50_ms, value_bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The parts of a report, before they become HTML or Markdown."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Shortens the comparison of a large grid: a table for each figure, with one axis across."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 
 from raycons.lab.bench.suite.records import Case, Result

@@ -1,7 +1,5 @@
 """A plot with its title, note and legend as one plain SVG, which needs no page."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 

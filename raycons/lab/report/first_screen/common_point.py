@@ -1,7 +1,5 @@
 """Chooses the one point of a grid that all cards describe."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Single figures for the highlights of a report, its claims, and how complete it is."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

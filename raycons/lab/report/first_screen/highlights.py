@@ -1,7 +1,5 @@
 """The first screen of a report: each protocol's latency, highest rate and failover time."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import islice

@@ -1,7 +1,5 @@
 """Points of a curve in words: a light load, the highest rate within a p99, and the peak."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import median, median_low

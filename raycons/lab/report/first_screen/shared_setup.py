@@ -1,7 +1,5 @@
 """What the cases of a run have in common, which a report states only here."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

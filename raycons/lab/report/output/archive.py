@@ -1,7 +1,5 @@
 """The raw data inside the page: the directory as a zip, which `raycons report` can read again."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The report as one HTML file without scripts and external resources."""
 
-from __future__ import annotations
-
 import base64
 import html
 import re

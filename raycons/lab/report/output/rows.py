@@ -1,7 +1,5 @@
 """The results as one flat table, for CSV and pandas."""
 
-from __future__ import annotations
-
 import csv
 import io
 import statistics

@@ -1,7 +1,5 @@
 """The style sheet of the page, for phones and desktops."""
 
-from __future__ import annotations
-
 from raycons.charts.style import COLOURS, PLOTS
 
 _PAGE = """* { box-sizing: border-box }

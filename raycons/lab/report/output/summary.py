@@ -1,7 +1,5 @@
 """The report in Markdown, for a pull request or a chat: the highlights and the tables."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """What must hold for clusters that share an archive."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raycons.features.archive.core.format import Claim

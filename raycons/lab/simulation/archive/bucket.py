@@ -1,7 +1,5 @@
 """A bucket whose requests are slow, lost, carried out late, or refused."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial

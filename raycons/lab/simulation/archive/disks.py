@@ -3,8 +3,6 @@
 Consensus is left out, because other simulations cover it. The state machine is the shipped one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, cast
 

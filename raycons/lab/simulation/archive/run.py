@@ -1,7 +1,5 @@
 """One seed of clusters on an archive: faults, then none, and then the loss of all disks."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Hosts on which runs begin and end: the shipped archiver, with simulated members and clients."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Coroutine, Sequence

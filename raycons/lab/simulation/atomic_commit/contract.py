@@ -5,8 +5,6 @@ next state, and the messages that it sends once that state is on disk. None mean
 changes. The scope (`state_space`) decides in which order all this happens, and what fails.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import NamedTuple
 

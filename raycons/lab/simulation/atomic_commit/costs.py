@@ -4,8 +4,6 @@ The count ends when every participant has committed. All messages of a round tra
 time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

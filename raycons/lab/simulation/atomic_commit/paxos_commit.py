@@ -17,8 +17,6 @@ It does not matter whether the coordinator has crashed or is cut off. Two that t
 transaction at the same time may delay each other, but cannot decide differently.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sized
 from typing import NamedTuple
 

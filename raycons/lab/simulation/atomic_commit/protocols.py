@@ -1,7 +1,5 @@
 """The three protocols in scopes that show what each can do: two participants, a few failures."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

@@ -9,8 +9,6 @@ As for single-decree Paxos (`model_checking/synod.py`), role states and messages
 they first appear, and each step of a role is computed once.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Hashable, Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Recognizes states that differ only in the names of actors, so that the explorer visits one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import permutations, product
 from typing import Any, NamedTuple

@@ -18,8 +18,6 @@ A participant cannot distinguish a crash from a partition, though. Behind a part
 pre-committed commit, while a participant that is only prepared aborts.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raycons.lab.simulation.atomic_commit.contract import (

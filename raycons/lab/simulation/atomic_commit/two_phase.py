@@ -13,8 +13,6 @@ help if it has heard the decision, or has not voted yet. If all have voted and n
 only the coordinator knows the outcome. They hold their locks until it returns.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raycons.lab.simulation.atomic_commit.contract import (

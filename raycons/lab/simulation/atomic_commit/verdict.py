@@ -1,7 +1,5 @@
 """What all orders of events show of an atomic commit protocol: who is blocked, and what breaks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -5,8 +5,6 @@ answer, and find its place. Together with real time (`history`) this is a comple
 linearizability, because keys are independent of each other.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Any, NamedTuple

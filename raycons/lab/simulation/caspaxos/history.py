@@ -6,8 +6,6 @@ answer must equal the model's at that place, and the places of a key must agree 
 not have an earlier place.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from raycons import errors

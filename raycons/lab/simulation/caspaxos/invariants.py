@@ -11,8 +11,6 @@
 - Each epoch has one configuration, in which the quorums of the two phases meet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raycons.consensus.configuration import Configuration

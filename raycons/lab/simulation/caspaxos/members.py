@@ -1,7 +1,5 @@
 """A member of a group of registers, whose every step the invariants check."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """The rare events that a campaign of registers should reach; see `simulation.rare_events`."""
 
-from __future__ import annotations
-
 from raycons.lab.simulation.caspaxos.scenario import EXCLUDED_FAULTS
 from raycons.lab.simulation.nemesis.partitions import SHAPES
 from raycons.lab.simulation.scenario import DEGRADATIONS, FAULTS

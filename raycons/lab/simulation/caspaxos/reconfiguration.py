@@ -1,7 +1,5 @@
 """The reconfigurer of a group of registers, which has no leader to hand over."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -5,8 +5,6 @@ a new write; then everything is healed, and every client completes another. In t
 tombstones must be gone, whatever disturbed their collection.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

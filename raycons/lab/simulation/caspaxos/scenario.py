@@ -1,7 +1,5 @@
 """Draws the scenarios of groups of registers."""
 
-from __future__ import annotations
-
 from random import Random
 
 from msgspec.structs import replace

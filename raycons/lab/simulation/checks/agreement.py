@@ -1,7 +1,5 @@
 """Checks for any protocol: the state machines of all replicas give equal answers and snapshots."""
 
-from __future__ import annotations
-
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.lab.simulation.checks.crash_consistency import SnapshotChunks
 from raycons.lab.simulation.checks.replicated_time import ReplicatedTimeChecker

@@ -1,7 +1,5 @@
 """The invariants of each protocol, and their common interface."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Protocol
 

@@ -9,8 +9,6 @@ After a power failure the store holds some prefix of the batches. So each prefix
 and an inconsistency is found at the batch that causes it, without a crash.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from zlib import crc32

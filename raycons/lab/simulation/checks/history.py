@@ -6,8 +6,6 @@ is the latest place that any client knows of; an operation that begins later mus
 earlier place.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from raycons import errors

@@ -3,8 +3,6 @@
 The oracle checks that keys expire by replicated time. This compares that with virtual time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raycons.lab.simulation.world import Violation, World

@@ -1,7 +1,5 @@
 """Computes which chosen entries are void, and which configuration decides in each slot."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from raycons.consensus.configuration import Configuration

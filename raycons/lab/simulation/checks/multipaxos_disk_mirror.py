@@ -5,8 +5,6 @@ Like `raft_disk_mirror`, but for slots: it follows the replica's `PersistAccepte
 durable.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple

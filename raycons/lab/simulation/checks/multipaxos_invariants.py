@@ -29,8 +29,6 @@ The checks count quorums themselves, from mirrors of what the replicas wrote. So
 count in the tested code, or a configuration used too early or too late, before it does harm.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any

@@ -4,8 +4,6 @@ lease-exclusivity        when a leader is elected, no earlier leader holds a lea
 quorum-read              a read sees everything that was known to be chosen when it began
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 

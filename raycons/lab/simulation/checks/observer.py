@@ -1,7 +1,5 @@
 """Reports every command that a shipped state machine executes to an observer."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from raycons.lab.simulation.world import Violation

@@ -6,8 +6,6 @@ revision), its answer must equal the model's at that place, and an operation tha
 another had returned must have a later place.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable
 from itertools import compress

@@ -1,7 +1,5 @@
 """Draws quorum systems for groups, and counts quorums without the shipped code."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from itertools import combinations
 from random import Random

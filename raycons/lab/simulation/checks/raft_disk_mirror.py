@@ -4,8 +4,6 @@ A mirror follows the replica's `Persist` and `InstallSnapshot` effects, and know
 disk has synced. It computes everything itself, and trusts no other statement of the replica.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection
 

@@ -26,8 +26,6 @@ replicated state) and `torn_writes` (what is left of a log after a power failure
 replicas wrote. So they find a wrong count in the tested code at once, before it does harm.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Any
 

@@ -14,8 +14,6 @@ A wrong conclusion does harm only if something rare follows within milliseconds:
 or a read. These checks find the mistake even if nothing follows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 

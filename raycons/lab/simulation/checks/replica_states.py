@@ -8,8 +8,6 @@ equal, and the check costs only as much as the entry changes. A loaded state is 
 by a checksum over its pairs.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Protocol

@@ -7,8 +7,6 @@ Clients send A before that interval, and get B's answer after it. Real time is m
 that runs as fast as any member's may, and makes all jumps of the leaders' clocks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raycons.consensus.contract import NEVER, Entry, EntryId, EntryKind

@@ -5,8 +5,6 @@ process would take it for the answer to its own request. That rarely happens, so
 cause. Ballots and terms have their own invariants, and a client's ids end with its connection.
 """
 
-from __future__ import annotations
-
 from raycons.consensus.messages import ReadIndex, SnapshotChunk
 from raycons.consensus.paxos.caspaxos.messages import Forbid, Inherit, Listing, Outgrow, Query
 from raycons.consensus.quorum import ReplicaId

@@ -11,8 +11,6 @@ beliefs-end         a client notices the end of its lease at the latest when the
                     that it knows of expires on its own clock; after a pause it may ask once more
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Protocol
 

@@ -4,8 +4,6 @@ Each client has several callers ("callers") that claim, work and release, and on
 client may crash or pause.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Mapping

@@ -9,8 +9,6 @@ lease may end, because it knows the state of the lease's owner.
     queues           claims are granted in the order in which they were made, and none is made twice
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable

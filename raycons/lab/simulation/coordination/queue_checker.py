@@ -8,8 +8,6 @@ queue-order           no item is taken while one with a higher priority, or an o
 tick-once             no two items ever have the same tick of a schedule
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Extends the model of leases and claims by the operations that only queues have."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

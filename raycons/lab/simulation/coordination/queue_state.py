@@ -1,7 +1,5 @@
 """A naive model of one queue, for the model of leases and claims."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raycons.runtime.state_machines.kv.coordination import Item, QueueLength, Take

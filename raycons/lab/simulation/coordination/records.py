@@ -1,7 +1,5 @@
 """The data of the model of leases and claims."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass, field
 

@@ -3,8 +3,6 @@
 It has a random generator of its own, so that it does not change the rest of a seed's scenario.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 import msgspec

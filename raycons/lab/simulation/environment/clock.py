@@ -1,7 +1,5 @@
 """A node's clock: it never goes back, counts suspensions, and runs at its own rate."""
 
-from __future__ import annotations
-
 # A timer fires a little after its deadline, as on a real host. Without this, a rounding error could
 # let it fire just before the deadline, and then be set for the same moment again.
 TIMER_LATENESS_S = 0.00005

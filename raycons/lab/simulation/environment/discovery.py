@@ -1,7 +1,5 @@
 """A client's search for members through Ray: which processes run, and what they answer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Protocol
 

@@ -11,8 +11,6 @@ The disk also fails: a write or sync ends with an I/O error (`fail_after`), the 
 If a write fails, the earlier writes of the same turn stay.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from random import Random

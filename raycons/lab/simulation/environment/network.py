@@ -14,8 +14,6 @@ of their connections within milliseconds, or after a partition has ended. A part
 connection. Each message is for one incarnation of a process, and never reaches a later one.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Iterator
 from itertools import product

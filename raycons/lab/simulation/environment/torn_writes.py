@@ -4,8 +4,6 @@ A disk writes sectors in any order. After a power failure, any of the unsynced s
 missing, and `store.wal` must find the batches that are still complete.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Draws a story of the explorer as a message sequence chart."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence

@@ -4,8 +4,6 @@ The simulator samples the runs of large groups; the explorer covers all runs of 
 The search is breadth-first, so the counterexample that it finds is as short as possible.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Hashable, Iterable
 from typing import Protocol

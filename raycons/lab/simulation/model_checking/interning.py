@@ -1,7 +1,5 @@
 """Numbers for values, so that the explorer's states are small."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 

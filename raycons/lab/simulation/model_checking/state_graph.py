@@ -6,8 +6,6 @@
 Both hand the explorer a scope that watches what it visits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import NamedTuple
 

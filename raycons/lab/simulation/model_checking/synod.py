@@ -12,8 +12,6 @@ What makes this fast enough
   count as one (`key`). With other quorums, all states are visited.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from random import Random
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Draws the explorer's counterexample for single-decree Paxos as a message sequence chart."""
 
-from __future__ import annotations
-
 from raycons.charts.chart import Chart
 from raycons.charts.events import Event, Kind
 from raycons.lab.simulation.model_checking.charts import events_of

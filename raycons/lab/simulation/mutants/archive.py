@@ -1,7 +1,5 @@
 """Mutants of the archive."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raycons.features.archive.core import chain, claims, reader, takeover, writer

@@ -1,7 +1,5 @@
 """Mutants of committing."""
 
-from __future__ import annotations
-
 from raycons.consensus.raft.follower import Follower
 from raycons.consensus.raft.leader import Leader
 from raycons.consensus.raft.state import RaftState

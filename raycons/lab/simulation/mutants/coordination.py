@@ -1,7 +1,5 @@
 """Mutants of leases, claims and watches."""
 
-from __future__ import annotations
-
 from raycons.features.kv.watch_feed import WatchFeed
 from raycons.lab.simulation.mutants import lock_scenarios as worlds
 from raycons.lab.simulation.mutants.patch import Patch

@@ -4,8 +4,6 @@ A campaign runs seeds in order until an invariant is violated. Several campaigns
 seeds show how much the result depends on luck.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Mutants of elections."""
 
-from __future__ import annotations
-
 from raycons.consensus import quorum
 from raycons.consensus.common.outbox import Outbox
 from raycons.consensus.raft.election import Election

@@ -1,7 +1,5 @@
 """Mutants of replica identities."""
 
-from __future__ import annotations
-
 from raycons.consensus import membership
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch

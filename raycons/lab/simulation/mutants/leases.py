@@ -1,7 +1,5 @@
 """Mutants of the leader's lease."""
 
-from __future__ import annotations
-
 from raycons.consensus.common.leader import LeaderState
 from raycons.consensus.common.state import ReplicaState
 from raycons.consensus.raft.reads import RaftReads

@@ -1,7 +1,5 @@
 """Mutants of session reads, and of reads with a limited age."""
 
-from __future__ import annotations
-
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.lab.simulation.mutants.registry import mutant

@@ -1,7 +1,5 @@
 """Scenarios in which mutants of locks, leases and watches have an effect; see `scenarios`."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raycons.lab.simulation.coordination.scenario import LockScenario

@@ -1,7 +1,5 @@
 """Mutants of membership changes."""
 
-from __future__ import annotations
-
 from raycons.consensus import membership, quorum
 from raycons.consensus.common.changes import Changes
 from raycons.consensus.raft.changes import JointConsensus

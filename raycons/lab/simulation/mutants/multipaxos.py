@@ -1,7 +1,5 @@
 """Mutants of MultiPaxos: mistakes that papers warn of, or that implementations have made."""
 
-from __future__ import annotations
-
 from raycons.consensus.common.leader import LeaderState
 from raycons.consensus.paxos.multipaxos import eras
 from raycons.consensus.paxos.multipaxos.acceptor import Acceptor

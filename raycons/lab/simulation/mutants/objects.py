@@ -1,7 +1,5 @@
 """Mutants of a user's replicated object."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raycons.config import MemberSettings

@@ -6,8 +6,6 @@ The file has two lines for each group, between which its table is replaced:
     <!-- mutants of elections: end -->
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import time

@@ -6,7 +6,6 @@ referenced, as in a table of handlers or a bound method. An edit whose text is n
 is an error: a mutant that changes nothing would look like one that the simulator misses.
 """
 
-from __future__ import annotations
 import __future__
 
 import ast

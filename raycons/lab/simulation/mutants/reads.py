@@ -1,7 +1,5 @@
 """Mutants of linearizable reads."""
 
-from __future__ import annotations
-
 from raycons.consensus.common.reads import FollowerReads, LeaderReads
 from raycons.consensus.raft.reads import RaftReads
 from raycons.lab.simulation.mutants import scenarios

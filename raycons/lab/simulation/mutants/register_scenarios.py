@@ -1,7 +1,5 @@
 """Scenarios in which mutants of registers have an effect; see `scenarios`."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raycons.lab.simulation.environment.network import NetworkConditions

@@ -1,7 +1,5 @@
 """Mutants of registers (CASPaxos)."""
 
-from __future__ import annotations
-
 from raycons.consensus.paxos.caspaxos.acceptor import Acceptor
 from raycons.consensus.paxos.caspaxos.collection import Collector
 from raycons.consensus.paxos.caspaxos.proposer import Proposer

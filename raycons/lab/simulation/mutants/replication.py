@@ -1,7 +1,5 @@
 """Mutants of log replication."""
 
-from __future__ import annotations
-
 from raycons.consensus.raft.follower import Follower
 from raycons.consensus.raft.leader import Leader
 from raycons.consensus.raft.progress import Progress

@@ -4,8 +4,6 @@ Each function changes a drawn scenario, so seeds still differ in the other value
 product must not violate an invariant in any of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

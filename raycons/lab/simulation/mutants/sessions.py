@@ -1,7 +1,5 @@
 """Mutants of sessions, and of what clients report and remember."""
 
-from __future__ import annotations
-
 from raycons.consensus.raft.leader import Leader
 from raycons.lab.simulation.mutants import scenarios
 from raycons.lab.simulation.mutants.patch import Patch

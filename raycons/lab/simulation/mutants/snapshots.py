@@ -1,7 +1,5 @@
 """Mutants of snapshots."""
 
-from __future__ import annotations
-
 from raycons.consensus.raft.snapshots import SnapshotReceiver
 from raycons.consensus.raft.state import RaftState
 from raycons.lab.simulation.mutants import scenarios

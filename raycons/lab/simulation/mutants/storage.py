@@ -1,7 +1,5 @@
 """Mutants of storage."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raycons.lab.simulation.mutants import scenarios

@@ -4,8 +4,6 @@ Most need two ballots. If one proposer has to begin twice, two acceptors are nea
 The scopes lose all refusals, because no mistake needs them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple

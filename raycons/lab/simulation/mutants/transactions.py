@@ -1,7 +1,5 @@
 """Mutants of transactions over databases."""
 
-from __future__ import annotations
-
 from raycons.consensus.commitment import recovery
 from raycons.consensus.commitment.coordinator import Coordinator
 from raycons.consensus.commitment.names import Name

@@ -5,8 +5,6 @@ never, like BUGGIFY in FoundationDB. A seed draws which points it bends, and how
 counts the bends at each point.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial

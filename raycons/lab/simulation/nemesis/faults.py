@@ -4,8 +4,6 @@ Every kind of fault is a method `_<kind>`, which also schedules the fault's end.
 all faults at once, and no new ones follow.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from random import Random

@@ -5,8 +5,6 @@ faults; now a random quorum is healed, the others keep their faults, and the gro
 progress.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from random import Random
 

@@ -12,8 +12,6 @@ A replica that never met the member cannot tell a copy from it. So a copy appear
 members remember a later incarnation, and while no replica joins.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Iterable
 from random import Random

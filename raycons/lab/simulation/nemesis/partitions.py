@@ -4,8 +4,6 @@ They include Jepsen's nemeses (a bridge, majorities in a ring) and one-way losse
 (EuroSys 2023). The basic shapes are functions of `network`.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from raycons.lab.simulation.environment import network

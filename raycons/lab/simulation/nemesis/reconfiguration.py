@@ -5,8 +5,6 @@ were carried out. Each protocol has a subclass that knows how the protocol numbe
 configurations.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Clients of a user's object. Each call has a token of its own, so its effect can be counted."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Calls that kill the member that runs them, until an operator fixes the hosts."""
 
-from __future__ import annotations
-
 from raycons.errors import StoreError
 from raycons.lab.simulation.world import Violation
 from raycons.runtime.objects.calls import current_call

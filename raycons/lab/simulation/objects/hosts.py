@@ -1,7 +1,5 @@
 """The host of an object in a simulated member."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -11,8 +11,6 @@ The first member to apply a call also runs it on the instance. The clients' inva
 names as for keys.
 """
 
-from __future__ import annotations
-
 import copy
 import inspect
 import pickle

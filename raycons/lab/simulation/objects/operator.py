@@ -1,7 +1,5 @@
 """An operator who gets a group past deadly calls: with `skip-call`, or by fixing the hosts."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial

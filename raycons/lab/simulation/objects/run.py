@@ -1,7 +1,5 @@
 """One seed of a group that replicates a user's class, with all faults and invariants of its log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cached_property, partial

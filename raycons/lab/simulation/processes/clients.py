@@ -8,8 +8,6 @@ found and counted. What an append adds stays in the key's value, so every read s
 append was executed twice.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -5,8 +5,6 @@ turns, keeps the timer, exchanges greetings with peers, closes the links to remo
 clients the members' addresses.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """A member of a group with a log, whose every effect and message the invariants check."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """A simulated proxy leader. No invariant watches it: its errors show at the other members."""
 
-from __future__ import annotations
-
 from collections import deque
 from random import Random
 

@@ -5,8 +5,6 @@ without them. `SessionExpectations` checks what a session promises: its revision
 reads its own writes, and no result is older than `max_lag`, by the virtual clock.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable

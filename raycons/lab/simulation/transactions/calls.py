@@ -1,7 +1,5 @@
 """Requests to databases and to the cluster, which may be lost, late or carried out twice."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Protocol

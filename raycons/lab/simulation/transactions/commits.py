@@ -3,8 +3,6 @@
 A vote is requested once, an end until it is answered, and the decision until the time is used up.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import NamedTuple, Protocol

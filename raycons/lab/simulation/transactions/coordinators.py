@@ -1,7 +1,5 @@
 """A process that runs transactions, one after the other."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ It also holds prepared transactions of another cluster and of another program, w
 touch.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Every kind of fault is a method `_<kind>`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 The store itself is simulated elsewhere. Here it is always correct, and sometimes silent.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 

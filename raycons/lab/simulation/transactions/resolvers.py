@@ -1,7 +1,5 @@
 """Finishes what coordinators have left, as `features/transactions/resolver.py` does."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """One seed of transactions over databases: faults, then none, and then nothing may be open."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 

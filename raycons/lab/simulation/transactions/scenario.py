@@ -1,7 +1,5 @@
 """Draws the scenarios of transactions over databases."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raycons.lab.simulation.scenario import SHARE_OF_FAULTS, Scenario, draw

@@ -1,7 +1,5 @@
 """Coroutines in virtual time, without an event loop: all that they await is a pause."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Generator
 from typing import Any
 

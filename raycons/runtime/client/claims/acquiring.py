@@ -2,8 +2,6 @@
 
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

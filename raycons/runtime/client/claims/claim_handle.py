@@ -1,7 +1,5 @@
 """What a client knows of each of its claims, and of the claims under one lease."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Hashable, Sequence
 from typing import Any, Protocol
 

@@ -1,7 +1,5 @@
 """The parameters of a claim on a name, from which `claim_session` gets its holders."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.runtime.client.claims.claim_handle import ClaimHandle

@@ -13,8 +13,6 @@ Rules of this file
   then used like that of any other attempt.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from functools import partial
 from typing import Any

@@ -14,8 +14,6 @@ Rules of this file
 - Callbacks may call any method here.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any, Protocol

@@ -1,7 +1,5 @@
 """Attempts: which call was sent to which member, under which request id, with which timeout."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.runtime.client.requests.calls import Call, RequestId

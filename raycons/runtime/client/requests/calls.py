@@ -6,8 +6,6 @@ An operation is always in one of two places, and its place determines what the c
 - in a frame with an attempt that was not refused (`unresolved` > 0): unknown until an answer.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -39,8 +39,6 @@ Known limits: concurrent operations have no defined order. A change of the group
 session, so its outcome is unknown if the connection ends.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from random import Random

@@ -4,8 +4,6 @@ A client with 100,000 operations in progress needs one timer, for the earliest b
 discarding cost one dictionary operation each. Deadlines expire up to one grain late, never early.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 

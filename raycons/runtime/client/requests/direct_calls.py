@@ -9,8 +9,6 @@ Rules of this file
   shared state here is one step that leaves it whole.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

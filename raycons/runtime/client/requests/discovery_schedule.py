@@ -6,8 +6,6 @@ with an election. So the client first allows the known members some time. Then i
 less often, with random pauses, so that many clients do not search at once.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from raycons.runtime.client.requests.routing import Router

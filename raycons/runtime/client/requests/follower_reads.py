@@ -14,8 +14,6 @@ leader. If that member is behind or silent, it asks the leader and then the othe
 write it asks the leader first, which has the write already.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from typing import Any, NamedTuple

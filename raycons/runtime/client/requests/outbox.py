@@ -1,7 +1,5 @@
 """Forms calls from the queued operations, and picks a member for each attempt of a call."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -5,8 +5,6 @@ attempt that was sent may have had one, or may still have one. So a single attem
 makes the outcome of the operation unknown, regardless of the answers to later attempts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from raycons import errors

@@ -3,8 +3,6 @@
 An operation in a queue had no effect: it was never sent, or every attempt was refused.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -23,8 +23,6 @@ quorum that has a slow disk, the client keeps waiting. If only other members rep
 even if a slow spell has made its timeouts long.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable

@@ -12,8 +12,6 @@ The connections to a dead member close one by one, so the second attempt must no
 A caller that marks a query itself therefore reads `HARMLESS` first, which finds a live leader.
 """
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 

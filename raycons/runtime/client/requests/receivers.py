@@ -1,7 +1,5 @@
 """How the outcome of an operation reaches its caller."""
 
-from __future__ import annotations
-
 from typing import Any, Protocol, cast
 
 from raycons import errors

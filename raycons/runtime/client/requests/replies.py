@@ -5,8 +5,6 @@ the group has forgotten the client's session, its commands move to the next one,
 attempt may have had an effect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

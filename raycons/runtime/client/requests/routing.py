@@ -15,8 +15,6 @@ timeouts follow the measured latency of operations, and the settings are their f
 finds the nearest member, and checks on one that is late.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from random import Random

@@ -1,7 +1,5 @@
 """The client's session: its open command numbers, and when to renew it."""
 
-from __future__ import annotations
-
 import itertools
 
 from raycons.runtime.state_machines.sessions import SessionOpened

@@ -1,7 +1,5 @@
 """Registers the client's session at its first use, keeps it alive, and replaces it when it ends."""
 
-from __future__ import annotations
-
 import math
 from random import Random
 

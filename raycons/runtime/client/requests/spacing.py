@@ -5,8 +5,6 @@ that fraction of their latency, and takes all the writes that arrive in between.
 at once. It does not restart the wait, or a stream of them would hold up lease renewals and reads.
 """
 
-from __future__ import annotations
-
 import math
 
 from raycons.runtime.client.requests.calls import CommandBatch

@@ -4,8 +4,6 @@ The replicas store the message of a failure, so a released one can never change 
 client rewords it instead. Each pattern is anchored at the end, so it cannot match within a key.
 """
 
-from __future__ import annotations
-
 import re
 
 _ENDINGS = {

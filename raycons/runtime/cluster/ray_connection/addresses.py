@@ -4,8 +4,6 @@ RAY_ADDRESS has priority, then the Ray that runs the process's cluster on this h
 `raycons up` started here, then one that `ray start` started here.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

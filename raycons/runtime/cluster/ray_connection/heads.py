@@ -9,8 +9,6 @@ whether the head accepts the token.
     head  SETTINGS, HEADERS and trailers with a grpc-status: 0, or 16 if the token is missing
 """
 
-from __future__ import annotations
-
 import enum
 import os
 import re

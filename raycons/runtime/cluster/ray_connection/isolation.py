@@ -4,8 +4,6 @@ Variables that name an address, a directory or a cluster are left out. Those tha
 on this host, such as its token, its certificates and its timeouts, are kept.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ file that the autoscaler's process was started with. KubeRay's autoscaler runs i
 and has no file: it counts as one that may end any worker.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from pathlib import Path

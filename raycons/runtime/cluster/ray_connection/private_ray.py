@@ -4,8 +4,6 @@ A program waits for a lasting Ray, which an operator or a service manager starts
 Ray ends with its program, and nobody starts it again, so a wait for it would never end.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 

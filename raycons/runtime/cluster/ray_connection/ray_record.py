@@ -1,7 +1,5 @@
 """A file that records the Ray started by `raycons up`, so that commands and programs find it."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

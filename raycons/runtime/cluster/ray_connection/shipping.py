@@ -6,8 +6,6 @@ itself. Ray pickles the functions of a module by name, so a worker without rayco
 calls any of our code. The call is then repeated in an environment with raycons.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import time

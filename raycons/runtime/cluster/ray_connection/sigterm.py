@@ -4,8 +4,6 @@
 that first dumps the stack, as after a crash. `ray.shutdown` resets the signal to its default.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import signal

@@ -5,8 +5,6 @@ RAY_AUTH_MODE=token. Either may be wrong for a given cluster. So this module ask
 expects, and makes Ray read its settings again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -1,7 +1,5 @@
 """Starts the members of a new cluster, or those of an existing one from their stores."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Detects an interrupted first start, and distinguishes it from a cluster that has served."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 

@@ -4,8 +4,6 @@ Older releases did not sync those files, and a power failure left them empty. Th
 protocol, and a configuration with the members, their roles, their quorums and their leases.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds or creates the members of one cluster, and adds new ones; for its supervisor."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -2,8 +2,6 @@
 leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Chooses the host of each replica: pure functions of what the hosts report."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 

@@ -23,8 +23,6 @@ Rules:
 - Without a leader nothing is replaced, because the group cannot decide it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence, Set
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Work that a feature does in a cluster's supervisor, which only knows this interface."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

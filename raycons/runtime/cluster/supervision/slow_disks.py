@@ -4,8 +4,6 @@ A vote counts only when it is on disk, so an election takes several syncs. With 
 timeout, members keep starting campaigns while the votes are still being stored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from statistics import median_low
 from typing import Any

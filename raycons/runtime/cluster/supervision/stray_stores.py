@@ -8,8 +8,6 @@ A look at a node is a task, which keeps an autoscaler from finding the node idle
 asked once when it joins, and once after a replica has left the configuration.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Collection, Set

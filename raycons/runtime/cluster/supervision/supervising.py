@@ -4,8 +4,6 @@ A supervisor stores nothing: after a restart it finds the members by name, and t
 configuration.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

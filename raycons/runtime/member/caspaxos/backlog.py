@@ -8,8 +8,6 @@ for small registers in the cache never wait.
 Safety does not depend on this module, because the network may also delay, reorder or drop requests.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Packs a turn's messages to one member into bundles."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raycons.consensus.paxos.caspaxos.messages import (

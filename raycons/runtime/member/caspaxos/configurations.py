@@ -19,8 +19,6 @@ voters and a quorum of the new ones:
 Any voter can continue a change, and it does no harm if several do so at the same time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from random import Random

@@ -5,8 +5,6 @@ others after a while without progress. If several copy at the same time, the one
 pauses. Nothing here affects safety: see `copying` for that.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from raycons.consensus.configuration import Configuration

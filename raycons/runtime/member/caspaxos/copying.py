@@ -30,8 +30,6 @@ None of this depends on how long the copy takes, so it resumes where it was inte
 progress is valid only in its own epoch. `copy_pacing` decides who copies, and when.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from raycons.consensus import membership

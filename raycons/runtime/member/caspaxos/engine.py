@@ -14,8 +14,6 @@ An acceptor's answer waits until the state that it reports is on disk, unless it
 Messages of a member to itself take the same path, without the network.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """Lists an acceptor's registers, page by page, to compare members with each other."""
 
-from __future__ import annotations
-
 from hashlib import blake2b
 from itertools import islice
 

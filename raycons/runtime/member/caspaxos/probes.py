@@ -7,8 +7,6 @@ it at once, with the duration of their syncs in place of a value. The member rep
 probe gets no reply if messages are lost. See `raycons.runtime.client.requests.probing`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple

@@ -4,8 +4,6 @@ A member with a log computes an answer as soon as there is room for it (see `ser
 the values arrive a round trip later, so a read reserves room when it begins.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """The register of the configuration: its key and its transition."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

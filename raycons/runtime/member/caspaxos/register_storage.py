@@ -10,8 +10,6 @@
 All changes of a turn are written in one batch at its end, so one sync covers all keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

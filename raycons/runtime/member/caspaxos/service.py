@@ -9,8 +9,6 @@ A large read begins only when there is room for its answer (see `read_pacing`). 
 turn out much larger than estimated, the member discards them, and the read waits for more room.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -7,8 +7,6 @@ disk, a little at a time, for old tombstones.
 Only pacing is decided here; `raycons.consensus.paxos.caspaxos.collection` makes an erasure safe.
 """
 
-from __future__ import annotations
-
 from heapq import heappop, heappush
 from itertools import islice
 from random import Random

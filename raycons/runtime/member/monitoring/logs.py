@@ -6,8 +6,6 @@ belong in a file, which Ray's dashboard and `ray logs` show.
 What fails is tried again every few seconds, for as long as the reason lasts. The log says it once.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 import traceback

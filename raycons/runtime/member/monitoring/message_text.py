@@ -1,7 +1,5 @@
 """Describes messages between replicas in a few words, for charts."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ A command only increments integers. Latencies are samples: the member measures o
 time, and publishes at most `SAMPLES_PER_PUBLICATION` syncs and commands a second.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from statistics import median_low

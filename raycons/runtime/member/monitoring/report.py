@@ -1,7 +1,5 @@
 """The status of a replica, as plain values for JSON."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any, NamedTuple
 

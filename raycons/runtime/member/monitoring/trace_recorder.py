@@ -1,7 +1,5 @@
 """Records the messages and role changes of a replica for tracing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Monitors a member's files and the free space on its disk, and frees the space of deleted data."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Faults that tests inject into a member: on its network and on its disk."""
 
-from __future__ import annotations
-
 from raycons.errors import BadArgument
 from raycons.runtime.member.process.local_store import LocalStore
 from raycons.runtime.member.process.trace_subscription import TraceSubscription

@@ -14,8 +14,6 @@ The parts of a member: `local_store` has its store, `member_status` reports abou
 injects faults for tests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

@@ -4,8 +4,6 @@ Only `create` makes a store, and only once. `open` never does: Ray runs the cons
 again with its old arguments, even on a host that lacks the store, or after the loss of its disk.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

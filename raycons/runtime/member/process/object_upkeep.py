@@ -1,7 +1,5 @@
 """What a member does for a user's object between entries. It is pure, so the simulator runs it."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from random import Random

@@ -1,7 +1,5 @@
 """Records a member's events while a tracing tool asks for them through the member's actor."""
 
-from __future__ import annotations
-
 from raycons.charts.events import Kind
 from raycons.consensus.quorum import ReplicaId
 from raycons.runtime.member.clock import boottime, time_of_day

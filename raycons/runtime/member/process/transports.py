@@ -1,7 +1,5 @@
 """A member's transports: for its peers, and for clients that can only use Ray's actor calls."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Connects the machine of a user's object to its member. Only such members import this file."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

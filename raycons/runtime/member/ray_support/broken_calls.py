@@ -4,8 +4,6 @@ By default, Ray holds such a call for a second, to learn why the actor died. Wit
 call may raise ActorUnavailableError in place of ActorDiedError. Members treat both alike.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 

@@ -5,8 +5,6 @@ of the worker, and Ray's actor table drops that id at the death. So each of rayc
 its id in Ray when it starts. In case of doubt, a notice counts as the user's.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 

@@ -1,7 +1,5 @@
 """Kills the process of an actor, and waits for its death, which `ray.kill` only requests."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

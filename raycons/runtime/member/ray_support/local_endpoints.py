@@ -4,8 +4,6 @@ A notice contains the cluster's secret. Only programs of the same user find it, 
 member's process lives (`system.notices`).
 """
 
-from __future__ import annotations
-
 import contextlib
 
 import msgspec

@@ -5,8 +5,6 @@ the running nodes, and refuses processes connected to the old one. Calls to know
 so only the queries in this module fail.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from typing import Any

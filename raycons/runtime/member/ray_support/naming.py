@@ -1,7 +1,5 @@
 """The names of raycons's actors in Ray: one namespace, with the cluster's name as prefix."""
 
-from __future__ import annotations
-
 NAMESPACE = "raycons"
 _REPLICA = "/replica-"
 _SUPERVISOR = "/supervisor"

@@ -5,8 +5,6 @@ If the program's release lacks one of them, Ray substitutes a class whose method
 So Ray gets a subclass whose methods are pickled by value, and find the real ones when they run.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from inspect import isfunction
 from typing import Any

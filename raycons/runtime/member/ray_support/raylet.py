@@ -6,8 +6,6 @@ first process reaps no children. The control plane (GCS) is a different process,
 as long as Ray permits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -4,8 +4,6 @@ A look-up asks Ray's control plane, and may block while that is away. So it runs
 command waits for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple

@@ -6,8 +6,6 @@ it applies the announced entry, and reads one slice of that view per turn of the
 Damage in the view is only reported. Otherwise a check could retire several members at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

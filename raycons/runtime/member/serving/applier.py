@@ -7,8 +7,6 @@ latest. Each turn applies only a slice of the entries and writes only one chunk,
 and commits need not wait. A short entry can change large values, so a full chunk ends the slice.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

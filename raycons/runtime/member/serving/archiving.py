@@ -10,8 +10,6 @@ and reports about once a second how far the archive is. The member then
 - holds the requests of `sync` until their index is archived, and wakes the archiver for them.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Sends copies of the state to clients, one piece per request: for backups and for the archive."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

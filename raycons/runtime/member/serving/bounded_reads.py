@@ -16,8 +16,6 @@ before a partition knows the age of its state. Without changes it does not, and 
 idle.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple

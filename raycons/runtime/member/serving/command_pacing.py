@@ -13,8 +13,6 @@ estimates this work before the command enters the log:
 The estimate never changes the effect of an entry, so a wrong one costs only time and memory.
 """
 
-from __future__ import annotations
-
 from collections import ChainMap
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Computes digests of the state, one slice per turn of the loop."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from raycons.runtime.member.storage.state import WriteBehindState

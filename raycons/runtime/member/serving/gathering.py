@@ -11,8 +11,6 @@ Rules of this file
   small result are shared, and only after they were decoded here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Annotated
 

@@ -12,8 +12,6 @@ three times as many members, and the other replicas' entries keep them busy mean
 Commands also wait, whatever the load, if their member has used up its slots (`window_share`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 

@@ -1,7 +1,5 @@
 """Converts clients' management requests to changes of the configuration."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple

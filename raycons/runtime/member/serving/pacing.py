@@ -8,8 +8,6 @@ keep their order.
 An answer's size is not known in advance, so each limit can be exceeded by one answer.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 

@@ -11,8 +11,6 @@ grace period. With separate roles, the client may have repeated it at another re
 forwards the command only if it has seen the client's process end.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -6,8 +6,6 @@ That path is the same for all clients of a replica. So a replica with many clien
 sample of their probes along it, and delays its replies to the others by the time that those took.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Iterator

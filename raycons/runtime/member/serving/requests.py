@@ -5,8 +5,6 @@ change for the configuration that completes it. When this replica stops being th
 all commands in its log with "leadership lost", because they may still take effect.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import OrderedDict
 from collections.abc import Callable, Sequence

@@ -8,8 +8,6 @@ grows only while the round trip stays near its minimum, and shrinks otherwise. I
 of half a heartbeat interval, or two busy members would take turns waiting for each other.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -13,8 +13,6 @@ Compartmentalization"): it forwards the small commands of several clients as one
 `linger`). The leader assigns a slot to it without decoding it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Any, NamedTuple, cast

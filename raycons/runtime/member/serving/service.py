@@ -4,8 +4,6 @@ It passes commands and reads to the replica, and records the client in `requests
 answer later. If a request needs the leader, other members refuse it and name the leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Sends snapshots of the state to the peers that the log cannot reach."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from random import Random
 from typing import NamedTuple

@@ -4,8 +4,6 @@ All need a consistent view, which requires that the store has the whole applied 
 the loop does about a millisecond of this work.
 """
 
-from __future__ import annotations
-
 from raycons.consensus.contract import NEVER, SnapshotMeta, StreamSnapshot
 from raycons.consensus.quorum import Index
 from raycons.runtime.member.protocol import CheckProgress, Read

@@ -9,8 +9,6 @@ Commands of one session cannot share an entry. So each client gets a limit, too,
 writes by the same rule (`client.requests.spacing`).
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 

@@ -12,8 +12,6 @@ An entry is written before the state that includes it, through the same write-ah
 crash the state is never ahead of the log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ log. Each byte that it has received lets the log grow a little further, so the s
 bounds the log, and writers never wait for a slow receiver.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from raycons.consensus.contract import Replica

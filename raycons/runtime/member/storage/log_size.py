@@ -4,8 +4,6 @@ It records the size at a few positions up to which the state was written. So the
 and no entry must be read for its size.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """MultiPaxos's records in the store: accepted proposals by slot, in any order, and the promise."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.config import MemberSettings

@@ -14,8 +14,6 @@ Known limits: a copy is not detected if it was opened more often between two con
 greeting can list, or if the member has not seen the store since it was copied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

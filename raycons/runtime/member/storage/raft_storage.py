@@ -1,7 +1,5 @@
 """Raft's records in the store: contiguous entries, the start of each term, and the hard state."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.config import MemberSettings

@@ -5,8 +5,6 @@ Each table has its own space of the store. Every installed snapshot has a new ge
 state is built next to the old one, and replaces it atomically when the header names its generation.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raycons.runtime.store.contract import Batch, DeletionHint, Space, Store, prefix_end

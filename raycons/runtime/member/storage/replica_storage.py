@@ -8,8 +8,6 @@ the state, and these before the entry is removed from the log. The shell calls `
 only tracks which of its writes are durable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 

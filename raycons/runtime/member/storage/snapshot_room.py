@@ -8,8 +8,6 @@ The announced size is an estimate, releases up to 0.6.0 announce none, and other
 disk as well. So the member also abandons a transfer that has used up half of its margin.
 """
 
-from __future__ import annotations
-
 from raycons.consensus.contract import NEVER
 from raycons.consensus.messages import SnapshotChunk
 

@@ -11,8 +11,6 @@ from the log, which keeps all entries above `applied_in_store`.
 The cache has no superseded records, which are written once and rarely read.
 """
 
-from __future__ import annotations
-
 import heapq
 from bisect import bisect_left
 from collections import deque

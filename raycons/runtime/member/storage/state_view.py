@@ -4,8 +4,6 @@ A piece is a msgpack list of (table, key, value), in order. Keys have no prefix,
 store them under its own next generation.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from hashlib import blake2b

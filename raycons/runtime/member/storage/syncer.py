@@ -9,8 +9,6 @@ After a failed sync there is no retry: the kernel may have dropped the dirty pag
 report success. The process ends, and the next one reads what is on the disk.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -9,8 +9,6 @@ of the present value keeps it: an addition, or an append. An attachment also has
 lease, if that has one (`etcd.names`), because the keys of a lease may be deleted long after it.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from itertools import islice

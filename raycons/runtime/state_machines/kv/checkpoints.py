@@ -7,8 +7,6 @@ A new leader writes its first checkpoint after a second, and doubles the interva
 So time also passes in a group whose leaders change more often than that.
 """
 
-from __future__ import annotations
-
 MIN_INTERVAL_US = 1_000_000
 MAX_INTERVAL_US = 10_000_000
 

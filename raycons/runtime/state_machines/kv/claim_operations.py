@@ -1,7 +1,5 @@
 """The operations that make and end claims (`claims`) under leases (`leases`)."""
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import cast
 

@@ -6,8 +6,6 @@ Its owner may live, and finish its work when it reaches the cluster again. The w
 has claimed the same name, or the same item of a queue, since (`format3.ResumeClaim`).
 """
 
-from __future__ import annotations
-
 import enum
 
 import msgspec

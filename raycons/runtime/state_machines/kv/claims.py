@@ -13,8 +13,6 @@ Rules of this file
   waits while there is none.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Mapping

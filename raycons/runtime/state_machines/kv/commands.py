@@ -7,8 +7,6 @@ it, the revision that last changed it, and a version that counts its changes.
 Never reuse a tag for another type, and add new fields only at the end, with a default.
 """
 
-from __future__ import annotations
-
 import enum
 
 import msgspec

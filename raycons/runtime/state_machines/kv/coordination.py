@@ -9,8 +9,6 @@ items to one claim.
 Never reuse a tag for another type, and add new fields only at the end, with a default.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.runtime.state_machines.kv.commands import (

@@ -4,8 +4,6 @@ Decoding its bytes and checking its transaction take as long as the rest, and ne
 other requests come between.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.runtime.state_machines.contract import OBJECT_VERSION, Command

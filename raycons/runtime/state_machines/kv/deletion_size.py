@@ -1,7 +1,5 @@
 """The size of what a command would delete, and so would copy to the history."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from raycons.runtime.state_machines.contract import State, Table

@@ -1,7 +1,5 @@
 """The operations on claims and queues that format 3 of the log added; see `coordination`."""
 
-from __future__ import annotations
-
 import msgspec
 
 

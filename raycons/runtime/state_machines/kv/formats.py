@@ -25,8 +25,6 @@ The released formats list their operations by name. An operation or question tha
 of its subject, such as `QueueOperation`, therefore belongs to the newest format.
 """
 
-from __future__ import annotations
-
 from typing import Any, get_args
 
 from raycons.runtime.state_machines.contract import VERSION

@@ -16,8 +16,6 @@ a prefix-free encoding that keeps the order of keys: 00 becomes 00 ff, and 00 00
 Otherwise the revisions of "a" would sort among those of "a\0".
 """
 
-from __future__ import annotations
-
 import struct
 
 PAGE = b"\x01"

@@ -12,8 +12,6 @@ Rules of this file
 (`keep_alive_command`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from heapq import nsmallest
 from itertools import islice

@@ -4,8 +4,6 @@
 there is news. Ranges are answered elsewhere (`ranges`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

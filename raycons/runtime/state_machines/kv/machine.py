@@ -6,8 +6,6 @@ command overwrote. A read at an old revision follows these pages back (`undo`). 
 `keys` and `records`; `compaction` deletes old records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import TypeGuard, cast, get_args
 

@@ -4,8 +4,6 @@ Each operation has an id: its entry's index times `MAX_PER_STEP`, plus its posit
 The pickles in these messages are loaded only by members that run the object, and by its callers.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import ClassVar
 

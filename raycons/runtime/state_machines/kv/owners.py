@@ -4,8 +4,6 @@ A client whose interpreter is busy, as in a long call into C code, sends no rene
 connection shows that it lives, so the leader renews for it (`LeaseTable.keep_alive_command`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raycons.runtime.state_machines.contract import Client

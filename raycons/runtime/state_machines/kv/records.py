@@ -7,8 +7,6 @@ overwrote or deleted it. Records never change. A superseded record only moves to
 a key that contains `until`. Numbers are big-endian.
 """
 
-from __future__ import annotations
-
 import struct
 
 from raycons.runtime.state_machines.kv.commands import KeyValue

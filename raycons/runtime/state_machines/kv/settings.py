@@ -1,7 +1,5 @@
 """The limits of the key-value store, and the checks for them."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.runtime.state_machines.kv.commands import Append, Failed, FailureCode

@@ -1,7 +1,5 @@
 """An estimate of the stored bytes that an operation would read, return or copy to the history."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, MutableMapping
 from itertools import chain, islice
 from typing import Any

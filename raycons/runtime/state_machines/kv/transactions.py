@@ -7,8 +7,6 @@ refused if its single-key reads exceed the size of an answer; ranges are truncat
 size.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import groupby, pairwise, repeat

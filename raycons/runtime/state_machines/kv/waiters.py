@@ -4,8 +4,6 @@ A question waits under a ticket. Each command marks the tickets whose questions 
 answered. To find them takes one look-up for each changed key, not a loop over all tickets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raycons.runtime.state_machines.contract import Ticket

@@ -1,7 +1,5 @@
 """The operations that set or delete keys outside of a transaction, each at its own revision."""
 
-from __future__ import annotations
-
 from raycons.runtime.state_machines.kv.claim_operations import ClaimOperations
 from raycons.runtime.state_machines.kv.commands import (
     Append,

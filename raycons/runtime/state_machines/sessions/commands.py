@@ -3,8 +3,6 @@
 Never reuse a tag for another type, and add new fields only at the end, with a default.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

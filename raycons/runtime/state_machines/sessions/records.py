@@ -9,8 +9,6 @@ answer loses nothing: only a later command can move the mark past it, and its ow
 values.
 """
 
-from __future__ import annotations
-
 import struct
 
 import msgspec

@@ -13,8 +13,6 @@ The commands of several sessions may share an entry (`ExecuteAll`). The table ch
 passes the operations of the new ones on as one command, and divides the results.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from typing import assert_never

@@ -1,7 +1,5 @@
 """Replicas in a manual world: messages, syncs and the clock advance only when a test says so."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from random import Random

@@ -1,7 +1,5 @@
 """A single replica, for tests that write its peers' messages themselves."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Separate roles: the leader orders, proxy leaders send its proposals, and replicas apply."""
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Whom a replica asks for chosen values, who answers, and which answers it uses."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """What a MultiPaxos replica reports to its driver, in each role."""
 
-from __future__ import annotations
-
 from raycons.consensus.contract import NEVER, Proposal, ReadFailed, Refusal
 from raycons.consensus.paxos.multipaxos.messages import Heartbeat
 

@@ -1,7 +1,5 @@
 """A proxy leader sends at once to the members that a client waits for, and later to the others."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import msgspec

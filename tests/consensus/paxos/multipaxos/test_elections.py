@@ -1,7 +1,5 @@
 """When a replica asks, campaigns, yields to a rival, or gives up."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.paxos.multipaxos.ballots import ballot_of

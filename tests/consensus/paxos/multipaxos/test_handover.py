@@ -1,7 +1,5 @@
 """Leadership transfers, and the promotion and removal of members."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role

@@ -1,7 +1,5 @@
 """Rare orders of events: two leaders, an era that one of them has not seen, late messages."""
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 from typing import Any

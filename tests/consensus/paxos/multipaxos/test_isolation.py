@@ -1,7 +1,5 @@
 """A leader that no replica answers makes way, but only for a standby that could serve."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import pytest

@@ -1,7 +1,5 @@
 """What a leader sends to peers that are slow, disconnected, or behind its compacted log."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

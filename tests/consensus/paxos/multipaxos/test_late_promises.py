@@ -1,7 +1,5 @@
 """Promises that arrive after the election, or that report what the leader did not expect."""
 
-from __future__ import annotations
-
 from msgspec import msgpack
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A replica that fetches a long log gets a window of messages per round trip."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.contract import Entry, EntryKind, Proposal, Send

@@ -1,7 +1,5 @@
 """Phase 1 with promises of many messages: no other candidate interrupts it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raycons.consensus.contract import Entry, EntryKind, Proposal

@@ -1,7 +1,5 @@
 """Phase 1: what an acceptor reports, and which promises a candidate counts."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec import msgpack
 

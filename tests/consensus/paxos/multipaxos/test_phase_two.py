@@ -1,7 +1,5 @@
 """Phase 2: what an acceptor stores and acknowledges, and what a leader or its proxy counts."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """MultiPaxos with quorums of different sizes in the two phases."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import msgspec

@@ -1,7 +1,5 @@
 """When a MultiPaxos leader may serve a read."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.configuration import Duty

@@ -1,7 +1,5 @@
 """Each duty of a MultiPaxos replica, with messages and disks that the test controls."""
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 

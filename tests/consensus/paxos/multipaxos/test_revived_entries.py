@@ -1,7 +1,5 @@
 """Entries that are chosen after their leader was deposed: their effect, and their time."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.msgpack import encode
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Snapshots whose pieces are lost, repeated or late, and senders that fall silent."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

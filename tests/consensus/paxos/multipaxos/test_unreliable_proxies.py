@@ -1,7 +1,5 @@
 """Proxy leaders whose messages are repeated, early, or lost on the way to a replica."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.consensus.configuration import Duty

@@ -1,7 +1,5 @@
 """Without proxy leaders, the leader does their work, and defers the same members."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Takes everything from a cluster in the tests' Ray, as the deletion of that Ray would."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Clusters with an archive, as programs use them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """An archiver whose bucket is busy, hangs, lets its keys expire, and is copied."""
 
-from __future__ import annotations
-
 import os
 import re
 from urllib.parse import parse_qs, urlsplit

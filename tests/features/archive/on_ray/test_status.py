@@ -1,7 +1,5 @@
 """The archive of a real cluster shows its batches, while it runs and after its end."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Backups of running clusters, and clusters that are made of them."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

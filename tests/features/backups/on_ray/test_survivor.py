@@ -1,7 +1,5 @@
 """Clusters that have lost most of their stores, and recover from one that is left."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

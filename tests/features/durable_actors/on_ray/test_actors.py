@@ -1,7 +1,5 @@
 """Durable actors on a real Ray: killed, replaced by newer copies, and restored."""
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import json

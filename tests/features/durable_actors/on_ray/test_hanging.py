@@ -1,7 +1,5 @@
 """Durable actors whose methods wait for themselves, hang, or end their process."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -4,8 +4,6 @@ The actor is a small key-value store, so the checker knows what it should have a
 took effect once, and at one moment between its begin and its end.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

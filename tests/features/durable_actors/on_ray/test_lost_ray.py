@@ -1,7 +1,5 @@
 """Durable actors, steps and queues whose node, or whole Ray, is killed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Pipelined calls get the results of a plain object, while the actor's process is killed."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

@@ -1,7 +1,5 @@
 """A file has the same steps and durable actors, whether it is run as a script or imported."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """New versions of a durable actor's class take over the state of the old ones."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pickle

@@ -1,7 +1,5 @@
 """One cluster for all clients; each test has keys of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """A cluster as users start it, with two gateways; its processes can be killed."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

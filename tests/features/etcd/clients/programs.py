@@ -1,7 +1,5 @@
 """Finds and runs the programs that speak etcd's protocol."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """`aetcd`, the client for asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The JSON gateway and the pages for probes, with curl as in etcd's manual."""
 
-from __future__ import annotations
-
 import base64
 import json
 import subprocess

@@ -4,8 +4,6 @@ Its stubs load only with protobuf in pure Python, so it runs in a process of its
 for a lock here: with tenacity 8 or later that raises TypeError in `etcd3`, whatever the server.
 """
 
-from __future__ import annotations
-
 import inspect
 import subprocess
 import sys

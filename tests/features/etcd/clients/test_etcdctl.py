@@ -1,7 +1,5 @@
 """Every command of etcdctl. `ETCDCTL=/path/to/etcdctl pytest ...` tries another release."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

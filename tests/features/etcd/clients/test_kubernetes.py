@@ -1,7 +1,5 @@
 """Kubernetes' API server keeps its objects in raycons while members and gateways are killed."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import itertools

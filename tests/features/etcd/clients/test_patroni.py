@@ -1,7 +1,5 @@
 """Patroni keeps a real PostgreSQL available, with raycons as its store."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

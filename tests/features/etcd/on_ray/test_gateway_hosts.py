@@ -1,7 +1,5 @@
 """Gateways for etcd's protocol follow the members from host to host."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Gateways for etcd's protocol run with their cluster."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Routes without a store, and a server for them in a thread."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import queue

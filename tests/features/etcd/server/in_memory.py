@@ -1,7 +1,5 @@
 """Sessions without sockets, and a client for them whose every frame the library h2 judges."""
 
-from __future__ import annotations
-
 import functools
 from collections import defaultdict
 from collections.abc import Callable, Iterator

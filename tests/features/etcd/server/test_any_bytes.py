@@ -1,7 +1,5 @@
 """Both parsers, with bytes that are split anywhere or corrupted at random."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 from random import Random

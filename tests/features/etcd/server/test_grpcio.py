@@ -1,7 +1,5 @@
 """A real client of gRPC, with and without TLS."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import urllib.request

@@ -1,7 +1,5 @@
 """The decoder of header blocks, and above all its caches, against the library hpack."""
 
-from __future__ import annotations
-
 import hpack
 import pytest
 from hypothesis import given, settings

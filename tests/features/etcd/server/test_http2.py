@@ -1,7 +1,5 @@
 """Calls of gRPC on a connection that keeps the rules, with h2 as the judge of the server."""
 
-from __future__ import annotations
-
 import asyncio
 
 import h2.events

@@ -1,7 +1,5 @@
 """The JSON gateway and the pages. The expected statuses and bodies are those of etcd 3.4.23."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import http.client

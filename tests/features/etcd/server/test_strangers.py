@@ -1,7 +1,5 @@
 """The limits over all connections, on real sockets: strangers are dismissed, others are served."""
 
-from __future__ import annotations
-
 import contextlib
 import resource
 import socket

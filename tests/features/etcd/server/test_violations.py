@@ -1,7 +1,5 @@
 """Clients that break the rules of HTTP/2, or the limits of one connection."""
 
-from __future__ import annotations
-
 import pytest
 
 from raycons.features.etcd.server.contract import Code

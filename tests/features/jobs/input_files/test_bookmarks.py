@@ -1,7 +1,5 @@
 """A reader of many shards of one row group decodes it once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any

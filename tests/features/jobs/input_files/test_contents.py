@@ -1,7 +1,5 @@
 """`map` over `raycons.files(..., compare="content")`, and `version=`, with a cluster in memory."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Folders and buckets are listed and read by the same rules."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import io

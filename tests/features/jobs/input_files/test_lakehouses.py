@@ -1,7 +1,5 @@
 """The folder of a Delta or Iceberg table is a valid input as long as it holds only current rows."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from pathlib import Path

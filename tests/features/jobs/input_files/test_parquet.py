@@ -1,7 +1,5 @@
 """Parquet files are cut into shards without being opened, and each row is in one."""
 
-from __future__ import annotations
-
 import os
 import sys
 import tracemalloc

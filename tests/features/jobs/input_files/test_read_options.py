@@ -1,7 +1,5 @@
 """No row is lost or invented in silence, and `read_options` settle what is ambiguous."""
 
-from __future__ import annotations
-
 import csv
 import io
 import random

@@ -1,7 +1,5 @@
 """CSV and JSON Lines as people save them give the rows of clean files, or name line and cause."""
 
-from __future__ import annotations
-
 import bz2
 import csv
 import datetime

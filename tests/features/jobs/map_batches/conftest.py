@@ -1,7 +1,5 @@
 """The fixture `job`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

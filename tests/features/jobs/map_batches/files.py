@@ -1,7 +1,5 @@
 """Input files for tests, and what readers find in an output."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Whole jobs in this process: the real start, scheduler, worker and folder, without Ray."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 from collections.abc import Iterator

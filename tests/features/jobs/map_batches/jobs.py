@@ -1,7 +1,5 @@
 """A job in memory, and functions for it that log their calls."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -4,8 +4,6 @@ The cluster is a few dictionaries that can lose their last writes, or all. After
 checks the output. `settle` then runs the job to its end, and compares it with the inputs.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable
 from contextlib import nullcontext, suppress

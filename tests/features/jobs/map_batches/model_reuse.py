@@ -4,8 +4,6 @@ An input is a string with one letter per row. Each result is a *sample*: its let
 that no other call has returned.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Each open shard is a `Process`, and all those of a run die together. Time passes
 them can take a step, so the clock shows how busy the call slots are.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Faults and changes at random, for the model."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from random import Random

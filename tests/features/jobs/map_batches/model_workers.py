@@ -1,7 +1,5 @@
 """The model's clock, its outages, and the workers that outlive their shards, with the tracker."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass
 from itertools import count

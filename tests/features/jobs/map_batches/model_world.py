@@ -4,8 +4,6 @@ A row is its input's path and its number in that input. A result also names the 
 the code.
 """
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The calls of a shard's attempt."""
 
-from __future__ import annotations
-
 import pickle
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What some clouds do and MinIO does not, with a small server that speaks Azure's protocol."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

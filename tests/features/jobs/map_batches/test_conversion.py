@@ -1,7 +1,5 @@
 """A function gets its rows as from Ray Data, and what it returns reaches a file."""
 
-from __future__ import annotations
-
 import io
 import pickle
 from datetime import UTC, date, datetime

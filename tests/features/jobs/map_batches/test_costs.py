@@ -1,7 +1,5 @@
 """What a job downloads, holds in memory and waits for."""
 
-from __future__ import annotations
-
 import gc
 import os
 import threading

@@ -1,7 +1,5 @@
 """A file's cut follows its rows, the batch size and the workers, and has each row once."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from functools import partial

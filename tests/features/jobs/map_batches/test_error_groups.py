@@ -1,7 +1,5 @@
 """The failed rows of a job in groups, each of which can run again alone."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.features.jobs.map_batches.files import column

@@ -1,7 +1,5 @@
 """The examples with `map_batches` run as they are, with real models from Hugging Face."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

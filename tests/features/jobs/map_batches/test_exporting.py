@@ -1,7 +1,5 @@
 """The results of a job as a DataFrame or as one file, in the order of the inputs."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from contextlib import nullcontext

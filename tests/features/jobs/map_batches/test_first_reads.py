@@ -1,7 +1,5 @@
 """A program reads its first footers in many threads at once."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -4,8 +4,6 @@ Its job had the input `a.csv` with the ids 0 to 3, of which 2 has failed, and `b
 had written a part with the id 4.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

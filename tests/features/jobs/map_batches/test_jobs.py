@@ -1,7 +1,5 @@
 """`map_batches` from its arguments to its output, with a cluster in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

@@ -1,7 +1,5 @@
 """The decisions about shards hold in a model, and the model finds a planted bug for each rule."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress

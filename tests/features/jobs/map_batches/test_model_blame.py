@@ -1,7 +1,5 @@
 """In the model, no good row fails and no result is lost; it finds a planted bug for each rule."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial

@@ -1,7 +1,5 @@
 """In the model, second runs destroy nothing and repeat no call. Each rule has a planted bug."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 from typing import Any

@@ -1,7 +1,5 @@
 """In the model, workers with several open shards stay busy, and still blame no good row."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from functools import partial

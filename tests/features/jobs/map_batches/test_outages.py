@@ -1,7 +1,5 @@
 """Whole jobs in memory whose service, storage or worker fails, and what they say about it."""
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import nullcontext

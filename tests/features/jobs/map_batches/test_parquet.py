@@ -1,7 +1,5 @@
 """The codec of the data files."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

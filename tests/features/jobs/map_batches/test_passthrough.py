@@ -1,7 +1,5 @@
 """A column that the function only passes on does not change, in any `batch_format`."""
 
-from __future__ import annotations
-
 import io
 import json
 from decimal import Decimal

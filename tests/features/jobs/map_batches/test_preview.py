@@ -1,7 +1,5 @@
 """`preview` gives what a job would store for the first rows."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """What a later run of a job counts, while it runs."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

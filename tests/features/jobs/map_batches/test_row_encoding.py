@@ -1,7 +1,5 @@
 """The digests of input rows depend on their values, and on nothing else."""
 
-from __future__ import annotations
-
 from datetime import date
 from decimal import Decimal
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """A second run destroys no result, and does not pay for unchanged rows. With real files."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterable

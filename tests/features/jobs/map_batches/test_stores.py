@@ -1,7 +1,5 @@
 """A folder and a bucket keep the contract of a `Store`."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What `raycons batch` and the dashboard show of a job over files."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

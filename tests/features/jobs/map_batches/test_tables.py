@@ -1,7 +1,5 @@
 """From untidy input files to an output with one schema, with a cluster in memory."""
 
-from __future__ import annotations
-
 import gzip
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """JSON reaches the function as it was written, and a job keeps its `read_options`."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import shutil

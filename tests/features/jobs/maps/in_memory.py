@@ -1,7 +1,5 @@
 """A cluster in this process for batches: the real records and worker, with a real state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any

@@ -5,8 +5,6 @@ call, ends one, or sends one transaction to the store. The store checks every an
 checkpoint that it accepts.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection

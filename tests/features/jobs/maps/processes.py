@@ -6,8 +6,6 @@ a write on its way, which then arrives late.
     check_seed(seed)       one random story, from which `test_model` tells some
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import selectors

@@ -1,7 +1,5 @@
 """What `map` makes of its arguments."""
 
-from __future__ import annotations
-
 import pickle
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The rows of an array, from the worker to the loop: what they cost in bytes and in commits."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy

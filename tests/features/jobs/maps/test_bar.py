@@ -1,7 +1,5 @@
 """A loop over the results of a batch shows a bar while it waits, and only then."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import re

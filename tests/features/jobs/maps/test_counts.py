@@ -1,7 +1,5 @@
 """A repeated `map` says how many of its inputs are done, new and changed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from operator import itemgetter
 from typing import Any

@@ -1,7 +1,5 @@
 """The placeholders that show a batch's demand to Ray's autoscaler."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest import mock
 

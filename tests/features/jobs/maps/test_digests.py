@@ -1,7 +1,5 @@
 """With keys, the inputs of a batch can change: what has run keeps its result, and the rest runs."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Each batch has its scheduler in one coordinator, and one that is not detached needs a waiter."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

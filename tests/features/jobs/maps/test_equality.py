@@ -1,7 +1,5 @@
 """The same content counts as the same, and nothing else does."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections import OrderedDict, namedtuple

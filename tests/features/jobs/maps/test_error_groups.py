@@ -1,7 +1,5 @@
 """Groups count all failed units, and one group or one unit runs again without the others."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A worker stores its results in time, and none that another worker has stored before."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

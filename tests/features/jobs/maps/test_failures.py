@@ -1,7 +1,5 @@
 """Failed units are listed, and run again when the user wants it; no other unit does."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """A fingerprint changes with all that decides the results, and with nothing else."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Instances of a class get the runs as soon as they are ready, and end without work."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

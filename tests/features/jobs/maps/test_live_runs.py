@@ -1,7 +1,5 @@
 """What a scheduler stores about the runs whose workers are silent."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.features.jobs.maps.core.live_runs import UNHEARD_S, LiveRuns

@@ -1,7 +1,5 @@
 """Whatever is killed, and at which step: each unit has one answer, and few run again."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Code that another version of Python has stored is never loaded: it would crash the process."""
 
-from __future__ import annotations
-
 import pickle
 import sys
 import zlib

@@ -1,7 +1,5 @@
 """What a unit raised reaches every reader, also one that cannot read the exception itself."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from types import ModuleType

@@ -1,7 +1,5 @@
 """The planner learns the throughput, keeps the slots busy, and hands out the first units first."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 from typing import Any

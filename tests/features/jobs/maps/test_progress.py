@@ -1,7 +1,5 @@
 """The progress of a batch is what is recorded, and its rate suits quick and slow units."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 

@@ -1,7 +1,5 @@
 """Each start knows how many results are of other code, whoever stores them or dies."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 from collections.abc import Iterable, Iterator

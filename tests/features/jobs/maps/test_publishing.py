@@ -2,8 +2,6 @@
 bring.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

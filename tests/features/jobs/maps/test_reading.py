@@ -1,7 +1,5 @@
 """Readers get the result of each input once, however the results were stored."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Batches in the key-value store: what is stored, when, and that it goes at once."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Those who read the results of a batch wait while the cluster has no leader."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

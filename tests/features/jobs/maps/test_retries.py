@@ -1,7 +1,5 @@
 """Attempts that will be tried again are visible, and so is a batch in which nothing succeeds."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

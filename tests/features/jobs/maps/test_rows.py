@@ -1,7 +1,5 @@
 """A batch whose units have many rows: their sums, and the fence of a unit."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest import mock
 

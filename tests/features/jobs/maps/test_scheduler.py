@@ -1,7 +1,5 @@
 """A scheduler runs its batch to the end, whatever happens to the processes that do the work."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """A worker computes what a call in the program would, and the version changes with that."""
 
-from __future__ import annotations
-
 import importlib
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """A batch begins once: programs with the same inputs share it, and others are refused."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterable, Iterator, Sequence

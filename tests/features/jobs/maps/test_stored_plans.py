@@ -1,7 +1,5 @@
 """The next coordinator continues with the counts of the previous one."""
 
-from __future__ import annotations
-
 from random import Random
 
 import msgspec

@@ -1,7 +1,5 @@
 """The counts of a batch are exact, and reading them takes no work for its finished pages."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """A unit of `map` fails only if it causes the error: planner and workers, in virtual time."""
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A unit is found by its number or key, with where and in which attempt it has run."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle

@@ -1,7 +1,5 @@
 """A coordinator and its workers run one version of raycons."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """How a worker calls the user's function: with lists, side by side, and with checkpoints."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

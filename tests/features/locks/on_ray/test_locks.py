@@ -1,7 +1,5 @@
 """Locks, elections, leases and watches on a real Ray, and holders that are killed."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

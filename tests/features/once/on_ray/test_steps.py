@@ -1,7 +1,5 @@
 """Steps that run only once, on a real Ray, even if the program is killed."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import os

@@ -1,7 +1,5 @@
 """What workers hear of their items when the leader's host sends, but receives nothing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Queues on a real Ray, while workers are killed."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import os

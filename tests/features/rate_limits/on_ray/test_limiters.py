@@ -1,7 +1,5 @@
 """Limiters on a real Ray: passed to tasks, and while the leader and a borrower are killed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

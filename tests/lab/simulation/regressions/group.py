@@ -4,8 +4,6 @@ A script decides what is written, and which members crash or are cut off. All an
 checked as in a campaign.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

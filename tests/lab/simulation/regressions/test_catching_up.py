@@ -1,7 +1,5 @@
 """A member that was away catches up with one snapshot, while a client keeps writing."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from typing import Any

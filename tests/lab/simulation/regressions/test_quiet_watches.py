@@ -1,7 +1,5 @@
 """A watch of keys that the workload leaves alone is not stuck, but a stuck one is still found."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

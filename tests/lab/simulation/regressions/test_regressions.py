@@ -4,8 +4,6 @@ Each script passes, and fails once its bug is planted. Failures that concern onl
 in `tests/consensus/test_regressions.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

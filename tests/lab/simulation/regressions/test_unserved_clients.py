@@ -1,7 +1,5 @@
 """Clients find the present members, although former ones still answer."""
 
-from __future__ import annotations
-
 from raycons.errors import Unavailable
 from raycons.lab.simulation.mutants.patch import Patch
 from raycons.runtime.client.requests.discovery_schedule import DiscoverySchedule

@@ -1,7 +1,5 @@
 """With separate roles, a deposed leader's change of members stays void on every member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any

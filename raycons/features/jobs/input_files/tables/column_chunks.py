@@ -3,8 +3,6 @@
 Arrow's own `pre_buffer` holds whole row groups of any size, and reads a Python stream serially.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import IO
 

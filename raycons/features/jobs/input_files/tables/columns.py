@@ -5,8 +5,6 @@ them once, from a sample of its files, and stores them. A later value that does 
 whose error names the remedy. It is never changed to fit: `007` does not become 7.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Counts and indexes the rows of a text file, without parsing them."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The records of a CSV file, their types and their rows."""
 
-from __future__ import annotations
-
 import codecs
 import functools
 import logging

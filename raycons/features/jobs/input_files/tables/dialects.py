@@ -8,8 +8,6 @@ quotes around a delimiter or a line end. So an escape protects those only in a f
 and a field that pandas cannot have written, such as a Windows path, is read literally.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterable, Iterator

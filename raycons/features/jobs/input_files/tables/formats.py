@@ -1,7 +1,5 @@
 """The format and the compression of a file, by its name; which files are tables."""
 
-from __future__ import annotations
-
 import importlib.util
 import logging
 from typing import Literal

@@ -1,7 +1,5 @@
 """Finds the delimiter and the header of a CSV file, unless `read_options` state them."""
 
-from __future__ import annotations
-
 import csv
 import functools
 import itertools

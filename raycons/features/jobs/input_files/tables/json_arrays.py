@@ -1,7 +1,5 @@
 """Turns a JSON array into JSON Lines, and holds only about one element or chunk at a time."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator

@@ -3,8 +3,6 @@
 Such a column is JSON text in a marked field. numpy and pandas batches have the decoded values.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """The records of a file of JSON Lines, their types and their rows."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json

@@ -1,7 +1,5 @@
 """Refuses the folders of Delta Lake and Iceberg tables that may also hold deleted rows."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import posixpath

@@ -4,8 +4,6 @@ Only the text before a record shows its line number, and in CSV whether it is in
 the index, a process scans that text once at most, and not at all if the job has stored an index.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterator
 

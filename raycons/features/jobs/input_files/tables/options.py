@@ -1,7 +1,5 @@
 """The argument `read_options`: what the user states about text files, under pandas' names."""
 
-from __future__ import annotations
-
 import codecs
 import csv
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Reads a named `RangeIndex`, which pandas stores in a Parquet file's metadata, not as a column."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import numpy as np

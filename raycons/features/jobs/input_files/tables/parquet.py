@@ -1,7 +1,5 @@
 """Reads a range of the rows of a Parquet file."""
 
-from __future__ import annotations
-
 import bisect
 import itertools
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Makes the plan of a job, and reads a shard of any format."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import lzma

@@ -7,8 +7,6 @@ A block is parsed at once. If that fails, each record is checked by itself, and 
 until those that do not fit their types are alone.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator, Sequence
 from typing import Protocol

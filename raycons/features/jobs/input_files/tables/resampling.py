@@ -4,8 +4,6 @@ An edit stops the run if a new job would infer other types. In an added file, a 
 fit a stored type only fails its row, with an error that names the remedy.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Sequence
 

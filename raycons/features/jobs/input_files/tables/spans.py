@@ -1,7 +1,5 @@
 """Reads a shard of a stored cut, given a reader for the even parts of its file."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator, Sequence
 

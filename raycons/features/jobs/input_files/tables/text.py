@@ -1,7 +1,5 @@
 """The text of a file as UTF-8, however it was compressed and encoded, in blocks of whole lines."""
 
-from __future__ import annotations
-
 import bz2
 import codecs
 import gzip

@@ -13,8 +13,6 @@ Rules of this file
 - An attempt that finds its assumptions broken raises Overtaken, and the next one looks again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import NamedTuple

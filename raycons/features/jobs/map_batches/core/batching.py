@@ -1,7 +1,5 @@
 """Cuts the remaining rows into batches for the function. The rows may be of any sliceable type."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from raycons.features.jobs.input_files.tables.shards import BadRow, Rows

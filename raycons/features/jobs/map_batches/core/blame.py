@@ -10,8 +10,6 @@ Rules of this file
 - The loss of a host counts only if it happens repeatedly while the shard makes no progress.
 """
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 import msgspec

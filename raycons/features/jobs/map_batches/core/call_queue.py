@@ -9,8 +9,6 @@ Rules of this file
   refused, only the smallest batch is, or each row would become a request.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections import defaultdict, deque

@@ -9,8 +9,6 @@ A later run uses the digests to find a call in a changed input. Sorting the call
 restores the order of the input.
 """
 
-from __future__ import annotations
-
 import secrets
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -5,8 +5,6 @@ would make all good rows fail. If most rows conflict with what is already writte
 input or the function, and the whole shard fails.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any

@@ -3,8 +3,6 @@
 They are implemented once for production, and once for the model in the tests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import IO, Any, NamedTuple, Protocol

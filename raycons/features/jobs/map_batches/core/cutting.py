@@ -10,8 +10,6 @@ Rules of this file
 - A count may be an estimate. The last shard has no end, so a cut always covers its file.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Callable, Sequence

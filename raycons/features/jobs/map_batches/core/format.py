@@ -16,8 +16,6 @@ there ends with `.parquet`.
 Format 2 adds stored cuts, `_replaced`, and the `call_records` in each data file and part.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from collections.abc import Iterable

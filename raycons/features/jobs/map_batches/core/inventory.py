@@ -1,7 +1,5 @@
 """Works out which stored results a run can use. It changes nothing until `write_parts`."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

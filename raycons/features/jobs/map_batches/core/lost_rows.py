@@ -1,7 +1,5 @@
 """Counts the rows of shards that have failed as a whole, and whose files cannot be asked."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from raycons.features.jobs.input_files.file import File

@@ -10,8 +10,6 @@ Rules of this file
 - A call is reused only if all its segments are found, because its results cannot be split.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence

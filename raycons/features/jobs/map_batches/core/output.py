@@ -8,8 +8,6 @@ Rules of this file
   after its check finds that its staged file is gone, and publishes nothing.
 """
 
-from __future__ import annotations
-
 import secrets
 import zlib
 from bisect import bisect_left

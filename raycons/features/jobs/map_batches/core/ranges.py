@@ -1,7 +1,5 @@
 """Sets of rows, as sorted ranges of their positions in a shard that neither overlap nor touch."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable
 

@@ -9,8 +9,6 @@ Rules of this file
   rejects the results of that code which were set aside earlier.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

@@ -9,8 +9,6 @@ Rules of this file
 - A row keeps the result that readers see now, unless older results save more calls.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property

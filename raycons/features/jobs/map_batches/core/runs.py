@@ -15,8 +15,6 @@ Rules of this file
 - Both steps may be interrupted after any write, and can then be repeated.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial

@@ -12,8 +12,6 @@ Rules of this file
 - A shard that looks for the cause of a crash or a hang has all slots to itself.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from contextlib import AbstractContextManager

@@ -10,8 +10,6 @@ folder        a folder, usually on a file system that several hosts share
 bucket        S3, GCS and Azure, through obstore
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor

@@ -6,8 +6,6 @@ copied if its name is free. No request with a condition takes more than 5 GB: fo
 look at the name and the write are two steps.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import secrets

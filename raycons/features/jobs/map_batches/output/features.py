@@ -1,7 +1,5 @@
 """Keeps Hugging Face's features true: they describe each column in the schema's metadata."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from contextlib import suppress

@@ -8,8 +8,6 @@ Rules of this file
 - NFS remembers listings for up to a minute, but not after this host has changed the directory.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Walks nested Arrow types and arrays, and replaces the types that readers of Parquet fail on."""
 
-from __future__ import annotations
-
 import functools
 import io
 from collections.abc import Callable, Iterator

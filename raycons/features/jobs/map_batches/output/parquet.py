@@ -4,8 +4,6 @@ The record of the calls lies between the last row group and Parquet's footer, wh
 never look. So it commits together with the rows, and a million calls do not slow down a reader.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import functools

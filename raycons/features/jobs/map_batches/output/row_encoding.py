@@ -12,8 +12,6 @@ A null field is left out. JSON Lines needs that: a piece of a file gets a column
 any of its rows has.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 from functools import cache

@@ -1,7 +1,5 @@
 """Finds a common Arrow schema for results whose schemas differ, and converts results to it."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ It cannot go into a part yet, because the results of a call count only if the ca
 file has no name, so it disappears with a killed worker.
 """
 
-from __future__ import annotations
-
 import itertools
 import logging
 import math

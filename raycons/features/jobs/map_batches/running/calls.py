@@ -3,8 +3,6 @@
 The attempt meanwhile reads the next rows, writes parts, and finds a call that is stuck.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import time

@@ -1,7 +1,5 @@
 """Gives a function its rows in the `batch_format`, and takes what it returns, as Ray Data does."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from contextlib import suppress

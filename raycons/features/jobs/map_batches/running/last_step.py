@@ -1,7 +1,5 @@
 """Completes the output folder after all units, in a worker that the coordinator chooses."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field

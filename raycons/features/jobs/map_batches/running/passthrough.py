@@ -5,8 +5,6 @@ pairs, and nested times lose their zone. So such a column is not converted back.
 cell equals one that the function got, the result takes the original cells instead.
 """
 
-from __future__ import annotations
-
 import io
 import pickle
 from collections.abc import Hashable, Mapping

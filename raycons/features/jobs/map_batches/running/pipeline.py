@@ -4,8 +4,6 @@ The run's thread makes the calls. A second thread opens shards when `CallSlots` 
 open shard has a thread that reads and writes.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

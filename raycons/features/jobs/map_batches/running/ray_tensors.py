@@ -4,8 +4,6 @@ Arrow knows their types only in a process that has imported Ray Data. Elsewhere 
 whose fields have the type's name and the shape as metadata.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import pickletools

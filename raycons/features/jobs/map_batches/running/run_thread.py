@@ -1,7 +1,5 @@
 """Lends the thread of a run to the calls: it has made the instance, and Ray knows its task."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import threading

@@ -1,7 +1,5 @@
 """The function that a `map_batches` batch calls for each run: its shards, with real files."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections import Counter

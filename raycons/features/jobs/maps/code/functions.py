@@ -7,8 +7,6 @@ Loading a function changes the modules of its process for good. Therefore each p
 of its own: Ray reuses a process only for tasks with the same environment, which names the program.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import re

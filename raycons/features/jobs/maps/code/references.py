@@ -4,8 +4,6 @@ They end with the program that made them, and the batch does not. A unit that me
 raise any error, or catch it and return anything. So a worker checks them before it stores results.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from concurrent.futures import wait

@@ -20,8 +20,6 @@ Rules of this file
 - If a worker has never succeeded while another one works, its host is avoided.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable

@@ -5,8 +5,6 @@ A set of 1,000 units has 125 bytes, and set operations are those of integers:
     missing = units & ~recorded
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 

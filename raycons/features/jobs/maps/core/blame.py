@@ -13,8 +13,6 @@ Rules of this file
 - An attempt that has saved a new checkpoint has brought its unit forward. Its death does not count.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import NamedTuple

@@ -5,8 +5,6 @@ So a worker that was given up for dead cannot replace what a later attempt has s
 attempts would tie, because many deaths cost none.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raycons.features.jobs.maps.core.bitmaps import from_bytes, to_bytes

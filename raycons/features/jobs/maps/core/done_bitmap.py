@@ -5,8 +5,6 @@ refuses if another worker has changed the done bitmap since. So a unit has one r
 several workers have run it, and the results of two records never overlap.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

@@ -1,7 +1,5 @@
 """How long the units of a batch take, as a histogram of some hundred bytes."""
 
-from __future__ import annotations
-
 import math
 
 import msgspec

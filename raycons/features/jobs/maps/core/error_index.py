@@ -1,7 +1,5 @@
 """Which failed units are in which group of errors: for one page, and summed over many."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -5,8 +5,6 @@ limit, a worker stores a status from time to time, and begins no call long after
 silence of more than `at_most` then means that a call has taken so long.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Decides how a batch waits for a service or its storage, and for how long. It has no clock."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

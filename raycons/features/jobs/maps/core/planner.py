@@ -17,8 +17,6 @@ Rules of this file
 - `blame` decides what a death costs, and `triage` adds what follows from errors.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections import Counter, defaultdict

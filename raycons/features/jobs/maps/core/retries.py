@@ -3,8 +3,6 @@
 Workers report their counts so far, so a report that is lost or repeated changes no sum.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raycons.util.error_groups import (

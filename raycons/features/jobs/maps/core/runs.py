@@ -7,8 +7,6 @@
 Both ends have the same version of raycons (`running.versions`).
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

@@ -9,8 +9,6 @@ Rules of this file
   suspects. A suspect, and a unit that has seen a death, runs by itself until it has a result.
 """
 
-from __future__ import annotations
-
 import math
 from random import Random
 

@@ -10,8 +10,6 @@ Rules of this file
 - A worker whose previous call has failed *declines* the last retry of a guarded row.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A page is finished when all its selected units have a result. It then changes on
 removed, and `raycons.features.jobs.maps.summing` has the rule for that.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Mapping
 

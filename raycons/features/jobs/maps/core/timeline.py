@@ -1,7 +1,5 @@
 """How many units had ended at which time of a batch's life, in a bounded number of points."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ Rules of this file
   If possible, no probe uses the last retry of a row.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import defaultdict
 from collections.abc import Iterable, Mapping

@@ -5,8 +5,6 @@ so a unit never changes its input. The result is copied before that unit may run
 read once: its digest is stored after the copy, and an interrupted start repeats both.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """What a repeated `map` has found: how many of its inputs are done, new and changed."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """How a batch recognizes its units: by digests of their contents, and of the user's keys."""
 
-from __future__ import annotations
-
 import datetime
 import pickle
 import reprlib

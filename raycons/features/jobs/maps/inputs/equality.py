@@ -5,8 +5,6 @@ equal strings are one object, differ from run to run. `==` is no measure either:
 classes of users compare what they like.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import cached_property
 from inspect import getattr_static

@@ -4,8 +4,6 @@ With several iterables, an input is a plain tuple with an item of each. Workers 
 function as its arguments, and so does `key_function`.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress

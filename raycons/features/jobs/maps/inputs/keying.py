@@ -10,8 +10,6 @@ The keys are computed from the stored inputs, and added to their digests in thre
 A program that finds the mark repeats the last two steps. Units and results stay as they are.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple

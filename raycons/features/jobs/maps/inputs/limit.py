@@ -1,7 +1,5 @@
 """Stops inputs that have no end, before they fill the disks."""
 
-from __future__ import annotations
-
 import math
 from operator import length_hint
 from typing import Any

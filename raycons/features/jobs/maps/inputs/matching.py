@@ -1,7 +1,5 @@
 """Finds the unit of each input in a batch, and adds units for new inputs."""
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import suppress

@@ -6,8 +6,6 @@ The input of a unit never changes, so an edited input has no checkpoint. A worke
 checkpoint in the transaction that stores the unit's result.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """What a scheduler asks of the processes that do its work, and how these can end."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from raycons.features.jobs.maps.core.blame import DeathCause

@@ -7,8 +7,6 @@ A program in another Ray job starts one more for its batches; `jobs` says why. T
 has had no work for a while.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

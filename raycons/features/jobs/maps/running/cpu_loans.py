@@ -4,8 +4,6 @@ The lender stores a leased key. A batch for which Ray has no CPU then runs one w
 none. That worker lends its place in turn, so maps can nest to any depth.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import threading

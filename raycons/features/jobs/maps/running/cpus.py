@@ -6,8 +6,6 @@ The worker then lends its CPU to other batches instead (`cpu_loans`). A call tha
 moment does none of this.
 """
 
-from __future__ import annotations
-
 import asyncio
 import select
 import threading

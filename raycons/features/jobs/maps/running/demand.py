@@ -5,8 +5,6 @@ they would go before a unit that is due again, and before the notice of a worker
 that do nothing wait in their place.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import Any

@@ -5,8 +5,6 @@ its own job, of earlier releases, and of jobs whose coordinator has ended. If tw
 one batch for a moment, they only repeat each other's work.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from contextlib import suppress

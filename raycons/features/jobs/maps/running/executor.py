@@ -5,8 +5,6 @@ are such workers. So these tasks and actors have a retry, too, although they nev
 younger than the members, and are killed first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import math

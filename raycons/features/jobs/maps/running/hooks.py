@@ -1,7 +1,5 @@
 """While a process works for a batch, it follows the waits and the permits of all its handles."""
 
-from __future__ import annotations
-
 import functools
 import threading
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ An actor may wait for a GPU for hours, or for ever. So they start in the backgro
 to those that are ready.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from asyncio import Future, Task, TimerHandle

@@ -5,8 +5,6 @@ submits it, and sends its output to that job's driver. No option changes the job
 program are submitted by an actor that this program has started.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 from typing import Any
 

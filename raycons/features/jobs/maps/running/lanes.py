@@ -4,8 +4,6 @@ A lane makes one call after another, until no unit of its run waits. A worker ha
 `concurrency` lanes. Those of the next run wait in line, so a slow call takes up only its own lane.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

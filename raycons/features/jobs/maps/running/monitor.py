@@ -5,8 +5,6 @@ run's status, gives back the units that have not begun, and finds overdue calls.
 holds the interpreter's lock stops it, too; the scheduler then enforces `at_most` from outside.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -4,8 +4,6 @@ Ray's error does not show a preemption: a node that is shut down kills its worke
 notices one that has vanished only after many seconds.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Set

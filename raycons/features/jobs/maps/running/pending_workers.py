@@ -1,7 +1,5 @@
 """Tracks how long the workers of a batch have waited for Ray, which does not say so itself."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable
 
 

@@ -5,8 +5,6 @@ Before the coordinator ends workers that have such keys, it writes a recall, whi
 waits until they have deleted them. Batches without a limiter pay for one read, at their end.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

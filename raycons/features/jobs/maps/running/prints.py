@@ -1,7 +1,5 @@
 """Shows what the units of a batch print, also if they run in the Ray job of another program."""
 
-from __future__ import annotations
-
 import sys
 
 from raycons.features.jobs.maps.storage.spec import BatchSpec

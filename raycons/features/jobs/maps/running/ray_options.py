@@ -5,8 +5,6 @@ program would: the options of its function, within the runtime environment of it
 cannot make that environment, the batch waits: in another one, units would run other code.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pickle

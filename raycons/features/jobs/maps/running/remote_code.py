@@ -4,8 +4,6 @@ Ray applies most of them to the batch's workers. Those about retries apply to ea
 because one task of Ray runs many units.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from raycons.errors import BadArgument

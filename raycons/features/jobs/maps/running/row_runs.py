@@ -1,7 +1,5 @@
 """Gives a whole run to a function that overlaps its units, as that of `map_batches` does."""
 
-from __future__ import annotations
-
 import contextvars
 import math
 import threading

@@ -4,8 +4,6 @@ Such a unit has many rows, and makes many calls of the user's function. So it fi
 to blame for a death by itself, and it writes outside the cluster, for which it needs a fence.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

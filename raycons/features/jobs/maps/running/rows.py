@@ -5,8 +5,6 @@ the last unit, a last step completes the output, and may send units back. It is 
 end is stored, and again after each start or `retry`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -4,8 +4,6 @@ A scheduler keeps nothing that lasts, so another one can replace it at any time.
 the work, in Ray tasks or actors.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """The Ray tasks and actors of a batch: what they run, and how their errors arrive."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os

@@ -4,8 +4,6 @@ The scheduler reads the progress every few seconds, and stores the differences. 
 before the second reading has no timeline.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -6,8 +6,6 @@ puts them into the key-value store of Ray's head, and the spec has only their id
 Ray they are gone, and the batch waits for its program.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

@@ -7,8 +7,6 @@ While hosts are upgraded one by one, Ray may start a process on a host with anot
 process fails as if it had no raycons, and so the next one gets a copy (`ray_connection.shipping`).
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Enforces `at_most` for calls that cannot be cancelled: they end with their worker's process."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -3,8 +3,6 @@
 `lanes` makes the calls. `monitor` does all else in another thread, so that it never waits for one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

@@ -7,8 +7,6 @@ raycons/batches/drafts/ID     a program stores the first inputs; ends with the p
 `records` has the data of each.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The stored checkpoints of a batch's units; `core.checkpoint` has the rules."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import msgspec

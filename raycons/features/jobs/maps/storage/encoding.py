@@ -1,7 +1,5 @@
 """The stored form of a batch's inputs and results."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Sequence
 

@@ -7,8 +7,6 @@ A worker changes the index of a page in the transaction that stores failures. No
 a unit from it, so it counts only for the units that the done bitmap shows as failed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 

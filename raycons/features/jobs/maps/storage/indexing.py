@@ -4,8 +4,6 @@ Workers store that with the failures. The first reader of a page that an earlier
 reads its records instead, and stores the index for all later ones.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

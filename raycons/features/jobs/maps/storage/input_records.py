@@ -1,7 +1,5 @@
 """The stored inputs of a batch, and their digests. `inputs` has the rules."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, NamedTuple
 

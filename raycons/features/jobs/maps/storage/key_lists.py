@@ -4,8 +4,6 @@ Only people read these, in tables and on pages; a batch recognizes its units by 
 consist of built-in types, so reading them runs no code of the user.
 """
 
-from __future__ import annotations
-
 import io
 import pickle
 import zlib

@@ -1,7 +1,5 @@
 """Keys that show which programs are there for a batch, and end with these programs."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -5,8 +5,6 @@ has the revision of the page before that transaction, so the origins of a page a
 the last one that lists a unit belongs to its present result. Earlier releases have stored none.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import msgspec

@@ -1,7 +1,5 @@
 """What a unit has returned or raised, as bytes."""
 
-from __future__ import annotations
-
 import io
 import pickle
 import traceback

@@ -9,8 +9,6 @@ The next scheduler counts the stored runs as lost, unless their end has another 
 batch has moved to another job of the same Ray, or a program has ended its own Ray, as after Ctrl-C.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from hashlib import blake2b

@@ -3,8 +3,6 @@
 `keys` lists all keys. Most kinds of records have a file of their own.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from contextlib import suppress

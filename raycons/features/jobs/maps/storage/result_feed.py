@@ -1,7 +1,5 @@
 """Reads the results of a batch in the order in which workers store them."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from raycons.errors import Compacted

@@ -1,7 +1,5 @@
 """The stored results of a batch, and the done bitmaps that every change of them has to match."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from typing import NamedTuple
 

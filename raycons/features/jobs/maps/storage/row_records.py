@@ -1,7 +1,5 @@
 """What a batch with an `output` stores besides: the counts of its rows, and its end."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

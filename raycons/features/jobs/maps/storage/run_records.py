@@ -1,7 +1,5 @@
 """The stored plans of a batch's pages, and the statuses of its runs; see `plans`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 

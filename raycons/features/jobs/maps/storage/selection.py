@@ -5,8 +5,6 @@ the right one. The present list selects the units of its inputs. So a shorter li
 a changed input moves no result, and an input that comes back has its result at once.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """What a batch is apart from its data, and the errors for those whose results will not come."""
 
-from __future__ import annotations
-
 from hashlib import blake2b
 from typing import NamedTuple
 

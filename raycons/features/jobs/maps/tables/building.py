@@ -3,8 +3,6 @@
 Pickles, and the methods of their objects, are code of the user. They run in the calling thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 import warnings

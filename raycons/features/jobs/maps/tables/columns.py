@@ -1,7 +1,5 @@
 """The columns of a table: key, input, result, error and version, and the fields of the values."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import Any, NamedTuple

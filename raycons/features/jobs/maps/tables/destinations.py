@@ -1,7 +1,5 @@
 """The file of an export, in a folder or a bucket. It appears whole, in place of an earlier one."""
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

@@ -1,7 +1,5 @@
 """A batch as a DataFrame of pandas, whose cells are the objects themselves, except for models."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """The stored inputs of a batch, for a reader that needs them one after the other, in any order."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from sortedcontainers import SortedDict

@@ -1,7 +1,5 @@
 """The results of a batch with their inputs, for a loop that waits for them."""
 
-from __future__ import annotations
-
 from functools import cached_property, partial
 from typing import Any
 

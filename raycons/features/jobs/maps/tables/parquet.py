@@ -3,8 +3,6 @@
 The usual columns are made from buffers, because `pyarrow.array` imports pandas, which takes 45 MB.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Sequence
 from itertools import accumulate, chain

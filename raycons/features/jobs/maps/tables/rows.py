@@ -3,8 +3,6 @@
 That order needs each record once. The order of the inputs may be any other, if they have keys.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections import deque
 from collections.abc import AsyncGenerator

@@ -1,7 +1,5 @@
 """Which types the plain values of a column have, and so the one type that holds them all."""
 
-from __future__ import annotations
-
 import datetime
 import math
 from collections import defaultdict

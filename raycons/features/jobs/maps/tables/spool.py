@@ -5,8 +5,6 @@ in place of a number. The spool also puts the rows into the order of the inputs.
 of memory for each.
 """
 
-from __future__ import annotations
-
 import pickle
 from array import array
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Writes a table as JSON Lines, or as CSV in which no text is a formula of a spreadsheet."""
 
-from __future__ import annotations
-
 import math
 import warnings
 from collections import Counter

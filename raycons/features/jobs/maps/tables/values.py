@@ -4,8 +4,6 @@ A plain value is None, a bool, a number, text, bytes, a date or a time; a vector
 or a dictionary of plain values, whose keys are text. Any other object becomes its `repr`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import os

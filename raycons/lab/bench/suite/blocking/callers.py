@@ -4,8 +4,6 @@ Each process has keys, locks and a queue of its own, so no call waits for anothe
 queue is put, taken so that it returns if its worker dies, and removed: three commits everywhere.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """The loads of blocking processes, which are the same for raycons and its peers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec

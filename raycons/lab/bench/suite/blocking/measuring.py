@@ -1,7 +1,5 @@
 """Measures blocking processes on the suite's clusters and peers."""
 
-from __future__ import annotations
-
 from functools import partial
 from types import TracebackType
 from typing import Self

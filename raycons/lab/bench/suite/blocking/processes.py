@@ -3,8 +3,6 @@
 They are forks of one that has imported raycons, and connect without Ray: see `client_processes`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

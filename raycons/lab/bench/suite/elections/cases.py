@@ -5,8 +5,6 @@ heartbeat interval scales with them. Their leaders are only paused, because memb
 leader by its connections, independently of the timeouts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 import msgspec

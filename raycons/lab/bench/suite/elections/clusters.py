@@ -4,8 +4,6 @@ The default cluster starts with its first case and runs until the suite ends. An
 runs only for a round, because its elections would disturb other measurements.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -4,8 +4,6 @@ The client writes to a follower, which forwards to the leader. So it never has t
 is etcd's best case. Each trial has a new cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from typing import NamedTuple

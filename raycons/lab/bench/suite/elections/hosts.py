@@ -4,8 +4,6 @@ Each of three hosts runs one member of each system. The client and Ray's head ar
 no connection can take a same-host shortcut. All hosts share this computer's cores, disk and clock.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """Records one failover as clients see it: when each write was acknowledged."""
 
-from __future__ import annotations
-
 import asyncio
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The sizes at which a growing cluster is measured."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raycons.lab.bench.suite.plan import PlannedCase

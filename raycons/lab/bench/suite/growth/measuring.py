@@ -1,7 +1,5 @@
 """Measures a grown cluster: when idle, while a new member gets a snapshot, and at a restart."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 

@@ -4,8 +4,6 @@ The usual load has a cluster with default settings (Raft, three replicas, disk, 
 each with its own connection, and values of 64 bytes. YCSB's records have 1,000 bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator
 
 import msgspec

@@ -4,8 +4,6 @@ A shared cluster starts with its first case and runs until the suite ends. A ded
 only for its cases of one round, so a large grid needs no more memory than its largest cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """Measures one load, pooled over its client processes, with its costs and its bottleneck."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence, Set
 from typing import Any

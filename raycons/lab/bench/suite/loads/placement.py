@@ -1,7 +1,5 @@
 """Decides how many processes run the clients of a load, and on which nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raycons.lab.bench.suite.probes import Probe

@@ -3,8 +3,6 @@
 One Python process has a limit of its own, so only several of them reach the limit of the cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

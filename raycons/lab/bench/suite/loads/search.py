@@ -13,8 +13,6 @@ Without a bound, up to two more short runs find the rate at which the p99 passes
 All rates come from one geometric series, so that rounds and protocols have rates in common.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The records that a suite's loads use, and their operations."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

@@ -6,8 +6,6 @@ Billion-Record Synthetic Databases" (1994), figure 6. All operations are drawn b
 measurement.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Literal, NamedTuple
 

@@ -1,7 +1,5 @@
 """Measures a parallel map on a cluster of the suite."""
 
-from __future__ import annotations
-
 import asyncio
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The loads of peers, which are the same as those of raycons."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec

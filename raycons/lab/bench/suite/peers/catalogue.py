@@ -1,7 +1,5 @@
 """All peers, by their names on the command line."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raycons.errors import BadArgument

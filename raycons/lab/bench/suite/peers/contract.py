@@ -1,7 +1,5 @@
 """The common interface of the compared systems ("peers"), through which all get the same load."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """raycons through etcd's protocol: a cluster with default settings, and the client of `etcd`."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 

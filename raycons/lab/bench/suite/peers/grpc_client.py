@@ -7,8 +7,6 @@ on two cores for clients and servers, 64 clients get 5,800 writes/s from etcd, a
 All calls have the same headers, without compression. Only the data of an answer is read.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from typing import cast

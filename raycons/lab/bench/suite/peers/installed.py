@@ -1,7 +1,5 @@
 """Finds the programs and libraries of peers, or says how to install them."""
 
-from __future__ import annotations
-
 import functools
 import importlib.metadata
 import re

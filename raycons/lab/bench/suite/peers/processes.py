@@ -1,7 +1,5 @@
 """Starts the processes of a peer, checks them, and ends them after the measurement."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

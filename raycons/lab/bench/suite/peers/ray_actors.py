@@ -1,7 +1,5 @@
 """Two peers without consensus: an actor with a dictionary, and the physical bound of a write."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from importlib.metadata import version

@@ -3,8 +3,6 @@
 Redis itself does not elect a new primary. Sentinel does, but can lose acknowledged writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -3,8 +3,6 @@
 As with clusters, a peer starts with its first case and serves all of them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -4,8 +4,6 @@ The measuring process is the leader, and two other processes are the followers. 
 memory-mapped file, which the library never syncs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

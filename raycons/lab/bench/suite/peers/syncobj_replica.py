@@ -3,8 +3,6 @@
 Run as a program, with the settings and the ports of all replicas as arguments, it is a follower.
 """
 
-from __future__ import annotations
-
 import _socket
 import json
 import socket

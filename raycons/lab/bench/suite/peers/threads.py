@@ -1,7 +1,5 @@
 """Passes answers from the thread of a client library to the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import Any

@@ -4,8 +4,6 @@ A server delivers a change to each watch in microseconds, so decoding its respon
 limit the result. Every event has the key once, and the key is random: counting it counts events.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque

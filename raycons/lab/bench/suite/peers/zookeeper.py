@@ -1,7 +1,5 @@
 """ZooKeeper, the coordination service of Hadoop and Kafka: three servers, default settings."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

@@ -4,8 +4,6 @@ The usual library, `kazoo`, handles requests one by one in a thread, and needs a
 microseconds of processor time for each. It would limit the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections import deque

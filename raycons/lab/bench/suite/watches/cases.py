@@ -1,7 +1,5 @@
 """Cases with different numbers of watchers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raycons.lab.bench.harness.arena import Shape

@@ -1,7 +1,5 @@
 """Measures deliveries on a cluster of the suite."""
 
-from __future__ import annotations
-
 from raycons.aio import AsyncCluster
 from raycons.lab.bench.keys.watchers import measure_deliveries
 from raycons.lab.bench.suite.latencies import measurement

@@ -7,8 +7,6 @@ without a name is known by its id.
 Never reuse a tag for another type, and add new fields only at the end, with a default.
 """
 
-from __future__ import annotations
-
 import enum
 
 import msgspec

@@ -6,8 +6,6 @@ A name ends with its lease. If it is granted again, it stands for another lease,
 which names both does not reach the new one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raycons.runtime.state_machines.contract import State, Table

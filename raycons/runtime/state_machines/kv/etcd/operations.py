@@ -1,7 +1,5 @@
 """Carries out the operations for clients of etcd."""
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import assert_never
 

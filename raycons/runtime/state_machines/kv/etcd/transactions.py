@@ -9,8 +9,6 @@ Rules of this file
   follows. Otherwise the transaction is refused.
 """
 
-from __future__ import annotations
-
 import operator
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Ranges and changes as clients of etcd see them: with leases, and in the order of steps."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from functools import cache
 from itertools import chain

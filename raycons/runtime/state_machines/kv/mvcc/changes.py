@@ -7,8 +7,6 @@ Both lead to the same changes: all of a revision or none, in the order of revisi
 continue at any member and after any pause, until the changes that it has not seen are compacted.
 """
 
-from __future__ import annotations
-
 from itertools import groupby
 from operator import itemgetter
 

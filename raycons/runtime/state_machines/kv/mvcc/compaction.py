@@ -10,8 +10,6 @@ The leader compacts by itself when the history has too many revisions or bytes. 
 within seconds, so it first gives the scans and watches that are in progress some time to read them.
 """
 
-from __future__ import annotations
-
 from itertools import zip_longest
 from math import inf
 

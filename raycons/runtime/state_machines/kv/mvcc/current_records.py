@@ -5,8 +5,6 @@ has set the key (`deferred_puts`), or it was deleted, with a range of keys (`ran
 with its lease (`orphans`). There are no deferred puts and orphans at the same time.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator
 from operator import itemgetter

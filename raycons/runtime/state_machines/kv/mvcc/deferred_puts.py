@@ -12,8 +12,6 @@ range deletion (`range_deletions`) may have deleted it since. A write to such a 
 out.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from itertools import islice

@@ -10,8 +10,6 @@ come between. They only move records on to a later stage, so every change up to 
 first part is found, perhaps in two parts. Each part is in order, and the client merges them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raycons.errors import StoreCorrupt

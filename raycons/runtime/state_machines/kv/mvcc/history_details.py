@@ -7,8 +7,6 @@ Commands write these since format 4. Records have no field for a lease, so keys 
 nothing. While a record is current, its attachment names its lease (`attachments`).
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from itertools import chain, islice

@@ -7,8 +7,6 @@ after it. A bucket counts until its last revision is compacted, so the sum is to
 the oldest one.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from operator import itemgetter
 

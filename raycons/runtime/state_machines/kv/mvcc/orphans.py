@@ -9,8 +9,6 @@ number at a time (`MvccStore.apply_deferred`).
 Rule: before a write to such a key, its old record and its attachment are deleted.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator
 from itertools import islice

@@ -4,8 +4,6 @@ A compaction may come before such an answer, and `recent` may have dropped the c
 watches that woke together share one list of them, which copies no values.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raycons.runtime.state_machines.contract import Ticket

@@ -13,8 +13,6 @@ Rules of this file
 - The number of deleted keys is known when the last interval of a range deletion is gone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -6,8 +6,6 @@ revision that created the key, which decides whether the key existed. From there
 back to the requested record.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Iterator, Sequence

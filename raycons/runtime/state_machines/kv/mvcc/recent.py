@@ -4,8 +4,6 @@ Every replica keeps them, because the next leader gets the questions of all watc
 from the history reads the whole range.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Iterable, Sequence

@@ -20,8 +20,6 @@ Items are in the order of `until`, and in reverse key order within a revision. P
 order of their items; a command with many items writes several pages.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator, Mapping
 

@@ -10,8 +10,6 @@ Rules of this file
 (`current_records`).
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Sequence
 

@@ -19,8 +19,6 @@ means no limit. Workers apply the first group of rules. The replicas apply the s
 of the log's format.
 """
 
-from __future__ import annotations
-
 from raycons.runtime.state_machines.kv.claim_records import Sharing, StoredClaim
 
 # --- in a worker ----------------------------------------------------------------------------------

@@ -11,8 +11,6 @@ may be days later. Some of them may be done by then. From format 5 on, only the 
 is done stays known: a discarded or expired item can be put again.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from raycons.runtime.state_machines.contract import State, Table

@@ -10,8 +10,6 @@ Records end after the fields of earlier formats if the later ones have their def
 in these formats store the same bytes as the releases that wrote them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

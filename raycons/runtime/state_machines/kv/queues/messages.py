@@ -5,8 +5,6 @@ An operation on several items uses one of its command's ids for each (`ids_neede
 Never reuse a tag for another type, and add new fields only at the end, with a default.
 """
 
-from __future__ import annotations
-
 import enum
 
 import msgspec

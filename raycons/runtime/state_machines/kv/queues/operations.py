@@ -1,7 +1,5 @@
 """Carries out the operations on queues that formats 4 to 6 added."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import assert_never
 

@@ -1,7 +1,5 @@
 """Adds items to queues, and answers questions about them; `claim_operations` takes them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import islice
 

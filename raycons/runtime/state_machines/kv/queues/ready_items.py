@@ -6,8 +6,6 @@ An item's rank is one number that sorts in this order. Items without a priority 
 record: their rank is their id, by which they are stored (`items`).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Container, Iterator

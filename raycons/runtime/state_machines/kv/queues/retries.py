@@ -3,8 +3,6 @@
 The counts are no part of the state. Each replica keeps its own, from the entries that it applies.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 from raycons.util.error_groups import RECENT_S, ErrorGroup, RecentErrors

@@ -13,8 +13,6 @@ counts back by replicated time, which leaves out the time without a leader. So i
 start only moves back: otherwise the ticks of a stopped cluster would be lost.
 """
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import astuple
 

@@ -14,8 +14,6 @@ Rules of this file
 - A paused queue has no next item. It exists until it is resumed, also without items.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator, Sequence
 from itertools import islice

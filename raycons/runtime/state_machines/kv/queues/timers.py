@@ -6,8 +6,6 @@ A timer only names an item. The item's record says whether it becomes free, or e
 has left its queue, the record of its end is deleted.
 """
 
-from __future__ import annotations
-
 import struct
 from itertools import islice
 

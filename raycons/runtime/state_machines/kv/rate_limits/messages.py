@@ -3,8 +3,6 @@
 They contain no times of a client: its clock and the group's have only their rate in common.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 # Part of the log's format.

@@ -15,8 +15,6 @@ Every simplification moves permits to a later time, where they count for longer,
 by a stricter one. All constants are part of the log's format.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from fractions import Fraction
 from itertools import combinations, pairwise

@@ -13,8 +13,6 @@ whose time was ahead. The clock therefore also stands still for an entry that ta
 an earlier one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import cast

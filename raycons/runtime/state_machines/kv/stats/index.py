@@ -4,8 +4,6 @@ The index is in memory, and not replicated. The first question builds it. From t
 note which queues they change, and the next question updates only these.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from operator import add, sub

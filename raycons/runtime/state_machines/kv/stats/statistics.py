@@ -1,7 +1,5 @@
 """Answers the questions of `messages` from the present state."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from raycons.runtime.state_machines.kv.attachments import Attachments

@@ -1,7 +1,5 @@
 """A job over two Ray nodes, one of which does not see the inputs, has a broken GPU, or drains."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Jobs over files on a real Ray: what needs real processes, a coordinator, or other readers."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import json

@@ -1,7 +1,5 @@
 """Parallel maps on a real Ray go on, whatever is killed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

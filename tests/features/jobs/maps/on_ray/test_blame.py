@@ -1,7 +1,5 @@
 """Broken workers are replaced, and broken hosts avoided, with Ray's processes."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Maps whose function or inputs change, or whose results cannot be read, on a real Ray."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """The examples with `cluster.map` run as they are, and stay short."""
 
-from __future__ import annotations
-
 import runpy
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Members return the disk space of a batch that is forgotten. With `-s`, these print how fast."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Units that use raycons themselves: the handles of their program, waits, and nested maps."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import os

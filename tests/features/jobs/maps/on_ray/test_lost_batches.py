@@ -1,7 +1,5 @@
 """Everything that a parallel map uses is killed, and each unit has one answer."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Each program's units run its own code, also without its files, and beside those of others."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Units run with the options of their function, in the runtime environment of their program."""
 
-from __future__ import annotations
-
 import json
 import pickle
 from typing import Any

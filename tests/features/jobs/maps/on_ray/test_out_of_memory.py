@@ -1,7 +1,5 @@
 """If a host runs out of memory, Ray kills the worker that fills it, and no member."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

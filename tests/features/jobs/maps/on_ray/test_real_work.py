@@ -1,7 +1,5 @@
 """Lists, concurrency, time limits and checkpoints, with Ray's processes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

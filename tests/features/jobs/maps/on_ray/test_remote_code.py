@@ -1,7 +1,5 @@
 """Each option of Ray's tasks and actors has its effect on a batch, or is refused at the call."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Two maps overlap if one is the input of the other."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator

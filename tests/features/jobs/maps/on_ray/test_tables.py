@@ -1,7 +1,5 @@
 """Tables of a real batch: for blocking code, for asyncio, by command, and into a bucket."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """`env=` brings the program's current variables to the workers of a running Ray."""
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Iterator

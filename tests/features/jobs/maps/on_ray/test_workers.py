@@ -1,7 +1,5 @@
 """What parallel maps take from the Ray cluster, and what happens if it cannot run them."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -1,7 +1,5 @@
 """Batches with a real handle, in a cluster in this process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

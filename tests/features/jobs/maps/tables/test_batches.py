@@ -1,7 +1,5 @@
 """A batch gives its inputs with their results: as pairs, as a DataFrame, and as a file."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys

@@ -1,7 +1,5 @@
 """Any values make a table, and a file changes none that its format can hold."""
 
-from __future__ import annotations
-
 import csv
 import datetime
 import enum
