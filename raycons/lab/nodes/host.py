@@ -24,6 +24,7 @@ from raycons.lab.nodes.mistakes import Line, NodeError, check_handler, storm_err
 from raycons.lab.nodes.node import Node
 from raycons.lab.nodes.request import OPERATIONS, Request
 from raycons.lab.nodes.values import are_frozen, copy_value, format_call
+from raycons.runtime.serialization import type_hints
 from raycons.util.numeric import real_number
 
 MAX_SENDS = 10_000  # by one call of a handler
@@ -103,7 +104,7 @@ def check_class(protocol: type[Node]) -> None:
             raise BadArgument(f"a handler cannot be async or yield; to wait, set a timer\n{line}")
         if name in parameters:
             try:
-                inspect.signature(method).bind(*parameters[name])
+                type_hints.signature(method).bind(*parameters[name])
             except TypeError:
                 raise BadArgument(
                     f"expected {name}({', '.join(parameters[name])})\n{line}"

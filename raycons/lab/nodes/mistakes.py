@@ -1,7 +1,6 @@
 """Errors in a user's protocol, each with the line of the user's code that caused it."""
 
 import difflib
-import inspect
 import linecache
 import os
 import re
@@ -11,6 +10,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from raycons.errors import RayconsError
+from raycons.runtime.serialization import type_hints
 
 _NOT_USER_CODE = (os.path.dirname(__file__) + os.sep, "<frozen")
 _STANDARD_LIBRARY = sysconfig.get_path("stdlib")
@@ -87,7 +87,7 @@ def check_handler(
         close = difflib.get_close_matches(name, set(known) - {"start", "request"}, n=1)
         hint = f' Or did you mean "{close[0]}"?' if close else ""
         raise NodeError(f'the {what} "{name}" has no handler. Define {needed}.{hint}')
-    signature = inspect.signature(handler)
+    signature = type_hints.signature(handler)
     try:
         (signature.bind_partial if partial else signature.bind)(
             *positional, **dict.fromkeys(fields)

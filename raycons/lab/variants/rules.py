@@ -8,6 +8,7 @@ from typing import ClassVar
 from raycons.config import RaftSettings
 from raycons.consensus.contract import EntryId, Proposal
 from raycons.errors import BadArgument
+from raycons.runtime.serialization import type_hints
 
 
 class Rules:
@@ -130,9 +131,9 @@ def check_variant(variant: object) -> type[Rules]:
                 f"{method} is not a rule of {shipped.__name__}, so no member would call it. The "
                 f"rules are {', '.join(rules)}. Start a helper's name with an underscore"
             )
-        parameters = list(inspect.signature(getattr(shipped, name)).parameters)
+        parameters = list(type_hints.signature(getattr(shipped, name)).parameters)
         try:
-            inspect.signature(getattr(instance, name)).bind(*parameters[1:])
+            type_hints.signature(getattr(instance, name)).bind(*parameters[1:])
         except TypeError:
             raise BadArgument(f"{method} must accept ({', '.join(parameters)})") from None
     return variant

@@ -13,6 +13,7 @@ from raycons.runtime.objects.bundles import BundlePickler, MemberClasses, dumps_
 from raycons.runtime.objects.calls import QUERY_MARK
 from raycons.runtime.objects.classes import ClassTable
 from raycons.runtime.objects.conditions import DECORATOR_MARK
+from raycons.runtime.serialization import type_hints
 from raycons.runtime.serialization.origins import MAIN
 from raycons.runtime.user_code.imports import imported_modules
 from raycons.runtime.user_code.program import can_be_copied, package_of
@@ -58,7 +59,7 @@ def methods_of(kind: type) -> tuple[tuple[str, ...], tuple[str, ...]]:
 def instantiate(kind: type) -> Any:
     """An instance of a class that needs no arguments."""
     try:
-        inspect.signature(kind).bind()
+        type_hints.signature(kind).bind()
     except TypeError as error:
         raise BadArgument(
             f"{kind.__name__}() is {error}: pass an instance, as in "

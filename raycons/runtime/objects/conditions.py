@@ -6,6 +6,7 @@ from functools import cached_property, partial
 from typing import Any, NamedTuple
 
 from raycons.errors import BadArgument
+from raycons.runtime.serialization import type_hints
 
 WHEN_MARK = "_raycons_conditions"  # a fingerprint would ignore a name with two underscores
 DECORATOR_MARK = "__raycons_decorator__"  # a class has such a method after `@when` without a call
@@ -40,13 +41,13 @@ def when[F: Callable[..., Any]](condition: Callable[..., object]) -> Callable[[F
 
 
 def _check_parameters(condition: Callable[..., object], method: Callable[..., Any]) -> None:
-    parameters = inspect.signature(method).parameters.values()
+    parameters = type_hints.signature(method).parameters.values()
     if _takes_only_self(condition):
         return
     positional = [it for it in parameters if it.kind <= it.POSITIONAL_OR_KEYWORD]
     named = {it.name: it for it in parameters if it.kind is it.KEYWORD_ONLY}
     has_more = any(it.kind in (it.VAR_POSITIONAL, it.VAR_KEYWORD) for it in parameters)
-    signature = inspect.signature(condition)
+    signature = type_hints.signature(condition)
     try:
         (signature.bind_partial if has_more else signature.bind)(*positional, **named)
     except TypeError as error:
@@ -58,7 +59,7 @@ def _check_parameters(condition: Callable[..., object], method: Callable[..., An
 
 def _takes_only_self(condition: Callable[..., object]) -> bool:
     try:
-        parameters = [*inspect.signature(condition).parameters.values()]
+        parameters = [*type_hints.signature(condition).parameters.values()]
     except ValueError:  # a builtin, such as `bool`
         return True
     return len(parameters) == 1 and parameters[0].kind <= inspect.Parameter.POSITIONAL_OR_KEYWORD
@@ -69,7 +70,7 @@ class Condition:
 
     def __init__(self, method: Callable[..., Any]) -> None:
         self._tests = [(each, _takes_only_self(each)) for each in getattr(method, WHEN_MARK)]
-        self._signature = inspect.signature(method)
+        self._signature = type_hints.signature(method)
         self.ignores_arguments = all(only_self for _, only_self in self._tests)
 
     def bind(self, value: Any, arguments: Any, keywords: Any) -> Callable[[], bool]:

@@ -34,6 +34,7 @@ from raycons.runtime.serialization.classes import (
 )
 from raycons.runtime.serialization.copies import NullFile
 from raycons.runtime.serialization.origins import module_of
+from raycons.runtime.serialization.type_hints import lazy_annotations
 from raycons.runtime.state_machines.kv.objects import ClassInfo, Install
 from raycons.runtime.user_code.by_value import FUNCTIONS, in_modules
 from raycons.runtime.user_code.class_code import code_digest
@@ -47,7 +48,6 @@ from raycons.runtime.user_code.program import (
     package_of,
     target_packages,
 )
-from raycons.runtime.user_code.type_hints import lazy_annotations
 from raycons.util.numeric import whole_number
 
 MAX_CODE_BYTES = 2 * MIB

@@ -15,6 +15,7 @@ from sortedcontainers import SortedList
 
 from raycons.errors import BadArgument, BadValueType
 from raycons.runtime.objects.digests import ATOMS
+from raycons.runtime.serialization import type_hints
 from raycons.util.formatting import brief
 
 MAX_TIMERS = 1_000_000
@@ -155,7 +156,7 @@ def _check_call(owner: Any, name: str, arguments: Arguments) -> None:
     if any(is_kind(method) for is_kind in kinds):
         raise BadValueType(f"a timer needs a plain method, but {where} is a generator or async")
     try:
-        inspect.signature(method).bind(*arguments)
+        type_hints.signature(method).bind(*arguments)
     except TypeError as error:
         raise BadValueType(
             f"a timer cannot call {where} with {brief(arguments)}: {error}"

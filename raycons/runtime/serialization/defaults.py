@@ -5,10 +5,11 @@ A new parameter of `__init__` with a default adds a field of its name. `__upgrad
 
 from collections.abc import Callable, Container, Iterator
 from functools import partial
-from inspect import isfunction, signature
+from inspect import isfunction
 from typing import Any
 
 from raycons.runtime.serialization.pickles import dumps_local, loads
+from raycons.runtime.serialization.type_hints import signature
 
 
 def default_parameters(kind: type) -> list[str]:

@@ -9,7 +9,6 @@ imports         the modules that an import would load
 How are they sent?
 
 by_value        pickles classes and functions with their bytecode, for members
-type_hints      pickles the objects of `typing`, and the lazy annotations of Python 3.14
 stored_modules  stores the text of modules, for the workers of a job
 assignments     the values that the program has assigned in those modules
 bundle          a protocol of the laboratory, with its modules by value or as text

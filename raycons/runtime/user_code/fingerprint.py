@@ -411,7 +411,7 @@ class Hasher:
         fields = vars(kind).get("__pydantic_fields__", {})
         described = {name: (each.default, each.description) for name, each in fields.items()}
         annotations: dict[str, Any] = {}
-        with suppress(NameError):
+        with suppress(Exception):  # they may be valid only for the type checker
             annotations = inspect.get_annotations(kind)
         return [kind.__name__, kind.__bases__, members, annotations, described]
 

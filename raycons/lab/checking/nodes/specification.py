@@ -15,6 +15,7 @@ from raycons.lab.nodes.inspection import refers_to
 from raycons.lab.nodes.mistakes import user_error
 from raycons.lab.nodes.node import Node
 from raycons.lab.nodes.values import SCALARS
+from raycons.runtime.serialization import type_hints
 from raycons.util.formatting import brief
 
 NodesFunction = Callable[[dict[str, Any]], object]
@@ -29,7 +30,7 @@ class Predicate:
     def __init__(self, argument: str, function: Any) -> None:
         try:
             with suppress(ValueError):  # a built-in function may have no signature
-                inspect.signature(function).bind("nodes")
+                type_hints.signature(function).bind("nodes")
         except TypeError:
             raise BadArgument(
                 f"{argument}={function!r}: expected a function that takes the nodes by name, or a "

@@ -13,6 +13,7 @@ from typing import Any
 
 from raycons.errors import BadArgument
 from raycons.features.user_functions.kinds import is_callable_class
+from raycons.runtime.serialization import type_hints
 from raycons.util.formatting import brief
 
 Key = Callable[..., object] | str | None
@@ -115,6 +116,6 @@ def parameter_names(code: Any, count: int) -> tuple[str, ...]:
         if is_callable_class(code):
             kind: Any = code.func if isinstance(code, partial) else code
             code = partial(kind.__call__, None)
-        found = inspect.signature(code).parameters.values()
+        found = type_hints.signature(code).parameters.values()
         names = [each.name for each in found if each.kind in _POSITIONAL]
     return tuple(names[:count] if len(names) >= count else (f"input_{n}" for n in range(count)))

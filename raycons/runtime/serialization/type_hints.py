@@ -1,19 +1,54 @@
-"""Pickles the objects of `typing` by value, and the annotations that Python 3.14 computes lazily.
+"""Reads annotations, and pickles them and the objects of `typing` by value.
 
 Pickle stores a `NewType` or a `TypeVar` by its name, which a reader without the program's modules
-cannot look up. And a lazy annotation may name something that exists only for the type checker.
+cannot look up. And an annotation may be valid only for the type checker, so that reading it raises.
 """
 
 import contextlib
+import inspect
+import sys
 import typing
 from annotationlib import Format, get_annotations
+from collections.abc import Callable
 from functools import partial
 from types import FunctionType
 from typing import Any
 
+from raycons.runtime.serialization.origins import MAIN, module_of
+
 _VARIABLES = ("TypeVar", "ParamSpec", "TypeVarTuple")
 _NAMED = frozenset({*_VARIABLES, "NewType", "TypeAliasType"})
 _VARIANCES = ("covariant", "contravariant", "infer_variance")
+
+
+def signature(code: Callable[..., Any]) -> inspect.Signature:
+    """Like `inspect.signature`, for a user's code, whose annotations may fail to evaluate."""
+    return inspect.signature(code, annotation_format=Format.FORWARDREF)
+
+
+def reduce_annotated(reduce: Callable[[Any], Any], part: Any) -> Any:
+    """Call cloudpickle's `reducer_override`, and handle the annotations that it cannot pickle."""
+    kind = type(part)
+    if is_named_type(part):
+        module = module_of(part)
+        if module == MAIN or getattr(sys.modules.get(module), part.__name__, None) is not part:
+            return reduce_named_type(part)
+    if (reduced := reduce_reference(part)) is not NotImplemented:
+        return reduced
+    try:
+        reduced = reduce(part)
+    except Exception:
+        if kind is not FunctionType:
+            raise
+        return reduce(with_annotations(part))
+    if is_definition(reduced) and isinstance(part, type):
+        add_annotations(part, reduced[2][0])
+    return reduced
+
+
+def is_definition(reduced: Any) -> bool:
+    """Whether cloudpickle has reduced a class or function by value."""
+    return reduced is not NotImplemented and len(reduced) == 6
 
 
 def is_named_type(value: object) -> bool:
@@ -69,9 +104,16 @@ def lazy_annotations(code: Any) -> dict[str, Any]:
     return get_annotations(code, format=Format.FORWARDREF)
 
 
+def add_annotations(kind: type, attributes: dict[str, Any]) -> None:
+    """Add the annotations of a class to cloudpickle's `attributes`, which omit lazy ones."""
+    if lazy := lazy_annotations(kind):
+        attributes.pop("__annotations_cache__", None)
+        attributes["__annotations__"] = lazy
+
+
 def with_annotations(function: FunctionType) -> FunctionType:
     """The function, or a copy if its annotations cannot be computed."""
-    with contextlib.suppress(NameError, AttributeError):
+    with contextlib.suppress(Exception):
         _ = function.__annotations__
         return function
     copy = FunctionType(function.__code__, function.__globals__, closure=function.__closure__)

@@ -1,0 +1,102 @@
+"""Python evaluates annotations on demand, so some are valid only for the type checker."""
+
+import dataclasses
+import inspect
+import multiprocessing
+import pickle
+import pkgutil
+from collections.abc import Callable, Iterator
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, get_type_hints
+
+import pytest
+
+import raycons
+from raycons.features.jobs.maps.code import functions
+from raycons.features.jobs.maps.inputs.iterables import parameter_names
+from raycons.lab import Node, Raft
+from raycons.lab.checking.nodes.specification import Predicate
+from raycons.lab.nodes.host import check_class
+from raycons.lab.nodes.mistakes import check_handler
+from raycons.lab.variants.rules import check_variant
+from raycons.runtime.objects.checks import instantiate
+from raycons.runtime.serialization import pickles
+from raycons.runtime.serialization.defaults import default_parameters
+
+if TYPE_CHECKING:
+    from decimal import Decimal
+
+
+def definitions(owner: Any, seen: set[Any]) -> Iterator[Any]:
+    """A module or class, and the package's functions and classes in it."""
+    yield owner
+    for value in [*vars(owner).values()]:
+        if isinstance(value, classmethod | staticmethod | property):
+            value = value.fget if isinstance(value, property) else value.__func__
+        is_code = inspect.isfunction(value) or isinstance(value, type)
+        if is_code and value not in seen and str(value.__module__).startswith("raycons"):
+            seen.add(value)
+            yield from definitions(value, seen) if isinstance(value, type) else [value]
+
+
+@pytest.mark.slow
+def test_all_annotations_of_the_package_can_be_read() -> None:
+    """`inspect.signature`, cloudpickle and `ray.remote` read them."""
+    seen: set[Any] = set()
+    unreadable = []
+    for _, name, _ in pkgutil.walk_packages(raycons.__path__, "raycons."):
+        for each in [] if name.endswith("__main__") else definitions(import_module(name), seen):
+            try:
+                inspect.get_annotations(each)
+            except Exception as error:  # noqa: BLE001
+                unreadable.append(f"{name}: {each}: {error!r}")
+    assert not unreadable, "add `from __future__ import annotations`:\n" + "\n".join(unreadable)
+
+
+def test_a_replicated_class_may_have_annotations_for_the_type_checker() -> None:
+    def has_enough(self: Account, amount: Decimal) -> bool:
+        return self.balance >= amount
+
+    class Account:
+        def __init__(self, balance: Decimal | int = 0) -> None:
+            self.balance = balance
+
+        @raycons.when(has_enough)
+        def withdraw(self, amount: Decimal) -> None:
+            self.balance -= amount
+
+        def deposit_later(self) -> None:
+            raycons.current_call().set_timer(self.deposit, 1, 5)
+
+        def deposit(self, amount: Decimal, log: multiprocessing.Queue[int] = None) -> None:
+            self.balance += amount
+
+    with raycons.FakeClock(account := instantiate(Account)) as clock:
+        account.deposit_later()
+        clock.advance(1)
+    assert account.balance == 5
+    assert default_parameters(Account) == ["balance"]
+
+
+def test_so_may_the_protocols_and_predicates_of_the_laboratory() -> None:
+    class Mine(Node):
+        def on_request(self, request: Decimal) -> None: ...
+        def on_ping(self, sender: str, amount: Decimal) -> None: ...
+
+    class Variant(Raft):
+        def may_commit(self, *arguments: Decimal) -> bool: ...
+
+    def agree(nodes: dict[str, Decimal]) -> bool: ...
+
+    check_class(Mine)
+    check_handler(Mine, "message", "ping", ("amount",))
+    with pytest.raises(Exception, match=r"on_ping\(self, sender: str, amount: Decimal\)"):
+        check_handler(Mine, "message", "ping", ("other",))
+    check_variant(Variant)
+    Predicate("always", agree)
+
+
+def test_so_may_the_function_of_a_map() -> None:
+    def add(price: Decimal, tax: Decimal) -> Decimal: ...
+
+    assert parameter_names(add, 2) == ("price", "tax")
