@@ -15,6 +15,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Protocol
 
 from raycons.errors import ClusterError
+from raycons.util import thread_locks
 
 _POLL_S = 0.005
 
@@ -61,14 +62,15 @@ def start_thread(function: Callable[[], object], name: str) -> None:
         threading.Thread(target=function, name=name, daemon=True).start()
 
 
-def new_lock() -> threading.Lock:
+def new_lock() -> thread_locks.Lock:
     """A lock between real threads; its holder must not yield."""
     if has_gevent():
-        return sys.modules["gevent.monkey"].get_original("_thread", "allocate_lock")()  # type: ignore[no-any-return]
-    return threading.Lock()
+        allocate = sys.modules["gevent.monkey"].get_original("_thread", "allocate_lock")
+        return thread_locks.Lock(allocate())
+    return thread_locks.Lock()
 
 
-def when_free(lock: threading.Lock) -> threading.Lock:
+def when_free(lock: thread_locks.Lock) -> thread_locks.Lock:
     """For `with`, where the holder may yield: a lock from before the patch stops all greenlets."""
     while has_gevent() and lock.locked():
         sys.modules["gevent"].sleep(_POLL_S)
@@ -99,7 +101,7 @@ class Executor(ThreadPoolExecutor):
         """Under gevent each call gets a thread of its own."""
         if not has_gevent():
             return super().submit(function, *arguments, **named)
-        answer: Future[Any] = Future()
+        answer: Future[Any] = thread_locks.Future()
 
         def call() -> None:
             if answer.set_running_or_notify_cancel():

@@ -1,4 +1,4 @@
-"""Small pure modules that several layers share.
+"""Small modules that several layers share.
 
 backoff        exponential backoff
 buggify        marks the choices that the simulator may vary
@@ -8,4 +8,5 @@ latency        estimates how long requests take
 numeric        converts numbers of any type to `int` and `float`
 rtt            estimates a round-trip time, and derives timeouts from it
 spreadsheets   keeps text in a CSV file from becoming a formula
+thread_locks   locks that Ctrl-C cannot leave held
 """

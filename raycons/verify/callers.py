@@ -5,6 +5,8 @@ import threading
 import weakref
 from collections import deque
 
+from raycons.util import thread_locks
+
 
 class ClientIds:
     """Numbers for the calling tasks and threads; thread-safe.
@@ -19,7 +21,7 @@ class ClientIds:
     def __init__(self, first: int = 0) -> None:
         self._fresh = first
         self._freed: deque[int] = deque()  # for finalizers, which must not take the lock
-        self._lock = threading.Lock()
+        self._lock = thread_locks.Lock()
         self._numbers: weakref.WeakKeyDictionary[object, _ClientIdLease] = (
             weakref.WeakKeyDictionary()
         )

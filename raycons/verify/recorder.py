@@ -16,7 +16,6 @@ recorder. A recorder that is killed loses its last operations.
 
 import base64
 import os
-import threading
 import time
 from collections.abc import Callable
 from typing import Any, Self
@@ -24,6 +23,7 @@ from typing import Any, Self
 import msgspec
 
 from raycons.errors import BadArgument, Closed, NotApplied, Refused
+from raycons.util import thread_locks
 from raycons.verify.callers import ClientIds
 from raycons.verify.history import Operation, encoded
 from raycons.verify.recorded import AsyncRecordedKv, RecordedKv, is_async
@@ -66,7 +66,7 @@ class Recorder:
         self._without_effect = (*WITHOUT_EFFECT, *without_effect)
         self.sessions = sessions
         self._clock = clock
-        self._lock = threading.Lock()
+        self._lock = thread_locks.Lock()
         self._under_way: set[Call] = set()
 
     def wrap(self, kv: Any) -> Any:

@@ -6,7 +6,6 @@ import ipaddress
 import os
 import re
 import ssl
-import threading
 import urllib.request
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from raycons.features.buckets import Environment, Options, first, is_true, server_at
+from raycons.util import thread_locks
 
 ENDPOINTS = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
 FILES = {"AWS_SHARED_CREDENTIALS_FILE": "~/.aws/credentials", "AWS_CONFIG_FILE": "~/.aws/config"}
@@ -103,7 +103,7 @@ class ProfileCredentials:
 
     def __init__(self) -> None:
         """May block. Raises if there are none."""
-        self._lock = threading.Lock()
+        self._lock = thread_locks.Lock()
         self._files = _read_files()
         self._credentials = self._find()
 

@@ -20,7 +20,6 @@ usual.
 
 import secrets
 import sys
-import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache, partial
@@ -55,6 +54,7 @@ from raycons.runtime.member.ray_support.lookup import call_in_thread, ray_connec
 from raycons.runtime.serialization.classes import register_class
 from raycons.runtime.serialization.pickles import dumps_by_value
 from raycons.runtime.user_code.class_code import note_statement
+from raycons.util import thread_locks
 from raycons.util.formatting import brief
 from raycons.util.numeric import whole_number
 
@@ -280,7 +280,7 @@ class DurableActor:
         self._options = options
         self._caller = secrets.token_urlsafe(9)
         self._last_number = 0
-        self._numbering = threading.Lock()
+        self._numbering = thread_locks.Lock()
 
     def __getattr__(self, name: str) -> Any:
         if name in ("__ray_ready__", "__ray_terminate__"):  # methods of every Ray actor

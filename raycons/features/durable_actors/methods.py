@@ -29,6 +29,7 @@ from raycons.features.durable_actors import maps
 from raycons.features.durable_actors.core import ActorCall, ActorCommit, ActorCore, as_raisable
 from raycons.features.durable_actors.waits import AwaitedCall, awaited_calls
 from raycons.features.once.wait_warnings import actor
+from raycons.util import thread_locks
 
 log = logging.getLogger(__name__)
 
@@ -62,7 +63,7 @@ class MethodThread:
 
     async def run_setup[T](self, code: Callable[[], T]) -> T:
         """Run the code that loads or creates the object, before any method."""
-        done: Future[T] = Future()
+        done: Future[T] = thread_locks.Future()
 
         def run() -> None:
             try:

@@ -46,6 +46,7 @@ from raycons.runtime.client.interrupts import (
 from raycons.runtime.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.green_threads import per_greenlet, start_thread
+from raycons.util import thread_locks
 
 type Make[M: AsyncLock | AsyncLease] = Callable[
     [AsyncClient, OnLost], M
@@ -72,7 +73,7 @@ class _LeaseBacked[M: AsyncLock | AsyncLease](NotPicklable):
     lost = LostEvent[threading.Event]()
 
     def __init__(self, client: BlockingClient, make: Make[M], on_lost: OnLost | None) -> None:
-        self._lost = threading.Event()
+        self._lost = thread_locks.Event()
         self._client = client
         self._make = make
         self._on_lost = on_lost
@@ -133,7 +134,7 @@ class _LeaseBacked[M: AsyncLock | AsyncLease](NotPicklable):
         if self._process != os.getpid():
             self._process = os.getpid()
             self._inner = None
-            self._lost = threading.Event()
+            self._lost = thread_locks.Event()
         return self._inner
 
     def _lose(self, reason: str) -> None:

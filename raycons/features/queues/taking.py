@@ -19,6 +19,7 @@ from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.client.claims.acquiring import OnLost
 from raycons.runtime.client.interrupts import Acquisition, DirectAcquisition
 from raycons.runtime.client.shell import AsyncClient
+from raycons.util import thread_locks
 
 
 class BlockingSource[V](NamedTuple):
@@ -35,7 +36,7 @@ def acquire_items[V, A: AsyncItem[Any] | AsyncItems[Any], T](
     face: Callable[[BlockingSource[V], A, threading.Event], T],
 ) -> T:
     """Wait for items, and return their blocking face; after an interrupt, they return."""
-    lost = threading.Event()
+    lost = thread_locks.Event()
     return _with_face(source, _taking(source, take, lambda _: lost.set()), lost, face)
 
 
@@ -49,7 +50,7 @@ def acquire_item[V, T](
     result: bytes | None = None,
 ) -> T:
     """The same for one item. The thread first sends `claim`, which `take` gets as `first`."""
-    client, lost = source.client, threading.Event()
+    client, lost = source.client, thread_locks.Event()
 
     def on_lost(reason: str) -> None:
         lost.set()

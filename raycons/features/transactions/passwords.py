@@ -18,6 +18,7 @@ from typing import Any
 from raycons.errors import BadArgument
 from raycons.features.transactions.participants import Away
 from raycons.runtime.serialization.pickles import dumps, loads
+from raycons.util import thread_locks
 
 _fetching: dict[bytes, Future[str]] = {}  # by pickled function: its call in progress
 
@@ -82,7 +83,7 @@ async def fetch_password(pickled: bytes) -> str:
 
     A function that hangs occupies one thread of its own, so it delays no other database.
     """
-    call: Future[str] = Future()
+    call: Future[str] = thread_locks.Future()
     call.set_running_or_notify_cancel()  # a caller that gives up must not cancel it for the others
     running = _fetching.setdefault(pickled, call)
     if running is call:

@@ -2,7 +2,6 @@
 
 import math
 import os
-import threading
 from collections.abc import Iterable, Mapping
 from contextlib import AsyncExitStack, ExitStack
 from typing import Any
@@ -25,6 +24,7 @@ from raycons.features.transactions.gathering import gather
 from raycons.features.transactions.libpq import ConnectionLost
 from raycons.features.transactions.participants import Away
 from raycons.features.transactions.recovery_connection import DATABASE_ID
+from raycons.util import thread_locks
 
 XID = "raycons"  # for tpc_begin(), after which psycopg refuses the user's commit() and rollback()
 _XID = psycopg.Xid.from_string(XID)
@@ -43,12 +43,12 @@ class NotBegun(Unavailable, psycopg.OperationalError):
 
 _identities: WeakKeyDictionary[Connection, DatabaseIdentity] = WeakKeyDictionary()
 _reserved: WeakSet[Connection] = WeakSet()
-_reserved_lock = threading.Lock()
+_reserved_lock = thread_locks.Lock()
 
 
 def _renew_lock() -> None:
     global _reserved_lock
-    _reserved_lock = threading.Lock()  # another thread of the parent may have held it
+    _reserved_lock = thread_locks.Lock()  # another thread of the parent may have held it
 
 
 os.register_at_fork(after_in_child=_renew_lock)

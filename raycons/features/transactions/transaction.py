@@ -12,7 +12,6 @@ and all commit at the same time. An exception in the block rolls everything back
 import asyncio
 import contextlib
 import os
-import threading
 from collections.abc import Coroutine, Mapping
 from functools import cached_property
 from inspect import iscoroutinefunction
@@ -57,11 +56,12 @@ from raycons.features.transactions.sessions import (
 )
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.settings import check_seconds
+from raycons.util import thread_locks
 
 FIRST_ANSWER_S = 5.0  # after that, a new connection has reached a member, or there is none
 
 _clusters: dict[str, Cluster] = {}  # that transactions have connected to by name
-_changing: dict[str, threading.Lock] = {}  # by name: for the entry in `_clusters`
+_changing: dict[str, thread_locks.Lock] = {}  # by name: for the entry in `_clusters`
 
 os.register_at_fork(after_in_child=_changing.clear)  # another thread may have held some
 
@@ -360,7 +360,7 @@ async def _release_async(connection: psycopg.AsyncConnection[Any]) -> None:
 
 
 def _forget(cluster: Cluster) -> None:
-    with _changing.setdefault(cluster.name, threading.Lock()):
+    with _changing.setdefault(cluster.name, thread_locks.Lock()):
         if _clusters.get(cluster.name) is cluster:
             del _clusters[cluster.name]
 
@@ -371,7 +371,7 @@ def _shared_cluster(name: str) -> Cluster:
     One that has lost all members is replaced: the cluster may have been started again, or the whole
     of Ray, which `connect` then joins again.
     """
-    with _changing.setdefault(name, threading.Lock()):
+    with _changing.setdefault(name, thread_locks.Lock()):
         cluster = _clusters.get(name)
         if cluster is None or not _is_usable(cluster):
             cluster = _clusters[name] = connect(name)

@@ -28,6 +28,7 @@ from raycons.features.user_functions.kinds import (
 from raycons.features.user_functions.loops import Outcome, SharedEventLoop, outcome_of
 from raycons.features.user_functions.results import UNFINISHED, awaited, collected
 from raycons.features.user_functions.stacks import timeout_error
+from raycons.util import thread_locks
 
 MAX_HUNG = 1000  # threads with a call that has exceeded `at_most`
 
@@ -136,7 +137,7 @@ class Caller:
         return outcome.unpacked()
 
     async def _submit(self, argument: Any, deadline: Deadline | None) -> Outcome:
-        pending: Future[Outcome] = Future()
+        pending: Future[Outcome] = thread_locks.Future()
 
         def job() -> None:
             if pending.set_running_or_notify_cancel():
@@ -218,7 +219,7 @@ def _check_not_cancelled(error: BaseException) -> None:
 @contextmanager
 def _killing_children(deadline: Deadline) -> Iterator[None]:
     """Kill the processes of a call in this thread when it is overdue; it mostly waits for them."""
-    ended = threading.Event()
+    ended = thread_locks.Event()
     errors: list[TimeoutError] = []
 
     def watch() -> None:

@@ -15,6 +15,7 @@ from raycons.features.user_functions.children import Children
 from raycons.features.user_functions.stacks import frames_of_task, frames_of_thread, timeout_error
 from raycons.features.user_functions.starts import current_deadline as current_deadline  # noqa: PLC0414
 from raycons.features.user_functions.starts import follow_starts
+from raycons.util import thread_locks
 
 LATE_S = 0.1  # a timer that fires later shows that something has held up all calls
 CANCEL_S = 0.5  # for a cancelled coroutine to end
@@ -31,7 +32,7 @@ class Deadline:
         self.has_cancelled = False  # whether `within` has cancelled the call
         self.children = Children()
         self.on_first_stop: Callable[[], object] | None = None  # for others that time the call
-        self._lock = threading.Lock()
+        self._lock = thread_locks.Lock()
         self._ends_at = time.monotonic() + limit_s
         self._waits = 0  # that stop the clock
         self._stopped_at = 0.0

@@ -9,6 +9,8 @@ from contextlib import suppress
 from contextvars import copy_context
 from typing import Any, NamedTuple
 
+from raycons.util import thread_locks
+
 CLEAN_UP_S = 5.0  # for the coroutines that `close` cancels
 # For `asyncio.to_thread`, started on demand. Its usual handful would limit `concurrency`, and the
 # threads that cancelled calls leave behind would use them up.
@@ -53,11 +55,11 @@ class SharedEventLoop:
 
     def __init__(self) -> None:
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._changed = threading.Condition()
+        self._changed = thread_locks.Condition()
         self._is_running = False
         self._is_current = False
         self._thread: threading.Thread | None = None
-        self._closing: Future[None] = Future()
+        self._closing: Future[None] = thread_locks.Future()
 
     def make_current(self) -> None:
         """Have `asyncio.get_event_loop` return it in this thread, also while it does not run."""

@@ -12,7 +12,6 @@ import contextlib
 import contextvars
 import os
 import sys
-import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from queue import Empty
@@ -24,6 +23,7 @@ from raycons.errors import Closed
 from raycons.runtime.client import long_waits
 from raycons.runtime.green_threads import Executor, new_mailbox, refuse_eventlet, start_thread
 from raycons.runtime.objects.calls import refuse_inside_method
+from raycons.util import thread_locks
 
 TICK_S = 0.001  # at the end of the program
 # A thread sleeps no longer at a time. A signal that arrives just before it sleeps, or in another
@@ -97,7 +97,7 @@ class AwaitedCall[T](BlockingCall[T]):
 
     def __init__(self, coroutine: Coroutine[Any, Any, T]) -> None:
         super().__init__(coroutine)
-        self._ended: concurrent.futures.Future[None] = concurrent.futures.Future()
+        self._ended: concurrent.futures.Future[None] = thread_locks.Future()
         self._ended.set_running_or_notify_cancel()  # a cancellation only ends the wait
 
     async def run(self, background: BackgroundLoop) -> T:
@@ -246,7 +246,7 @@ class BackgroundLoop:
                 self.loop.run_forever()
 
 
-_lock = threading.Lock()
+_lock = thread_locks.Lock()
 _background: BackgroundLoop | None = None
 
 
@@ -289,7 +289,7 @@ def _forget_after_fork() -> None:
     if _background is not None:
         _background.inherited = True
     _background = None  # a fork does not copy its thread
-    _lock = threading.Lock()  # another thread of the parent may have held it
+    _lock = thread_locks.Lock()  # another thread of the parent may have held it
 
 
 os.register_at_fork(after_in_child=_forget_after_fork)

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import os
 import sys
-import threading
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
@@ -33,6 +32,7 @@ from raycons.runtime.member.clock import boottime
 from raycons.runtime.member.protocol import ReadLevel
 from raycons.runtime.state_machines.kv.commands import Failed, Range, RangeDone
 from raycons.runtime.state_machines.kv.formats import AnyOperation
+from raycons.util import thread_locks
 from raycons.util.numeric import real_number
 
 
@@ -97,7 +97,7 @@ class BlockingClient(NotPicklable):
 
     def _reset(self) -> None:
         """Reset to the state of a new client; called by the constructor, and in a forked child."""
-        self._lock = threading.Lock()
+        self._lock = thread_locks.Lock()
         self._client: AsyncClient | None = None
         self._background: BackgroundLoop | None = None
 

@@ -13,6 +13,8 @@ import threading
 import time
 from typing import Self
 
+from raycons.util import thread_locks
+
 FIRST_S = 2.0  # a quicker start says nothing
 STEP_S = 1.0  # after the first line, a quicker step is not worth another one
 LOOK_S = 0.1
@@ -40,7 +42,7 @@ class StartNotice:
         self._began_at = time.monotonic()
         self._step = "", self._began_at  # what it waits for, and since when
         self._said = ""
-        self._ended = threading.Event()
+        self._ended = thread_locks.Event()
 
     def __enter__(self) -> Self:
         with contextlib.suppress(AttributeError, ValueError):  # there is no stderr, or it is closed

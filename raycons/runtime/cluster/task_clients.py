@@ -1,6 +1,5 @@
 """The clients of raycons's own Ray tasks, which a worker keeps from one task to the next."""
 
-import threading
 from collections.abc import Callable
 
 from raycons.errors import ClusterLost
@@ -9,8 +8,9 @@ from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.joining import Connection, open_connection
 from raycons.runtime.cluster.ray_connection.connecting import join_ray
+from raycons.util import thread_locks
 
-_lock = threading.Lock()
+_lock = thread_locks.Lock()
 _connected: dict[str, tuple[Connection, BlockingClient]] = {}  # by the cluster's name
 
 

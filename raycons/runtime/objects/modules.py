@@ -10,6 +10,8 @@ import threading
 from types import ModuleType
 from typing import Any
 
+from raycons.util import thread_locks
+
 Namespaces = dict[str, dict[str, Any]]  # the variables of each module, by its name
 
 
@@ -29,7 +31,7 @@ class _Overlay(ModuleType):
 
 
 _shown = _Shown()
-_lock = threading.Lock()
+_lock = thread_locks.Lock()
 _users = 0
 _overlaid: dict[str, ModuleType] = {}
 _stand_ins: dict[str, ModuleType] = {}  # for modules that this process lacks

@@ -8,6 +8,7 @@ import threading
 
 from raycons.errors import BadArgument, StoreError
 from raycons.runtime.store.contract import FileSyncable, Store
+from raycons.util import thread_locks
 
 
 class FaultyStore:
@@ -18,7 +19,7 @@ class FaultyStore:
         self._open: FileSyncable | None = store if isinstance(store, FileSyncable) else None
         # The delay, and the event that ends it for a waiting sync. Both are replaced together,
         # because `sync` runs on another thread.
-        self._slow = (0.0, threading.Event())
+        self._slow = (0.0, thread_locks.Event())
         self._broken = False
         self.get = store.get
         self.scan = store.scan
@@ -33,7 +34,7 @@ class FaultyStore:
         if not 0 <= delay_s <= threading.TIMEOUT_MAX:
             raise BadArgument(f"delay_s={delay_s!r}: expected seconds of 0 or more")
         _, waiting = self._slow
-        self._slow = (delay_s, threading.Event())
+        self._slow = (delay_s, thread_locks.Event())
         waiting.set()
 
     def fail_syncs(self) -> None:

@@ -9,7 +9,6 @@ disk, so the members themselves have the tables merged:
 """
 
 import re
-import threading
 from collections.abc import Callable
 from pathlib import PurePath
 from time import monotonic
@@ -18,6 +17,7 @@ from typing import NamedTuple
 from rocksdict import Rdict, ReadOptions
 
 from raycons.runtime.store.tuning import MIB
+from raycons.util import thread_locks
 
 WORTH_BYTES = 4 * MIB  # less is not worth rewriting tables at once
 PAUSE_S = 10.0  # before they are rewritten for less
@@ -117,7 +117,7 @@ class LargeDeletions:
 
     def __init__(self, family: Rdict) -> None:
         self._family = family
-        self._lock = threading.Lock()
+        self._lock = thread_locks.Lock()
         # Large hints are apart from small ones, which would widen their span to the whole family.
         self._spans: dict[bool, _DeletedRange] = {}
         self._refused_until = 0.0

@@ -26,7 +26,6 @@ Rules of this file:
 
 import os
 import secrets
-import threading
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from pathlib import Path
@@ -53,6 +52,7 @@ from raycons.runtime.store.tuning import (
     family_options,
     open_files,
 )
+from raycons.util import thread_locks
 
 REPLAYED_PER_BATCH = 1000  # operations
 MAX_WAITING = 64  # limits for the batches that go to the tables together
@@ -95,7 +95,7 @@ class RocksStore:
         # In the log, but not yet in the tables: batches of log entries, and where each ends.
         self._waiting: list[tuple[list[Operation], wal.WalPosition]] = []
         self._waiting_bytes = 0
-        self._reclaiming = threading.Lock()
+        self._reclaiming = thread_locks.Lock()
         self._compaction_errors = 0
         self._has_unlogged = False  # whether the tables have batches that this log lacks
         try:

@@ -33,7 +33,6 @@ Rules of this file:
 """
 
 import os
-import threading
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -50,6 +49,7 @@ from raycons.runtime.store.host import CHUNK_BYTES, sync_directory, write_synced
 from raycons.runtime.store.permissions import DIRECTORY, FILE
 from raycons.runtime.store.wal_mark import Mark, read_mark
 from raycons.runtime.system.disks import complete_plain_syncs, sync_data
+from raycons.util import thread_locks
 
 SEGMENT_BYTES = 4 * 1024 * 1024
 # Enough for a member under load: tables of 16 MiB, the writes during a flush, and the present
@@ -106,7 +106,7 @@ class WriteAheadLog:
         self._buffered = buffered
         self._encode = msgspec.msgpack.Encoder().encode_into
         self._buffer = bytearray()
-        self._lock = threading.Lock()  # protects the place of the next record, and `_unsynced`
+        self._lock = thread_locks.Lock()  # protects the place of the next record, and `_unsynced`
         if not directory.exists():
             directory.mkdir(DIRECTORY)
             sync_directory(directory.parent)

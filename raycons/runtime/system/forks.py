@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from raycons.runtime.system import LINUX
+from raycons.util import thread_locks
 
 CAN_FORK = LINUX  # the system libraries of macOS crash in a child
 NICENESS = 10  # it yields to the parent, but still finishes on a busy host
@@ -73,7 +74,7 @@ class Child:
         self.cause = "ended"
         self.cpu_s, self.peak_bytes = 0.0, 0
         self._on_news = on_news
-        self._lock = threading.Lock()  # so that no signal goes to the next owner of its id
+        self._lock = thread_locks.Lock()  # so that no signal goes to the next owner of its id
         self._is_reaped = False
         parent, prctl = os.getpid(), ctypes.CDLL(None).prctl
         self._pipe, writing = os.pipe()

@@ -29,6 +29,7 @@ from collections.abc import Callable, Iterator
 from raycons.runtime.system import LINUX
 from raycons.runtime.transport.local import connect_by_name
 from raycons.runtime.transport.tasks import start_task
+from raycons.util import thread_locks
 
 BACKLOG = 4096  # the most peers that can ever connect: a disconnected one keeps its place
 START_S = 1.0  # the longest time that the loop waits for the thread
@@ -60,7 +61,7 @@ class LivenessSocket:
 
     def _begin(self, name: str) -> None:
         ends = os.pipe()
-        decided = threading.Event()
+        decided = thread_locks.Event()
         thread = threading.Thread(
             target=self._hold, args=(name, ends[0], decided), name="raycons-lifeline", daemon=True
         )
@@ -94,7 +95,7 @@ def hold_in_thread(file: int) -> bool:
     """
     poll = ctypes.CDLL(None).poll
     readable = ctypes.create_string_buffer(struct.pack("ihh", file, select.POLLIN, 0))
-    decided = threading.Event()
+    decided = thread_locks.Event()
     held = False
 
     def hold() -> None:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 from raycons.runtime.green_threads import start_thread
 from raycons.runtime.ray_internals.process import ray_connection_id
+from raycons.util import thread_locks
 
 CHECK_S = 1.0  # between two checks that a pending call still has its connection to Ray
 
@@ -18,7 +19,7 @@ async def call_in_thread[**P, T](
     question: Callable[P, T], *arguments: P.args, **named: P.kwargs
 ) -> T:
     """The result of a call, which gets a thread of its own."""
-    answer: concurrent.futures.Future[T] = concurrent.futures.Future()
+    answer: concurrent.futures.Future[T] = thread_locks.Future()
     answer.set_running_or_notify_cancel()
 
     def call() -> None:

@@ -9,7 +9,6 @@ import dataclasses
 import functools
 import operator
 import sys
-import threading
 from collections.abc import Callable, Iterator
 from enum import Enum
 from types import FunctionType, ModuleType
@@ -19,6 +18,7 @@ import cloudpickle  # type: ignore[import-untyped]
 
 from raycons.runtime.serialization.origins import MAIN, module_of
 from raycons.runtime.user_code import type_hints
+from raycons.util import thread_locks
 
 PROTOCOL = 5
 CACHED_FUNCTION = type(functools.cache(len))
@@ -26,7 +26,7 @@ FUNCTIONS = (FunctionType, CACHED_FUNCTION)
 CODE = (type, ModuleType, *FUNCTIONS)
 
 _DISPATCHER = functools.singledispatch(len).__code__  # type: ignore[attr-defined]
-_registering = threading.RLock()
+_registering = thread_locks.RLock()
 
 
 def in_modules(is_wanted: Callable[[str], bool]) -> Callable[[Any], bool]:

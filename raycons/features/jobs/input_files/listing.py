@@ -14,6 +14,7 @@ from raycons.features.jobs.input_files.file import File, compared_by_content
 from raycons.features.jobs.input_files.patterns import Pattern
 from raycons.features.jobs.input_files.versions import Version
 from raycons.runtime.cluster.settings import check_seconds
+from raycons.util import thread_locks
 from raycons.util.formatting import brief
 
 type Source = str | os.PathLike[str] | Iterable[str | os.PathLike[str]]
@@ -133,7 +134,7 @@ def address(source: object) -> str:
 
 def _list_within(timeout_s: float, paths: list[str]) -> list[_Listing]:
     """List in a daemon thread, which a dead mount may hold for ever."""
-    listed: Future[list[_Listing]] = Future()
+    listed: Future[list[_Listing]] = thread_locks.Future()
 
     def run() -> None:
         try:

@@ -9,10 +9,10 @@ from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import lru_cache
-from threading import Lock
 
 from raycons.features.jobs.input_files.buckets import Reader
 from raycons.features.jobs.input_files.versions import Version
+from raycons.util.thread_locks import Lock
 
 BLOCK_BYTES = 1 << 20
 CACHED_BLOCKS = 40  # more than the sample for the types, which counting the rows reads again

@@ -18,6 +18,7 @@ from raycons.lab.bench.archive.minio import S3Server
 from raycons.lab.bench.files.functions import Function
 from raycons.lab.chaos.transactions.children import parent_connection
 from raycons.runtime.cluster.ray_connection.connecting import start_local_ray
+from raycons.util import thread_locks
 
 WORKERS = 2
 START_S = 120.0
@@ -149,7 +150,7 @@ def main() -> None:
         job = partial(_by_map_batches, cluster)
     else:
         job = partial(_by_ray_data, importlib.import_module("ray.data"), system)
-    running: Future[Outcome] = Future()
+    running: Future[Outcome] = thread_locks.Future()
     with ThreadPoolExecutor(1) as thread, contextlib.suppress(EOFError):
         while True:
             match bench.recv():

@@ -6,14 +6,15 @@ because reference counting frees their operations.
 
 import contextlib
 import gc
-import threading
 from collections.abc import Iterator
+
+from raycons.util import thread_locks
 
 # If other code does leave cycles behind, the collector still runs once this many objects have piled
 # up, which take a few hundred MB. So a long run cannot exhaust the memory.
 MAX_NEW_OBJECTS = 2_000_000
 
-_lock = threading.RLock()
+_lock = thread_locks.RLock()
 _own_thresholds: list[int] = []  # the program's, once for each pause that is in effect
 
 

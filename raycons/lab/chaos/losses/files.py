@@ -20,6 +20,7 @@ from raycons.features.jobs.map_batches.core.contract import Overtaken
 from raycons.features.jobs.map_batches.core.format import PART_SUFFIX, PARTS, SUCCESS
 from raycons.features.jobs.map_batches.output import open_output
 from raycons.lab.chaos.proofs import Proof
+from raycons.util import thread_locks
 
 BATCH_SIZE = 10
 CALL_S = 0.1
@@ -97,7 +98,7 @@ class OutputReader:
         self._looks = 0
         self._is_complete = False
         self.saved: set[str] = set()  # the names of all files and parts so far
-        self._stopping = threading.Event()
+        self._stopping = thread_locks.Event()
         self._thread = threading.Thread(target=self._keep_looking, daemon=True)
 
     def start(self) -> None:

@@ -21,6 +21,7 @@ from raycons.features.api.blocking import Cluster, start
 from raycons.lab.chaos.losses.journal import Journal, Kind, Note, Outcome, append
 from raycons.lab.chaos.transactions.children import parent_connection
 from raycons.runtime.cluster.ray_connection.connecting import start_local_ray
+from raycons.util import thread_locks
 
 if TYPE_CHECKING:
     from raycons.lab.chaos.losses.files import FileOrder
@@ -70,7 +71,7 @@ class Job:
         self._queue = cluster.queue("queue", attempts=0, keep=0)
         self._results: list[tuple[int, str]] = []
         self.failed_rows: list[int] = []  # of the job over files, after `finish`
-        self._finishing = threading.Event()
+        self._finishing = thread_locks.Event()
         self._threads = [_begin(self._map)]
         self._threads += [_begin(self._repeat, getattr(self, f"_{part}")) for part in order.parts]
         if order.files is not None:

@@ -5,7 +5,6 @@ noted a second time, as confirmed, when a `sync` has returned that began after i
 """
 
 import os
-import threading
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
@@ -15,6 +14,7 @@ from typing import NamedTuple
 
 from raycons.lab.chaos.proofs import Proof
 from raycons.lab.chaos.workloads.queues import finished_once
+from raycons.util import thread_locks
 
 
 class Kind(StrEnum):
@@ -68,7 +68,7 @@ class Journal:
 
     def __init__(self, file: Path) -> None:
         self._file = file
-        self._lock = threading.Lock()
+        self._lock = thread_locks.Lock()
         self._unconfirmed: list[Note] = []
 
     def note(self, kind: Kind, subject: int, value: object = "-") -> None:

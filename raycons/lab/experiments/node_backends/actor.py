@@ -3,7 +3,6 @@
 import asyncio
 import os
 import pickle
-import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -33,6 +32,7 @@ from raycons.runtime.transport.contract import Address, ClientId, Greeting
 from raycons.runtime.transport.network_filter import NetworkFilter
 from raycons.runtime.transport.tcp import TcpMemberTransport
 from raycons.runtime.transport.tls import ray_tls_contexts
+from raycons.util import thread_locks
 
 
 class NodeSpec(NamedTuple):
@@ -107,7 +107,7 @@ class JournalFile:
         self.recovered = content[: intact_size(content)]
         self._file = path.open("ab")
         self._file.truncate(len(self.recovered))
-        self._slow = 0.0, threading.Event()
+        self._slow = 0.0, thread_locks.Event()
         self._is_dirty = True
         self.sync()
 
@@ -118,7 +118,7 @@ class JournalFile:
 
     def slow_down(self, delay_s: float) -> None:
         """Delay each later sync, and release the one that is waiting."""
-        (_, released), self._slow = self._slow, (delay_s, threading.Event())
+        (_, released), self._slow = self._slow, (delay_s, thread_locks.Event())
         released.set()
 
     def sync(self) -> None:

@@ -49,6 +49,7 @@ from raycons.runtime.ray_internals.process import (
     reload_ray_settings,
 )
 from raycons.runtime.transport.files import raise_file_limit
+from raycons.util import thread_locks
 
 log = logging.getLogger(__name__)
 
@@ -70,7 +71,7 @@ EXIT_S = 3.0  # how long a program that ends waits for an answer of Ray's head
 
 _output: dict[str, Any] = {}  # arguments of `ray.init`
 
-_connecting = threading.Lock()  # `ray.init` fails if two threads call it at once
+_connecting = thread_locks.Lock()  # `ray.init` fails if two threads call it at once
 _started = b""  # the connection to the Ray that this process has started
 _joined = b""  # and to one that it has joined
 _joining: Future[None] | None = None  # the last join; it may outlast its caller
@@ -80,7 +81,7 @@ _uses = 0  # how many calls have used the started one
 def _forget_after_fork() -> None:
     global _connecting, _joining
     _joining = None
-    _connecting = threading.Lock()  # another thread of the parent may have held it
+    _connecting = thread_locks.Lock()  # another thread of the parent may have held it
 
 
 os.register_at_fork(after_in_child=_forget_after_fork)
@@ -235,7 +236,7 @@ def _in_daemon_thread(start: Callable[[], object]) -> None:
 
 
 def _start_daemon_thread(start: Callable[[], object]) -> Future[None]:
-    started: Future[None] = Future()
+    started: Future[None] = thread_locks.Future()
 
     def run() -> None:
         try:

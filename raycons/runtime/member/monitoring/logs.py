@@ -7,12 +7,12 @@ What fails is tried again every few seconds, for as long as the reason lasts. Th
 """
 
 import logging
-import threading
 import traceback
 from pathlib import Path
 
 from raycons.runtime.member.ray_support.death_notices import claim_worker
 from raycons.runtime.ray_internals.process import log_directory
+from raycons.util import thread_locks
 
 FORMAT = "%(asctime)s %(levelname)s %(name)s pid=%(process)d %(message)s"
 LASTS_S = 60.0  # between two equal lines about the same condition, at most
@@ -24,7 +24,7 @@ class RepeatFilter(logging.Filter):
     def __init__(self) -> None:
         super().__init__()
         self._seen: dict[tuple[str, int, str, str], float] = {}  # when last, the oldest first
-        self._turn = threading.RLock()  # `logging` calls filters before it takes its own lock
+        self._turn = thread_locks.RLock()  # `logging` calls filters before it takes its own lock
 
     def filter(self, record: logging.LogRecord) -> bool:
         """Whether the line is new; see `logging.Filter`."""

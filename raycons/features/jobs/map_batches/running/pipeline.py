@@ -5,7 +5,6 @@ open shard has a thread that reads and writes.
 """
 
 import math
-import threading
 import time
 from collections.abc import Callable
 from functools import partial
@@ -15,6 +14,7 @@ from raycons.features.jobs.map_batches.core.attempt import PART_BYTES
 from raycons.features.jobs.map_batches.core.slots import CallSlots, OpenShard
 from raycons.features.jobs.map_batches.running.calls import FunctionCalls
 from raycons.features.jobs.maps.running.row_runs import RowRun
+from raycons.util import thread_locks
 
 LIMIT_S = 0.5  # between two looks at the scheduler's limit
 # A run ends, so that Ray can give its resources to other tasks. Its calls then drain, so it lasts
@@ -34,7 +34,7 @@ class ShardPipeline:
     ) -> None:
         """`attempt` gets the input of a unit, and closes the shard."""
         self._run, self._new_calls, self._attempt = run, new_calls, attempt
-        self._changed = threading.Event()
+        self._changed = thread_locks.Event()
         self._slots = CallSlots(concurrency, PART_BYTES, run.streak, run.lock, self._changed.set)
         self._calls: set[FunctionCalls] = set()  # of the units that have not ended
         self._began_at, self._limit_at = time.monotonic(), -math.inf

@@ -7,6 +7,8 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from queue import SimpleQueue
 
+from raycons.util import thread_locks
+
 
 class RunThread:
     """Makes calls, or runs their event loop, while other threads do all else."""
@@ -31,14 +33,15 @@ class RunThread:
         """Keep the event loop running until `work` returns or raises, in another thread."""
         self.loop = asyncio.get_running_loop()
         outcome = _in_thread(work)
-        ended: Future[None] = Future()  # as the error of a task, SystemExit would end the loop
+        # As the error of a task, SystemExit would end the loop.
+        ended: Future[None] = thread_locks.Future()
         outcome.add_done_callback(lambda _: ended.set_result(None))
         await asyncio.wrap_future(ended)
         outcome.result()
 
 
 def _in_thread(work: Callable[[], None]) -> Future[None]:
-    outcome: Future[None] = Future()
+    outcome: Future[None] = thread_locks.Future()
 
     def run() -> None:
         try:

@@ -6,7 +6,6 @@ none. That worker lends its place in turn, so maps can nest to any depth.
 
 import asyncio
 import secrets
-import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
@@ -19,6 +18,7 @@ from raycons.features.kv.handle import AsyncKv
 from raycons.runtime.client.background import background
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.transport.threads import call_in_thread
+from raycons.util import thread_locks
 
 LOOK_S = 1.0  # between two looks for a lender, and the timeout of one
 NO_CPU = {"num_cpus": 0}
@@ -33,7 +33,7 @@ class CpuLender:
     def __init__(self, client: AsyncClient) -> None:
         self._key = LeasedKey(client, LENDERS, secrets.token_hex(8))
         self._waits = 0
-        self._counting, self._storing = threading.Lock(), asyncio.Lock()
+        self._counting, self._storing = thread_locks.Lock(), asyncio.Lock()
 
     def count_waits(self, change: int) -> None:
         """A long wait has begun (1), or has ended (-1)."""

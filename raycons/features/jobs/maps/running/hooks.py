@@ -1,7 +1,6 @@
 """While a process works for a batch, it follows the waits and the permits of all its handles."""
 
 import functools
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -12,8 +11,9 @@ from raycons.features.rate_limits import loans
 from raycons.runtime.client import long_waits
 from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.client.shell import AsyncClient
+from raycons.util import thread_locks
 
-_lock = threading.Lock()
+_lock = thread_locks.Lock()
 _threads = 0  # that work for a batch; an actor has several, all for the same one
 
 

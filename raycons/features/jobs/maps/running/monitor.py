@@ -9,7 +9,6 @@ import asyncio
 import logging
 import os
 import socket
-import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
@@ -37,6 +36,7 @@ from raycons.features.jobs.maps.storage.records import inlined_value
 from raycons.features.jobs.maps.storage.result_records import PageState
 from raycons.features.rate_limits.loans import awaited_limiters
 from raycons.runtime.client.retrying import retry_until_served
+from raycons.util import thread_locks
 
 log = logging.getLogger(__name__)
 
@@ -59,9 +59,9 @@ class Monitor:
     ) -> None:
         """`check(has_failures)` raises if the results cannot be trusted, and must not be stored."""
         self.execution = execution
-        self.lock = threading.Lock()  # of `execution`
+        self.lock = thread_locks.Lock()  # of `execution`
         self.checkpoints = checkpoints
-        self.outcome: Future[RunReport] = Future()
+        self.outcome: Future[RunReport] = thread_locks.Future()
         self._records, self._run = checkpoints.records, checkpoints.run
         self._page = page
         self._fence = fence

@@ -6,7 +6,6 @@
 import asyncio
 import os
 import secrets
-import threading
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -45,6 +44,7 @@ from raycons.features.user_functions.stacks import timeout_error
 from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.serialization.pickles import loads
+from raycons.util import thread_locks
 
 REASON_CHARS = 500  # of an error that becomes a part of the batch's spec
 ACTOR_S = 1.0  # a call of a dead actor fails sooner, if another call of this process has failed
@@ -91,7 +91,7 @@ class BatchWorker:
 
         self._records = client.run(opened)
         self._loaded: _LoadedFunction | None = None
-        self._loading = threading.Lock()
+        self._loading = thread_locks.Lock()
         self._loop = SharedEventLoop()
         self._executors: CallExecutors | None = None
         self._watchdog = Watchdog()

@@ -1,8 +1,9 @@
 """Passes answers from the thread of a client library to the event loop."""
 
 import asyncio
-import threading
 from typing import Any
+
+from raycons.util import thread_locks
 
 Outcome = tuple[asyncio.Future[Any], Any, BaseException | None]
 
@@ -12,7 +13,7 @@ class ThreadsafeFutures:
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._lock = threading.Lock()
+        self._lock = thread_locks.Lock()
         self._outcomes: list[Outcome] = []
 
     def create_future(self) -> asyncio.Future[Any]:
