@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 BENCHMARKS = Path(__file__).resolve().with_name("benchmarks")
-PLUGINS = ("tests.environment", "tests.kinds", "tests.scheduling", "tests.budget")
+PLUGINS = ("tests.environment", "tests.kinds", "tests.scheduling", "tests.budget", "tests.hangs")
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:

@@ -109,6 +109,37 @@ def test_marked():
     test_grown()
 """
 
+HANGS = """
+import atexit, threading, pytest
+from tests import hangs
+
+hangs.GRACE_S = 1
+hang = threading.Event().wait
+
+@pytest.fixture
+def hung_teardown():
+    yield
+    hang()
+
+@pytest.mark.timeout(0.2)
+def test_twice():
+    try:
+        hang()
+    finally:
+        hang()
+
+@pytest.mark.timeout(0.2)
+def test_teardown(hung_teardown):
+    assert False
+
+@pytest.mark.timeout(0.2)
+def test_exit():
+    atexit.register(hang)
+    hang()
+
+def test_exit_is_not_followed(): ...
+"""
+
 
 def outcomes(project: Path, *arguments: str) -> dict[str, str]:
     """By the names of the tests, in the order in which they ran."""
@@ -160,6 +191,26 @@ def test_a_quick_test_fails_when_it_grows_slow(tmp_path: Path) -> None:
         "importing": "FAILED",
         "marked": "PASSED",
     }
+
+
+@pytest.mark.usefixtures("processes")
+@pytest.mark.parametrize("workers", ["0", "1"])
+@pytest.mark.parametrize("place", ["twice", "teardown", "exit"])
+def test_a_hung_test_fails_and_pytest_ends(tmp_path: Path, place: str, workers: str) -> None:
+    (tmp_path / "test_hangs.py").write_text(HANGS)
+    plugins = "-ppytest_timeout", "-ptests.hangs", "-pxdist.plugin"
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-v", *plugins, "-n", workers, "-k", f"test_{place}"],
+        cwd=tmp_path,
+        env=os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
+    assert done.returncode != 0
+    assert f"test_hangs.py::test_{place}" in done.stdout
+    assert "PASSED" not in done.stdout or workers == "1"  # a worker has its next test already
 
 
 def test_nothing_of_the_developer_reaches_a_test(tmp_path: Path) -> None:
