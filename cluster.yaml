@@ -1,10 +1,10 @@
 # Ray cluster launcher configuration for AWS: three hosts for three replicas, plus spot hosts that scale
 # with the workload. Run the commands from this directory, with boto3 and the `ray[default]` version in
 # constraints.txt. First, replace IMAGE below with the id that this command prints (the head node, which
-# launches the other hosts, doesn't have permission to look it up):
+# launches the other hosts, doesn't have permission to look it up). Ubuntu 26.04 has Python 3.14.
 #
 #   aws ssm get-parameters --region us-west-2 --query 'Parameters[0].Value' --output text --names \
-#     /aws/service/canonical/ubuntu/server/24.04/stable/current/amd64/hvm/ebs-gp3/ami-id
+#     /aws/service/canonical/ubuntu/server/26.04/stable/current/amd64/hvm/ebs-gp3/ami-id
 #
 # Then:
 #
@@ -79,10 +79,10 @@ rsync_exclude: [".venv", ".git"]
 
 initialization_commands:
   - sudo apt-get -o DPkg::Lock::Timeout=300 update -qq
-  - sudo apt-get -o DPkg::Lock::Timeout=300 install -qq -y python3-venv
+  - sudo apt-get -o DPkg::Lock::Timeout=300 install -qq -y python3.14-venv
 
 setup_commands:
-  - python3 -m venv ~/raycons-venv
+  - python3.14 -m venv ~/raycons-venv
   - ~/raycons-venv/bin/pip install --quiet -c ~/raycons/constraints.txt ~/raycons[archive,metrics] pandas
   # Puts `ray` on the PATH of interactive shells, because `ray down` runs `ray stop` in one.
   - grep -qs raycons/deploy/ray.env ~/.bashrc || echo '. ~/raycons/deploy/ray.env' >> ~/.bashrc

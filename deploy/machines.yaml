@@ -1,5 +1,5 @@
-# Starts raycons on three hosts that you already have, with Ray's cluster launcher. Each needs Python
-# 3.11 or newer, with venv, and a user for ssh. Fill in the marked places. Then, in the directory above:
+# Starts raycons on three hosts that you already have, with Ray's cluster launcher. Each needs a user for
+# ssh, and the same release of python3.14, with venv. Fill in the marked places. Then, in the directory above:
 #
 #   export RAY_AUTH_MODE=token; ray get-auth-token --generate     # once
 #   ray up deploy/machines.yaml
@@ -36,7 +36,7 @@ file_mounts:
 rsync_exclude: [".venv", ".git"]
 
 setup_commands:
-  - python3 -m venv ~/raycons-venv
+  - python3.14 -m venv ~/raycons-venv
   - ~/raycons-venv/bin/pip install --quiet -c ~/raycons/constraints.txt ~/raycons[archive,metrics] pandas
   # Interactive shells find `ray` by this line, and `ray down` runs `ray stop` in one.
   - grep -qs raycons/deploy/ray.env ~/.bashrc || echo '. ~/raycons/deploy/ray.env' >> ~/.bashrc

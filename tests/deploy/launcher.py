@@ -61,7 +61,7 @@ class Machines:
             self._write(key, "private")
         self._write(root / "bin" / "ssh", _SSH)
         self._write(root / "bin" / "rsync", _RSYNC)
-        for tool in ("python3", "sudo"):
+        for tool in ("python3.14", "sudo"):
             self._write(root / "there" / tool, _NOTED)
         for host in HOSTS:
             self.install(self.home(host))

@@ -183,7 +183,7 @@ def test_versions_are_those_of_the_project() -> None:
     recipe = (PLACE / "Dockerfile").read_text()
     ray = cluster().spec.ray_version
     assert f"\nray=={ray}\n" in constraints
-    assert f"FROM rayproject/ray:{ray}-py311" in recipe
+    assert f"FROM rayproject/ray:{ray}-py314" in recipe
     image = f"raycons:{project['version']}"
     assert f"-t {image} " in recipe
     assert {pod["containers"][0]["image"] for pod in pods()} == {image}
