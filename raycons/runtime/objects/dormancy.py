@@ -10,6 +10,10 @@ from raycons.errors import PythonMismatch
 from raycons.runtime.objects.images import Image
 from raycons.runtime.objects.member_code import check_members_can_load
 from raycons.runtime.objects.packages import PackageMismatch
+from raycons.runtime.serialization.bytecode import python_of
+
+# The last release for each Python that this one does not run on.
+LAST_RELEASES = dict.fromkeys(("3.11", "3.12", "3.13"), "raycons 0.10.0")
 
 
 class Dormant(NamedTuple):
@@ -28,11 +32,14 @@ def mismatch_of(bundle: bytes) -> Exception | None:
     return None
 
 
-def cannot_replay(mismatch: Exception) -> Exception:
-    """The error of a member that would need the old code."""
+def cannot_replay(mismatch: Exception, bundle: bytes) -> Exception:
+    """The error of a member that would need the old code, which is in `bundle`."""
+    python = python_of(bundle)
+    release = LAST_RELEASES.get(python, "this version of raycons")
     return type(mismatch)(
         f"{mismatch}, and no snapshot that other code can load has the last calls. Nothing was "
-        "changed: start or restore the cluster as it ran before, with this version of raycons, and "
-        "stop it with raycons.stop or `raycons down` while nobody calls the object. Then try again "
-        "with the disks that it has left, because an archive has only the calls"
+        f"changed: start or restore the cluster as it ran before, with Python {python} and "
+        f"{release}, and stop it with raycons.stop or `raycons down` while nobody calls the "
+        "object. Then try again with the disks that it has left, because an archive has only the "
+        "calls"
     )

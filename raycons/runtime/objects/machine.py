@@ -235,7 +235,7 @@ class ObjectMachine(JournalingMachine):
         elif image.data_by_name:
             self.dormant = Dormant(image, mismatch)
         else:
-            raise cannot_replay(mismatch)
+            raise cannot_replay(mismatch, image.bundles[0])
         self.checkpoints.latest, self.changed = snapshot.checkpoint, image.id
         self.checkpoints.saved = snapshot.checkpoint if image.data_by_name else 0
         self.checkpoints.by_name |= image.data_by_name
@@ -333,7 +333,7 @@ class ObjectMachine(JournalingMachine):
                 outcome = replace(outcome, revision=revision + 1)
                 return [self._install(operation, outcome, record.format >= BY_NAME_FORMAT)]
             if self.dormant is not None and type(operation) in (Call, RunTimer):
-                raise cannot_replay(self.dormant.mismatch)
+                raise cannot_replay(self.dormant.mismatch, self.dormant.image.bundles[0])
             if self.instance is None and self.dormant is None:
                 return [replace(outcome, status=Status.NO_METHOD)] * len(record.operations)
             if type(operation) is Call and self.instance is not None:
@@ -382,7 +382,7 @@ class ObjectMachine(JournalingMachine):
         if old is not None and install.info.version <= old.info.version:
             return outcome
         if old is None and (mismatch := mismatch_of(install.code)) is not None:
-            raise cannot_replay(mismatch)
+            raise cannot_replay(mismatch, install.code)
         self._host.note_method("__init__" if old is None else "__upgrade__")
         self._host.allow(self._host.whole_object_s(len(old.data) if type(old) is Image else 0))
         progress[RUNNING] = outcome.id

@@ -20,10 +20,16 @@ def with_python_version(pickled: bytes) -> bytes:
     return pickled + f"\n# Python {PYTHON}".encode()
 
 
+def python_of(pickled: bytes) -> str:
+    """The version in the pickle's mark, or that of this Python if it has none."""
+    found = _MARK.search(pickled[-_MAX_MARK:])
+    return found[1].decode() if found else PYTHON
+
+
 def check_pickle_version(pickled: bytes) -> None:
     """Raise PythonMismatch if the pickle has the mark of another Python."""
-    if pickled[-1:] != b"." and (found := _MARK.search(pickled[-_MAX_MARK:])):
-        check_python(found[1].decode())
+    if pickled[-1:] != b".":
+        check_python(python_of(pickled))
 
 
 def check_python(version: str) -> None:

@@ -625,7 +625,8 @@ def test_a_new_python_never_replays_a_call(
     if case == "a later call":
         group.call("keep", 1)
     before = repr(group.states[0].tables)
-    with pytest.raises(PythonMismatch, match=r"Nothing was changed: .* stop it with raycons\.stop"):
+    advice = rf"Nothing was changed: .* Python {python} and this version of raycons, and stop it"
+    with pytest.raises(PythonMismatch, match=advice):
         restart_under("3.99", group, monkeypatch)
     assert repr(group.states[0].tables) == before
     restart_under(python, group, monkeypatch)
