@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import pickle
-import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -30,6 +29,7 @@ from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.jobs.maps.tables.methods import require_pandas
 from raycons.runtime.client.paging import checked_group, listing_limit
+from raycons.util import thread_locks
 from raycons.util.error_groups import ErrorGroup, group_id, grouped
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ class AsyncFileJob(AsyncJob[None]):
             JobCancelled: the job was cancelled.
             JobPaused: the job is paused; the message says why.
             JobDeleted: the job was deleted.
-            TimeoutError: the job did not finish within `timeout` seconds. It keeps running.
+            TimeoutError: the job did not finish within `timeout` seconds. It is not cancelled.
         """
         timeout = self._reader.timeout_s if timeout is None else timeout
         return await self._checked(await super().watch(timeout=timeout))
@@ -83,7 +83,7 @@ class AsyncFileJob(AsyncJob[None]):
             RowsFailed: some rows failed. Use `errors="return"` or `wait=False` to get the rest.
             OutputUnreachable: this host cannot access the output.
             JobCancelled, JobPaused: the job has stopped. Use `wait=False` for partial results.
-            TimeoutError: the timeout expired. The job keeps running.
+            TimeoutError: the timeout expired. The job is not cancelled.
         """
         require_pandas()
         return await self._read_results(lambda results: results.to_pandas(), wait, timeout)
@@ -106,10 +106,12 @@ class AsyncFileJob(AsyncJob[None]):
             if abandoned.is_set():
                 raise TimeoutError
 
-        request = Request.checked(partial(self._source, wait=wait), wait, timeout_s)
-        abandoned = threading.Event()
+        request = Request.checked(partial(self._source, wait=wait), self._progress, wait, timeout_s)
+        abandoned = thread_locks.Event()
         try:
-            async with time_limit(request.timeout_s, time.monotonic(), "its table"):
+            async with time_limit(
+                request.timeout_s, time.monotonic(), "its table", request.progress
+            ):
                 await request.source()
                 done = (await self._checked(await self.progress())).done if wait else 0
                 return await off_the_loop(partial(read_results, self.output, done, check, use))

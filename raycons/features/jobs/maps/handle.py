@@ -191,7 +191,7 @@ class AsyncJob[R](TableMethods, NotPicklable, metaclass=Relocated):
             JobPaused: the job is paused; the message says why.
             JobDeleted: the job was deleted.
             BadArgument: the job was restarted with different inputs.
-            TimeoutError: the job did not finish within `timeout` seconds. It keeps running.
+            TimeoutError: the job did not finish within `timeout` seconds. It is not cancelled.
         """
         watching = ProgressPoller(self, timeout)
         with watching.bar as bar:

@@ -39,7 +39,9 @@ class ProgressPoller:
     async def poll(self) -> Progress:
         """The next progress; raises BadArgument if the batch will not come to its end."""
         due_at = time.monotonic()
-        async with time_limit(self._timeout_s, self._since, "it to finish", self._batch._waiter):
+        async with time_limit(
+            self._timeout_s, self._since, "it to finish", self._batch.progress, self._batch._waiter
+        ):
             if self._liveness is None:
                 self._liveness = LivenessCheck(
                     self._batch._records, await self._batch._selection(), self._batch._waiter.follow

@@ -147,6 +147,8 @@ async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progr
             counts._replace(retries=retries, retry_errors=throughput.retries) if retries else counts
         )
     if blocked_reason:
+        if spec.has_rows:  # the workers serve both kinds of job, and name only `map`
+            blocked_reason = blocked_reason.replace("call map again", "call map_batches again")
         return counts._replace(trouble=blocked_reason)
     left = counts.total - counts.done - counts.failed
     left_s = left / per_second if per_second and left else None

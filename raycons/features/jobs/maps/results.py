@@ -4,11 +4,11 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Literal
 
-from raycons.errors import JobDeleted, Overloaded, Unavailable, Unreachable
+from raycons.errors import JobDeleted, Overloaded, RayconsError, Unavailable, Unreachable
 from raycons.features.jobs.maps.bar import ProgressBar
 from raycons.features.jobs.maps.core.execution import UnitResult
 from raycons.features.jobs.maps.progress import Progress
@@ -29,6 +29,7 @@ from raycons.runtime.client import long_waits
 from raycons.runtime.serialization.arrays import RowLoader
 
 RETRY_S = 0.5
+REASON_S = 0.5  # after a timeout, to ask why the job is blocked
 
 Errors = Literal["raise", "return"]
 
@@ -80,7 +81,9 @@ class Results[R](AsyncIterator[R]):
 
         Raises TimeoutError if the caller, who has waited `since` then, has no more time.
         """
-        async with time_limit(self._timeout_s, since, "its next result", self._waiter):
+        async with time_limit(
+            self._timeout_s, since, "its next result", self._progress, self._waiter
+        ):
             return await self._wait()
 
     async def _wait(self) -> Progress | None:
@@ -108,7 +111,9 @@ class Results[R](AsyncIterator[R]):
 
     async def last_progress(self) -> Progress:
         """The progress after the last result."""
-        async with time_limit(self._timeout_s, time.monotonic(), "its final progress"):
+        async with time_limit(
+            self._timeout_s, time.monotonic(), "its final progress", self._progress
+        ):
             return await self.progress()
 
     def take(self) -> R:
@@ -149,11 +154,16 @@ class Results[R](AsyncIterator[R]):
 
 @asynccontextmanager
 async def time_limit(
-    timeout_s: float | None, since: float, what: str, waiter: Waiter | None = None
+    timeout_s: float | None,
+    since: float,
+    what: str,
+    progress: Callable[[], Awaitable[Progress]],
+    waiter: Waiter | None = None,
 ) -> AsyncIterator[None]:
     """Raise TimeoutError, as `concurrent.futures` does, if a batch keeps a program waiting.
 
-    The `waiter` hears of the wait, and of its interruption.
+    The error says why the batch is blocked, if its `progress` has a reason. The `waiter` hears of
+    the wait, and of its interruption.
     """
     try:
         async with asyncio.timeout(timeout_s and since + timeout_s - time.monotonic()) as limit:
@@ -168,9 +178,12 @@ async def time_limit(
     except TimeoutError:
         if not limit.expired():
             raise
-        raise TimeoutError(
-            f"the job keeps running, but waiting for {what} took over {timeout_s:g} s"
-        ) from None
+        waiting, reason = f"waiting for {what} took over {timeout_s:g} s", ""
+        with suppress(RayconsError, TimeoutError):
+            reason = (await asyncio.wait_for(progress(), REASON_S)).trouble
+        if reason:
+            raise TimeoutError(f"the job is blocked, and {waiting}: {reason}") from None
+        raise TimeoutError(f"the job keeps running, but {waiting}") from None
 
 
 async def retry_until_leader[T](call: Callable[[], Awaitable[T]]) -> T:

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, NamedTuple, Protocol
 
 from raycons.errors import BadArgument
+from raycons.features.jobs.maps.progress import Progress
 from raycons.features.jobs.maps.results import retry_until_leader, time_limit
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.selection import UnitSelection
@@ -64,15 +65,23 @@ class Request(NamedTuple):
     """What a program wants in its table."""
 
     source: Callable[[], Awaitable[Source]]
+    progress: Callable[[], Awaitable[Progress]]
     is_whole: bool  # a row for each input; `source` then waits for the end of the batch
     timeout_s: float | None
 
     @classmethod
-    def checked(cls, source: Callable[[], Awaitable[Source]], wait: Any, timeout: Any) -> Request:
+    def checked(
+        cls,
+        source: Callable[[], Awaitable[Source]],
+        progress: Callable[[], Awaitable[Progress]],
+        wait: Any,
+        timeout: Any,
+    ) -> Request:
         """With the arguments of the user; raises BadArgument."""
         if wait not in (True, False):
             raise BadArgument(f"wait is {wait!r}; expected True or False")
-        return cls(source, wait, None if timeout is None else check_seconds("timeout", timeout))
+        timeout_s = None if timeout is None else check_seconds("timeout", timeout)
+        return cls(source, progress, wait, timeout_s)
 
 
 async def to_frame(request: Request) -> Any:
@@ -99,7 +108,7 @@ async def to_file(request: Request, destination: Destination) -> Counts:
 
 
 async def _fill_in_time(table: Table, request: Request) -> Counts:
-    async with time_limit(request.timeout_s, time.monotonic(), "its table"):
+    async with time_limit(request.timeout_s, time.monotonic(), "its table", request.progress):
         return await _fill(table, request)
 
 

@@ -18,6 +18,7 @@ from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.util.formatting import DISPLAY_S
 
 if TYPE_CHECKING:
+    from raycons.features.jobs.maps.progress import Progress
     from raycons.features.jobs.maps.tables.building import Counts, Request, Source
     from raycons.features.jobs.maps.tables.destinations import Destination
 
@@ -56,7 +57,7 @@ class TableMethods(HasLength):
 
         Raises:
             JobCancelled, JobPaused: the job has stopped. Use `wait=False` for partial results.
-            TimeoutError: the timeout expired. The job keeps running.
+            TimeoutError: the timeout expired. The job is not cancelled.
         """
         from raycons.features.jobs.maps.tables.building import to_frame
 
@@ -123,7 +124,11 @@ class TableMethods(HasLength):
         from raycons.features.jobs.maps.tables.building import Request
 
         check_has_results(self._spec)
-        return Request.checked(partial(self._source, wait=wait), wait, timeout_s)
+        return Request.checked(partial(self._source, wait=wait), self._progress, wait, timeout_s)
+
+    @abstractmethod
+    async def _progress(self) -> Progress:
+        """The progress of the batch."""
 
     @abstractmethod
     async def _source(self, *, wait: bool) -> Source:
