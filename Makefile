@@ -153,18 +153,17 @@ lower-bounds: setup ## test each feature once with the oldest dependencies that 
 	-e '.[archive,dashboard,data,metrics,notebooks,peers,pictures,postgres,dev-pytest]'
 	$(OLDEST)/bin/pytest -n auto --fresh-workers -m '' $(FEATURES)
 
-MOVES := tests/features/state_machine/test_upgrades_on_ray.py
+# 0.10.0 is the last release for Python 3.11. It comes from the history of this clone.
+$(OTHER)/release: | $(STAMP)
+	@test -x $(OTHER)/bin/python || python3.11 -m venv $(OTHER) 2>/dev/null || \
+	{ rm -rf $(OTHER); $(call conda,$(OTHER),python=3.11 pip); }
+	@mkdir -p $@.new && git archive bec55322 | tar -x -C $@.new
+	@$(OTHER)/bin/python $(INSTALL) -c $@.new/constraints.txt ./$@.new pydantic
+	@mv $@.new $@
 
-# With the newest Python; or the oldest, if that is the one in .venv. torch is not installed there.
-other-python: $(STAMP) ## test replicated classes with a second Python, and move a cluster to it
-	@test -x $(OTHER)/bin/python || $(call conda,$(OTHER),pip python=$$($(BIN)/python -c \
-	'import sys; print("3.11" if sys.version_info >= (3, 14) else "3.14")'))
-	@$(OTHER)/bin/python $(INSTALL) -c constraints.txt pip setuptools
-	@$(OTHER)/bin/python $(INSTALL) -c constraints.txt --no-build-isolation -e '.[dev]'
-	$(OTHER)/bin/pytest -n auto -m '' tests/runtime/objects tests/runtime/user_code \
-	tests/features/state_machine tests/lab/experiments/test_objects.py \
-	tests/compatibility/test_objects.py -k 'not to_another_python and not torch'
-	$(BIN)/pytest -m long $(MOVES) -k to_another_python
+other-python: $(STAMP) $(OTHER)/release ## move replicated classes from raycons 0.10.0 on Python 3.11 to this version
+	$(BIN)/pytest -m long -k to_another_python tests/compatibility/test_frozen.py \
+	tests/features/state_machine/test_upgrades_on_ray.py
 
 kubernetes: $(STAMP) ## install kube-apiserver for the long tests, if it is missing
 	@command -v kube-apiserver >/dev/null || $(call conda,$(KUBERNETES),kubernetes-server=1.34) || \
