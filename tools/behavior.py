@@ -91,7 +91,7 @@ def inject(x: Experiment, role: str, fault: str) -> None:
 def measure(case: Case, seed: int = 0) -> Behavior:
     """Run two clients, which each wait for their last write, through one fault."""
     timeout_s = ELECTION_TIMEOUTS_MS[case.rtt_ms] / 1e3
-    arguments = PROTOCOLS[case.protocol] | {"rtt_ms": case.rtt_ms, "seed": seed}
+    arguments: dict[str, Any] = PROTOCOLS[case.protocol] | {"rtt_ms": case.rtt_ms, "seed": seed}
     if case.protocol != "CASPaxos":
         arguments["election_timeout_ms"] = 1e3 * timeout_s
     with Experiment(clients=2, client_timeout=60, **arguments) as x:

@@ -84,7 +84,8 @@ def settings_of_start(
     asked = {name: value for name, value in arguments.items() if value is not None}
     if hosts is not None:
         asked["hosts"] = selector_of(hosts)
-    settings = check_settings(ClusterSettings(**{"raft": _default_timing(transport)} | asked))
+    given: dict[str, Any] = {"raft": _default_timing(transport)} | asked
+    settings = check_settings(ClusterSettings(**given))
     fits_any = roles is not None and type(quorums) is Majority
     if quorums and not fits_any and quorums.acceptors != frozenset(range(1, settings.voters + 1)):
         name = "replicas" if roles is None else "roles.acceptors"

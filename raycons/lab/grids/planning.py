@@ -117,7 +117,7 @@ def _combinations(
         # Separate roles have replicas too, and state their number.
         inapplicable = [name for name in ignored if name != "replicas"]
         for protocol, own in classes[combination["protocol"]]:
-            chosen = combination | ignored | {"protocol": protocol, "settings": own}
+            chosen: dict[str, Any] = combination | ignored | {"protocol": protocol, "settings": own}
             yield Combination(**chosen), (*inapplicable, *(it for it in settings if it not in own))
 
 

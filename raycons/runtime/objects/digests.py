@@ -185,7 +185,7 @@ def _combine(node: _Node, digest: Callable[[Any], int]) -> int:
     return hash((label, sum(map(hash, pairs))))
 
 
-def _reduced(value: Any) -> tuple[Any, tuple[Any, ...], Any, list[Any], Any]:
+def _reduced(value: Any) -> tuple[Any, Any, Any, list[Any], Any]:
     """What pickle would store: a function, its arguments, a state, list items and dict items."""
     reduce: Any = copyreg.dispatch_table.get(type(value))
     reduced = value.__reduce_ex__(4) if reduce is None else reduce(value)

@@ -236,7 +236,8 @@ def decimal_settings(context: decimal.Context) -> dict[str, Any]:
 def _decimal_context(settings: dict[str, Any]) -> decimal.Context:
     if not settings:
         return decimal.Context()
-    return decimal.Context(**settings | {"traps": [getattr(decimal, n) for n in settings["traps"]]})
+    traps: Any = [getattr(decimal, name) for name in settings["traps"]]
+    return decimal.Context(**settings | {"traps": traps})
 
 
 def import_named(key: str) -> Any:

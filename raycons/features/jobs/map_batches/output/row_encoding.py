@@ -148,7 +148,7 @@ def _without_nulls(array: pa.Array) -> pa.Array:
 
 def _running_sum(counts: NDArray[np.generic]) -> Integers:
     sums = np.zeros(len(counts) + 1, np.int64)
-    counts.cumsum(out=sums[1:])
+    counts.cumsum(out=sums[1:])  # type: ignore[arg-type]  # numpy's stubs lack this case
     return sums
 
 

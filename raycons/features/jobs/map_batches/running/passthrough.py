@@ -9,7 +9,7 @@ import io
 import pickle
 from collections.abc import Hashable, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 import pyarrow as pa
@@ -79,7 +79,7 @@ def _keys(cells: Any) -> list[Hashable]:
 
 def _key(cell: Any) -> Hashable:
     if cell is None or type(cell) in (str, bytes):
-        return type(cell), cell
+        return cast(Hashable, (type(cell), cell))
     if isinstance(cell, float):  # also numpy's float64
         return cell.hex()
     if type(cell) is np.ndarray or isinstance(cell, np.generic):

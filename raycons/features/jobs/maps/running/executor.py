@@ -14,7 +14,7 @@ from asyncio import Future
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 
 from raycons.features.jobs.maps.core.planner import RUNS_PER_SLOT, Run, RunReport
 from raycons.features.jobs.maps.core.runs import RunStart
@@ -214,20 +214,18 @@ class RayExecutor:
     async def finish(self, spec: BatchSpec) -> Ending:
         """See Executor."""
         arguments, instances = (self._cluster, self._id, spec), self._instances
-        ending: Ending
         # The step may rewrite all files, and no GPU should wait for that.
         if instances is None or not instances.has_free or self._options.of(spec).get("num_gpus"):
             self.stop()  # the workers may have the room that the task needs
             await self._check_uploads(spec)
-            ending = await self._run_in_task(finish, arguments, for_last_step(spec), _RunLocation())
-            return ending
+            task = self._run_in_task(finish, arguments, for_last_step(spec), _RunLocation())
+            return cast(Ending, await task)
         actor = await instances.acquire()  # a new process would take seconds to start
         instances.drain()  # the others free their resources now, and this one after the step
         try:
-            ending = await await_result(actor.apply.remote(finish, *arguments))
+            return cast(Ending, await await_result(actor.apply.remote(finish, *arguments)))
         finally:
             self.stop()
-        return ending
 
     async def _check_uploads(self, spec: BatchSpec) -> None:
         """Raise CannotRun if files are gone. Ray would remember a failed task for ten minutes."""
