@@ -55,6 +55,6 @@ def _method(owner: type, name: str, model: Callable[..., Any]) -> FunctionType:
     code = body.__code__.replace(co_name=name, co_qualname=ours)
     method = FunctionType(code, vars(sys.modules[owner.__module__]), closure=body.__closure__)
     method.__doc__ = model.__doc__
-    method.__annotations__ = model.__annotations__
+    method.__annotate__ = model.__annotate__
     vars(method)["__signature__"] = inspect.signature(model)
     return method

@@ -2,6 +2,7 @@
 
 import inspect
 import typing
+from annotationlib import Format, get_annotations
 from collections.abc import Callable
 from types import ModuleType
 from typing import Any
@@ -55,12 +56,13 @@ INTERNAL = {
 def signature(function: Callable[..., Any]) -> inspect.Signature:
     """Its parameters, and what it gives where the blocking face has it."""
     found = inspect.signature(function)
+    written = get_annotations(function, format=Format.STRING)
     parameters = [
-        each.replace(annotation=str(each.annotation).removesuffix(" | AsyncIterable[Any]"))
-        for each in found.parameters.values()
+        each.replace(annotation=written.get(name, "").removesuffix(" | AsyncIterable[Any]"))
+        for name, each in found.parameters.items()
     ]
-    found = found.replace(parameters=parameters)
-    return found.replace(return_annotation=str(found.return_annotation).replace("Async", ""))
+    returned = written.get("return", "").replace("Async", "")
+    return found.replace(parameters=parameters, return_annotation=returned)
 
 
 def public(face: type | ModuleType) -> dict[str, Any]:
