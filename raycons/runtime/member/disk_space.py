@@ -47,6 +47,7 @@ from raycons.runtime.state_machines.kv.queues.messages import (
 )
 from raycons.runtime.state_machines.sessions import Execute, SessionCommand
 from raycons.runtime.store.free_space import MIB
+from raycons.util.nesting import bounded_decoder
 
 HEARD_S = 3.0  # how long a notification is valid
 RECORD_BYTES = 4096  # the largest value of such a record
@@ -63,7 +64,7 @@ UNLIMITED = 2**62
 LARGE_DELETION_BYTES = 256 * MIB  # larger than commands may reasonably delete
 
 _WRAPPERS = (FencedWrite, DeferredWrite, WriteWithTtl)
-_decode_command = msgspec.msgpack.Decoder(SessionCommand).decode
+_decode_command = bounded_decoder(msgspec.msgpack.Decoder(SessionCommand))
 _decode_operations = msgspec.msgpack.Decoder(AnyOperations).decode
 
 
@@ -160,7 +161,8 @@ def adds_data(operation: Any, freeing: bool = False) -> bool:
         return adds_data(operation.operation, freeing)
     if isinstance(operation, Txn | EtcdTxn):
         steps = (*operation.then, *operation.otherwise)
-        return any(adds_data(step) for step in steps if not (freeing and _is_small(step)))
+        # With `map`, each of up to 511 nested transactions takes one frame instead of two.
+        return any(map(adds_data, (step for step in steps if not (freeing and _is_small(step)))))
     if type(operation) is QueueTransaction:
         parts = (operation.operation, *operation.then, *operation.otherwise)
         return any(map(adds_data, parts))

@@ -53,17 +53,16 @@ from raycons.runtime.state_machines.kv.settings import invalid_failure
 from raycons.runtime.state_machines.register import RegisterMachine, Request
 from raycons.runtime.state_machines.sessions import commands as sessions
 from raycons.runtime.transport.contract import ClientId
+from raycons.util.nesting import bounded_decoder
 
 MAX_WAITING = 100_000  # operations that wait at one member
 MAX_WAITING_BYTES = 32 * MIB  # of large commands; above this, only small ones are accepted
 STALLED_S = 1.0  # without any decision, after which clients should try another member
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_command = msgspec.msgpack.Decoder(sessions.SessionCommand).decode
-_decode_operations = msgspec.msgpack.Decoder(Operations).decode
-_decode_queries = msgspec.msgpack.Decoder(Queries).decode
-# msgspec raises these for invalid bytes; RecursionError is for deep nesting.
-_MALFORMED = (msgspec.DecodeError, RecursionError)
+_decode_command = bounded_decoder(msgspec.msgpack.Decoder(sessions.SessionCommand))
+_decode_operations = bounded_decoder(msgspec.msgpack.Decoder(Operations))
+_decode_queries = bounded_decoder(msgspec.msgpack.Decoder(Queries))
 
 
 class OperationBatch(msgspec.Struct, eq=False):
@@ -175,7 +174,7 @@ class RegisterService:
             return
         try:
             command = _decode_command(message.payload)
-        except _MALFORMED as error:
+        except msgspec.DecodeError as error:
             text = f"these bytes are no session command: {error}"
             self._answer(client, message.request, sessions.InvalidCommand(text))
             return
@@ -205,7 +204,7 @@ class RegisterService:
             return
         try:
             queries = _decode_queries(message.payload)
-        except _MALFORMED as error:
+        except msgspec.DecodeError as error:
             failure = invalid_failure(f"these bytes are no ranges: {error}")
             self._ports.respond(client, Answer(message.request, _encode([failure])))
             return
@@ -226,7 +225,7 @@ class RegisterService:
     def _operations(self, body: bytes) -> Sequence[Any]:
         try:
             return _decode_operations(body)
-        except _MALFORMED:
+        except msgspec.DecodeError:
             return (invalid_failure("these bytes are no operations"),)
 
     def _admit(self, client: ClientId, message: Submit | Read) -> bool:

@@ -12,6 +12,7 @@ from raycons.runtime.state_machines.kv.coordination import DeferredWrite, Fenced
 from raycons.runtime.state_machines.kv.formats import OPERATIONS, AnyOperations
 from raycons.runtime.state_machines.kv.settings import KeyValueSettings
 from raycons.runtime.state_machines.kv.transactions import validate_txn
+from raycons.util.nesting import on_large_stack
 
 # The maximum number of operations, or queries, in one answer. Part of the log's format.
 MAX_PER_STEP = 4096
@@ -64,7 +65,10 @@ class CommandDecoder:
 
     def _decode(self, command: Command) -> AnyOperations:
         decoder = self._operations[min(command.version, OBJECT_VERSION)]
-        return decoder.decode(command.data)[:MAX_PER_STEP]
+        try:
+            return decoder.decode(command.data)[:MAX_PER_STEP]
+        except RecursionError:  # the session table has checked the depth, so the stack is small
+            return on_large_stack(decoder.decode, command.data)[:MAX_PER_STEP]
 
 
 def _long_txn(operations: AnyOperations) -> Txn | None:

@@ -60,9 +60,7 @@ from raycons.runtime.state_machines.kv.stats.messages import (
 )
 from raycons.runtime.state_machines.kv.stats.statistics import Statistics
 from raycons.runtime.state_machines.kv.waiters import Waiters, ends_wait
-
-# msgspec raises these for invalid bytes; RecursionError is for deep nesting.
-_MALFORMED = (msgspec.DecodeError, RecursionError)
+from raycons.util.nesting import bounded_decoder
 
 
 class LongPolls:
@@ -94,7 +92,7 @@ class LongPolls:
         # A question that was withdrawn at this revision, and had no answer until then.
         self._quiet: Question | None = None
         self._encode = msgspec.msgpack.Encoder().encode
-        self._decode = msgspec.msgpack.Decoder(tuple[Question, ...]).decode
+        self._decode = bounded_decoder(msgspec.msgpack.Decoder(tuple[Question, ...]))
 
     def load(self) -> None:
         """Wake all questions, because the state was replaced."""
@@ -135,7 +133,7 @@ class LongPolls:
         """
         try:
             questions = self._decode(data)
-        except _MALFORMED:
+        except msgspec.DecodeError:
             return self._encode((invalid_failure(f"these bytes are no ranges: {error}"),))
         replies: list[Reply] = []
         room_bytes = self._settings.max_queries_bytes
@@ -208,7 +206,7 @@ class LongPolls:
         self._waiting.remove(ticket)
         try:
             (asked,) = self._decode(data)
-        except (*_MALFORMED, ValueError):
+        except msgspec.DecodeError, ValueError:
             return self._encode((invalid_failure("these bytes are no question"),))
         if isinstance(asked, RequestProgress):
             self._waiting.wake_poller(asked.poller)

@@ -91,6 +91,7 @@ from raycons.runtime.state_machines.kv.settings import (
 from raycons.runtime.state_machines.kv.stats.statistics import Statistics
 from raycons.runtime.state_machines.kv.transactions import apply_txn
 from raycons.runtime.state_machines.kv.writes import WriteOperations
+from raycons.util.nesting import bounded_decoder
 
 # The most that one `ApplyDeferred` changes. Part of the log's format.
 _MAX_APPLIED = 4096
@@ -153,7 +154,7 @@ class KeyValueMachine:
         self._checkpoints = TimeCheckpoints()
         self._encoder = msgspec.msgpack.Encoder()
         self._reader = CommandDecoder(self._settings)
-        self._queries = msgspec.msgpack.Decoder(AnyQueries)
+        self._decode_queries = bounded_decoder(msgspec.msgpack.Decoder(AnyQueries))
         self._held = msgspec.msgpack.Decoder(LeaseIds)
 
     @property
@@ -247,7 +248,7 @@ class KeyValueMachine:
         queries have no result: send them again.
         """
         try:
-            queries = self._queries.decode(data)[:MAX_PER_STEP]
+            queries = self._decode_queries(data)[:MAX_PER_STEP]
         except MALFORMED as error:
             return self._questions.reply_all(data, error)
         revision = self._versions.revision

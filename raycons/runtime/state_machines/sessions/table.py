@@ -53,12 +53,10 @@ from raycons.runtime.state_machines.sessions.commands import (
     UnknownSession,
 )
 from raycons.runtime.state_machines.sessions.records import Session, SessionSettings, load_sessions
+from raycons.util.nesting import bounded_decoder
 
 _NONCE_BYTES = 16
 _NEVER_US = 2**63
-
-# msgspec raises these for invalid bytes; RecursionError is for deep nesting.
-_MALFORMED = (msgspec.DecodeError, RecursionError)
 
 
 class SessionTable:
@@ -78,7 +76,7 @@ class SessionTable:
         self._by_nonce: dict[bytes, Session] = {}
         self._first_end_us = _NEVER_US  # no session ends before this
         self._encoder = msgspec.msgpack.Encoder()
-        self._decoder = msgspec.msgpack.Decoder(SessionCommand | ExecuteAll)
+        self._decode = bounded_decoder(msgspec.msgpack.Decoder(SessionCommand | ExecuteAll))
         self._results = msgspec.msgpack.Decoder(list[msgspec.Raw])
 
     def __len__(self) -> int:
@@ -108,8 +106,8 @@ class SessionTable:
     def prepare(self, command: Command) -> bool:
         """See Machine."""
         try:
-            asked = self._decoder.decode(command.data)
-        except _MALFORMED:
+            asked = self._decode(command.data)
+        except msgspec.DecodeError:
             return False
         return type(asked) is Execute and self._inner.prepare(
             replace(command, data=bytes(asked.body))
@@ -121,8 +119,8 @@ class SessionTable:
         If the inner machine answers a new command early, so does the table.
         """
         try:
-            asked = self._decoder.decode(command.data)
-        except _MALFORMED as error:
+            asked = self._decode(command.data)
+        except msgspec.DecodeError as error:
             return self._encoder.encode(
                 InvalidCommand(f"these bytes are no session command: {error}")
             )
