@@ -22,6 +22,7 @@ from raycons.runtime.objects.digests import ATOMS, digest_of
 from raycons.runtime.objects.host import FINISHED, RUNNING, Host
 from raycons.runtime.objects.images import Image, SnapshotError, failing, failing_part
 from raycons.runtime.objects.member_code import MemberCode
+from raycons.runtime.objects.recursion import is_stack_overflow
 from raycons.runtime.objects.timers import Timer, Timers
 from raycons.runtime.serialization.copies import NullFile
 from raycons.runtime.serialization.defaults import default_parameters
@@ -235,6 +236,8 @@ class Instance:
             except self._no_results:
                 raise
             except Exception as error:  # noqa: BLE001  as above
+                if is_stack_overflow(error):
+                    return self._lost(name, "result is nested too deeply to be pickled")
                 part = innermost_failing(result, failing(table.dumps))[0].removeprefix("value")
                 return self._lost(name, f"result{part} cannot be pickled: {error}")
             digested = b"" if results is None else b"%d" % digest_of(result)

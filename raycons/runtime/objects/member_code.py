@@ -3,6 +3,7 @@
 import contextlib
 import decimal
 import io
+import pickle
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from copy import copy
@@ -16,11 +17,13 @@ from raycons.runtime.objects.classes import ClassTable
 from raycons.runtime.objects.digests import content_digest, digest_of
 from raycons.runtime.objects.names import ValuePickler, find_function
 from raycons.runtime.objects.packages import check_package, member_digest
+from raycons.runtime.objects.recursion import is_stack_overflow
 from raycons.runtime.serialization.bytecode import check_pickle_version
 from raycons.runtime.serialization.classes import needs_definition
 from raycons.runtime.serialization.origins import MAIN
 from raycons.runtime.user_code.by_value import CODE
 from raycons.runtime.user_code.program import is_built_on, may_be_missing, package_of
+from raycons.util.nesting import on_large_stack
 
 ClassAttribute = tuple[str, str]  # the key of a class, and a name
 
@@ -124,6 +127,19 @@ class MemberCode(ClassTable):
 
     def dumps(self, value: Any, *, by_name: bool = False) -> bytes:
         """A pickle for a caller, which has only the names of the table's classes."""
+        try:
+            return self._dumps(value, by_name)
+        except (RecursionError, pickle.PicklingError) as error:
+            if not is_stack_overflow(error):
+                raise
+
+        def dumps_on_thread(value: Any) -> bytes:
+            with self.running(only_reads=True):
+                return self._dumps(value, by_name)
+
+        return on_large_stack(dumps_on_thread, value)  # so that all members agree on the outcome
+
+    def _dumps(self, value: Any, by_name: bool) -> bytes:
         file = io.BytesIO()
         ValuePickler(file, self.is_copy, self.keys.get, by_name=by_name).dump(value)
         return file.getvalue()

@@ -2,6 +2,7 @@
 
 A leader, a follower and a thread that replays the journal all call a method from other depths.
 Without this, a recursive method could raise RecursionError in only some of them.
+The limit counts only Python's frames; recursion in C ends when the thread's stack is full.
 """
 
 import sys
@@ -17,7 +18,7 @@ def raise_limit() -> int:
         return 0
     try:
         sys.setrecursionlimit(1)
-    except RecursionError as error:  # the only way to learn the depth, which includes C calls
+    except RecursionError as error:  # the only way to learn the depth without a walk
         _raised = min(limit + int(error.args[0].rpartition(":")[0].rpartition(" ")[2]), 2**31 - 1)
     sys.setrecursionlimit(_raised)
     return limit
@@ -30,3 +31,9 @@ def restore_limit(limit: int) -> None:
         if sys.getrecursionlimit() == _raised:
             sys.setrecursionlimit(limit)
         _raised = 0
+
+
+def is_stack_overflow(error: BaseException) -> bool:
+    """Whether the thread's stack was full, as opposed to the limit that is the same everywhere."""
+    cause = error.__cause__ or error  # cloudpickle wraps it
+    return isinstance(cause, RecursionError) and str(cause).startswith("Stack overflow")

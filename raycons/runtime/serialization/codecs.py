@@ -17,6 +17,9 @@ A codec is canonical if equal values have equal bytes. The store compares bytes,
 codecs compare-and-swap and value conditions could fail for equal values, and are refused. Compare a
 version in a transaction instead. `cloudpickle` also runs code when it decodes: use it only if you
 trust everyone who can write to the cluster.
+
+`msgpack` and `json` refuse values with more than 1,024 levels, but read deeper ones, which earlier
+releases could store.
 """
 
 import math
@@ -34,6 +37,13 @@ from raycons.runtime.serialization.round_trip import (
     innermost_failing,
 )
 from raycons.util.formatting import brief
+from raycons.util.nesting import (
+    MAX_DEPTH,
+    is_deep,
+    is_deep_msgpack,
+    may_be_deep_json,
+    on_large_stack,
+)
 
 # Types whose values survive encoding and decoding. In JSON, only finite floats do.
 _JSON_TYPES = frozenset({type(None), bool, int, str})
@@ -111,7 +121,10 @@ class FunctionCodec[V]:
     def decode(self, data: bytes) -> V:
         """See ValueCodec."""
         try:
-            return self._decode(data)
+            try:
+                return self._decode(data)
+            except RecursionError:
+                return on_large_stack(self._decode, data)
         except RayconsError:
             raise
         except Exception as error:  # a user's decoder may raise anything
@@ -200,7 +213,11 @@ class LosslessCodec[V](FunctionCodec[V]):
         """Raise BadValueType unless `data` decodes to `value`."""
         try:
             back = self._decode(data)
+            if len(data) > MAX_DEPTH and self._is_too_deep(data, back):
+                raise RecursionError
             change = None if back == value else first_difference(value, back)
+        except RecursionError as error:
+            raise self._encode_error(value, error) from None
         except Exception as error:  # a type's own __eq__ may raise anything
             raise BadValueType(
                 f"codec {self.name!r} could not read {describe_value(value)} back: {error}"
@@ -211,11 +228,18 @@ class LosslessCodec[V](FunctionCodec[V]):
                 'codec: "msgpack" keeps bytes and all floats, "cloudpickle" nearly every object'
             )
 
+    def _is_too_deep(self, data: bytes, back: V) -> bool:
+        # If the codec has a type, `back` is not made of plain lists and dicts.
+        return may_be_deep_json(data) and is_deep(back if self._kept else msgspec.json.decode(data))
+
 
 class MessagePackCodec[V](LosslessCodec[V]):
     """The codec for MessagePack, whose times have no zone: they all come back in UTC."""
 
     _TIMES = (b"\xd6\xff", b"\xd7\xff", b"\xc7\x0c\xff")  # how they begin
+
+    def _is_too_deep(self, data: bytes, back: V) -> bool:
+        return is_deep_msgpack(data)
 
     def _check(self, value: V, data: bytes) -> None:
         super()._check(value, data)

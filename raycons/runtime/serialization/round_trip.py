@@ -19,6 +19,7 @@ class _Lost:
 
 
 _LOST = _Lost()
+_MAX_STEPS = 20  # into a value: one that is nested too deeply fails at thousands of levels
 
 
 def first_difference(value: object, back: object) -> str | None:
@@ -61,8 +62,11 @@ def innermost_failing(value: object, fails: Callable[[object], bool]) -> tuple[s
     ('value["a"][1]', 'x')
     """
     place, seen = "value", {id(value)}  # a value may contain itself
-    while failing := next(
-        ((step, part) for step, part in parts(value) if id(part) not in seen and fails(part)), None
+    while len(seen) <= _MAX_STEPS and (
+        failing := next(
+            ((step, part) for step, part in parts(value) if id(part) not in seen and fails(part)),
+            None,
+        )
     ):
         step, value = failing
         place += step

@@ -4,17 +4,20 @@ import copy
 import sys
 import tempfile
 from collections.abc import Callable
+from functools import partial
 from typing import IO, Any
 
 import pytest
 
 from raycons.config import KIB, MIB
+from raycons.errors import BadValueType, ResultGone
 from raycons.runtime.objects import large_results
 from raycons.runtime.objects.definition import installation
 from raycons.runtime.objects.host import Host
 from raycons.runtime.state_machines.contract import Table
 from raycons.runtime.state_machines.journal import PIECE_BYTES, RECORD_BYTES
 from raycons.runtime.state_machines.kv.objects import Fetched, FetchResult, Status
+from tests.util.test_nesting import nested, on_stack
 
 from .group import Group, call_of
 
@@ -32,6 +35,12 @@ class Store:
 
     def take(self, size: int) -> bytes:
         return bytes(size)
+
+    def nest(self, levels: int) -> list[Any]:
+        result: list[Any] = [Store()]
+        for _ in range(levels):
+            result = [result]
+        return result
 
     def dive(self) -> int:
         try:
@@ -148,3 +157,16 @@ def test_recursion_ends_at_the_same_depth_in_a_call_and_in_its_replay() -> None:
     group.restart(0)
     assert group.objects[0].count == depth > limit - 10
     assert sys.getrecursionlimit() == limit
+
+
+@pytest.mark.parametrize("size_kib", [256, 8192])
+def test_a_deep_result_has_the_same_outcome_on_any_stack(size_kib: int) -> None:
+    group = Group(Store, members=1)
+    assert on_stack(size_kib, partial(group.call, "nest", 5000))
+    with pytest.raises(ResultGone, match="result is nested too deeply"):
+        on_stack(size_kib, partial(group.call, "nest", 200_000))
+
+
+def test_an_argument_that_is_too_deep_is_refused_at_once() -> None:
+    with pytest.raises(BadValueType, match=r"argument (\[0\]){20} of take cannot be pickled"):
+        on_stack(1024, partial(call_of, "take", nested(20_000)))

@@ -16,6 +16,8 @@ import pytest
 
 from raycons import errors
 from raycons.runtime.serialization import codecs
+from raycons.util.nesting import MAX_DEPTH
+from tests.util.test_nesting import nested, on_stack
 
 
 class Level(enum.IntEnum):
@@ -185,3 +187,21 @@ def test_a_typed_float_in_json_is_no_nan() -> None:
 def test_an_unknown_codec_is_named_with_the_known_ones() -> None:
     with pytest.raises(errors.BadArgument, match=r"'yaml'.*msgpack"):
         codecs.codec_named("yaml")
+
+
+@pytest.mark.parametrize("kind", [Any, list[Any]])
+@pytest.mark.parametrize("make", [codecs.msgpack, codecs.json])
+def test_a_value_has_at_most_1024_levels(make: Any, kind: Any) -> None:
+    codec = make(kind)
+    assert codec.decode(codec.encode(nested(MAX_DEPTH))) == nested(MAX_DEPTH)
+    with pytest.raises(errors.BadValueType, match="nested too deeply"):
+        codec.encode(nested(MAX_DEPTH + 1))
+
+
+@pytest.mark.parametrize("levels", [990, 20_000])  # as 0.10.0 stores on Python 3.11 and 3.14
+@pytest.mark.parametrize("name", ["msgpack", "json"])
+def test_a_deep_value_that_was_stored_earlier_opens_on_a_small_stack(
+    name: str, levels: int
+) -> None:
+    data = getattr(msgspec, name).encode(nested(levels))
+    assert on_stack(128, lambda: codecs.codec_named(name).decode(data)) == nested(levels)
